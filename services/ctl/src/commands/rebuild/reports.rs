@@ -1,4 +1,4 @@
-//! Waits for the nodes' reports to the new cluster. It never confirms a node: only a person can know that one is dead.
+//! Waits for the nodes' reports to the new cluster. It never confirms a node: the leader or a person decides that one is dead.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -71,7 +71,32 @@ pub async fn wait(
         client.confirm_node(request).await?;
         state.status = client.get_recovery(Default::default()).await?;
     }
+    if waits_for_deleted_nodes(&servers.nodes, &state.status) {
+        note("waiting for the servers to give up the deleted Nodes, which takes about 100 seconds");
+    }
+    while waits_for_deleted_nodes(&servers.nodes, &state.status)
+        && began.elapsed() < servers.timeout
+    {
+        tokio::time::sleep(POLL_EVERY).await;
+        state.status = tunnelled
+            .session
+            .client()
+            .get_recovery(Default::default())
+            .await?;
+    }
     Ok(state)
+}
+
+/// Whether the recovery will close without a person.
+fn waits_for_deleted_nodes(nodes: &[Node], status: &v1::GetRecoveryResponse) -> bool {
+    let is_deleted = |one: &v1::WaitingNode| {
+        one.command.is_empty() && nodes.iter().all(|node| node.name != one.name)
+    };
+    let open = status
+        .recovery
+        .as_ref()
+        .filter(|recovery| recovery.closed_revision == 0);
+    open.is_some_and(|recovery| !recovery.unknown_nodes && recovery.waiting.iter().all(is_deleted))
 }
 
 /// A session, and the tunnels that it needs.
