@@ -23,4 +23,5 @@ pub mod workloads;
 
 mod agents;
 mod departures;
+mod operator;
 mod recovery;

@@ -50,6 +50,7 @@ pub async fn list(
             Finding::new(Reason::NoNodeCanServe, subject, one.message)
         }));
         found.extend(crate::declared::findings(&facts));
+        found.extend(crate::operator::findings(&facts));
         found.extend(crate::pod_network::findings(&ledger, &facts));
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));

@@ -4,6 +4,7 @@ mod addresses;
 pub mod age;
 pub mod declared;
 pub mod departure;
+mod findings;
 pub mod list;
 mod load_test;
 pub mod network;

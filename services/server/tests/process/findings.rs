@@ -3,6 +3,7 @@
 use crate::harness::*;
 use crate::network::{agent, client};
 use crate::network_problems::problem;
+use berth_client::FactsSource;
 use berth_proto::v1;
 use berthd_leader::wall_clock::now_wall_ms;
 
@@ -85,4 +86,39 @@ async fn an_acknowledgement_covers_one_finding_until_its_end() {
     })
     .await;
     eventually("it ends", async || errors().await == [FIREWALL, UNHEARD]).await;
+}
+
+/// Promise: an operator's finding is a warning until another operator leads. A newer operator's reason is none (the control).
+#[tokio::test]
+async fn an_operators_finding_ends_with_its_lead() {
+    let folder = directory();
+    let berthd = Berthd::dev(folder.path(), &[]);
+    let client = client(&[&berthd]);
+    let lead = |token| {
+        FactsSource::new("default", "operator")
+            .fenced(token)
+            .start_with(client.clone(), Default::default())
+    };
+    let shown = async || {
+        let listed = client.list_warnings(Default::default()).await;
+        let all = listed.expect("a list").warnings.into_iter();
+        let own = all.filter(|one| one.id.contains("/Operator/"));
+        Vec::from_iter(own.map(|one| format!("{} {}", one.severity, one.id)))
+    };
+    let first = lead(1);
+    for reason in ["Unheard", "OperatorTaskFailing"] {
+        first.report(v1::facts_report::Report::Workload(v1::WorkloadFact {
+            name: format!("Finding/{reason}/write events"),
+            finding: Some(v1::FindingFact {
+                reason: reason.into(),
+                subject: "write events".into(),
+                message: "forbidden".into(),
+            }),
+            ..Default::default()
+        }));
+    }
+    let expected = ["warning OperatorTaskFailing/Operator/default/write-events"];
+    eventually("it shows", async || shown().await == expected).await;
+    let _second = lead(2);
+    eventually("it ends", async || shown().await.is_empty()).await;
 }

@@ -158,7 +158,7 @@ reasons! {
         FactsMissing(Pod: Warning) alert "",
             "Berth cannot tell yet whether the pod is static",
             "check that berth-operator runs";
-        DiskLow(Pod: Warning, Node: Warning) alert "",
+        DiskLow(Member: Error, Pod: Warning, Node: Warning) alert "BerthCheckFails",
             "the leader assigns no addresses, because its disk is nearly full",
             "free disk space on the servers";
         Denied(Pod: Warning, Node: Warning) alert "",
@@ -237,6 +237,9 @@ reasons! {
         AgentSilent(Node: Error) alert "BerthCheckFails",
             "the agent of a node whose pods' packets Berth carries has missed two renewals, so its routes and rules may be outdated",
             "start the agent, or delete the node if it is gone";
+        AgentTaskFailing(Node: Warning) alert "",
+            "a task of the node's agent has failed for a minute",
+            "remove the cause that the message names, or see the agent's log";
         NodeLeaving(Node: Note) alert "",
             "the agent is silent, and its Node is drained, deleted or out of service",
             "delete the Node if its machine does not come back";
@@ -433,6 +436,9 @@ reasons! {
         LedgerReplaced(Cluster: Error) alert "BerthCheckFails",
             "an agent says that a recovery has replaced this cluster",
             "stop these servers, unless that recovery was a mistake";
+        LedgerRebuilt(Cluster: Warning) alert "",
+            "the operator rebuilt the cluster in the last week, because its servers' nodes were deleted",
+            "read what was lost, and acknowledge the finding";
         LedgerRolledBack(Cluster: Warning) alert "",
             "the ledger was older than its nodes, and has recovered from their reports",
             "find out why the servers lost data, and repeat the lost changes";
@@ -454,6 +460,17 @@ reasons! {
         CertificateExpiring(Member: Warning) alert "BerthCertificateExpiring",
             "a server's certificate has less than a week left",
             "renew it, or see berth-operator's log";
+    }
+    "The operator" {
+        OperatorTaskFailing(Operator: Warning) alert "",
+            "a task of the leading operator has failed for a minute",
+            "remove the cause that the message names, or see berth-operator's log";
+        LedgerCopyStale(Operator: Warning) alert "",
+            "Kubernetes' copy of the claims and settings is out of date",
+            "see [the copy in Kubernetes](../node-pools.md#the-copy-in-kubernetes)";
+        LedgerCopyTooLarge(Operator: Warning) alert "",
+            "the claims and settings do not fit into Kubernetes' copy",
+            "see [the copy in Kubernetes](../node-pools.md#the-copy-in-kubernetes)";
     }
     "Scheduling (only as events)" {
         NoNewPods(Node: Warning) alert "",

@@ -44,6 +44,8 @@ pub(super) struct List {
     pub(super) vms: Vms,
     pub(super) network: Option<v1::ClusterNetworkFact>,
     pub(super) failed_sandboxes: HashMap<(String, String), FailedSandbox>,
+    /// The operator's own findings, by the names of their facts.
+    pub(super) findings: HashMap<String, v1::FindingFact>,
     pub(super) declared: declared::Objects,
     pub(super) policies: HashMap<(String, String), Arc<v1::NetworkPolicyFact>>,
     /// Without this, an empty `policies` says nothing.
@@ -182,6 +184,12 @@ impl List {
                 self.take_failed_sandbox(object);
                 Ok(())
             }
+            Report::Workload(v1::WorkloadFact {
+                name,
+                gone,
+                finding: Some(finding),
+                ..
+            }) => put(&mut self.findings, name, gone, finding),
             Report::Workload(object) if vms::is_its_kind(&object) => self.vms.take(object),
             Report::Workload(workload) => {
                 let key = (workload.namespace.clone(), workload.name.clone());
