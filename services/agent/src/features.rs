@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::kernel::Kernel;
 use crate::kernel::links::Links;
+use crate::metrics::Metrics;
 use crate::pods::Pods;
 use crate::runner::Reconciler;
 use crate::scan::Scanner;
@@ -83,12 +84,14 @@ pub struct Parts {
 }
 
 /// Runs all reconcilers, for ever.
-pub async fn run(parts: &'static Parts) {
+pub async fn run(parts: &'static Parts, metrics: &'static Metrics) {
     let all = FEATURES
         .iter()
         .flat_map(|Feature(reconcilers, _)| reconcilers(parts));
     let running = FuturesUnordered::from_iter(all.enumerate().map(|(place, reconciler)| {
+        let task = reconciler.task();
         reconciler.run(parts.host, move |problems| {
+            metrics.round_ended(task, problems);
             let update = |all: &mut BTreeMap<_, _>| {
                 all.insert(place, problems.to_vec()).unwrap_or_default() != problems
             };

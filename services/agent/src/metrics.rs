@@ -23,6 +23,7 @@ use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;
 use crate::mutex::Mutex;
+use crate::runner::TASK_FAILING;
 use crate::session::state::Right;
 use crate::watch::Resource;
 
@@ -49,6 +50,7 @@ pub struct Metrics {
     waiting: Gauge,
     certificate: Gauge,
     problems: Gauge,
+    failing: GaugeFamily,
     ages: GaugeFamily,
     denied: CounterFamily,
     policy_errors: Gauge,
@@ -123,6 +125,12 @@ impl Metrics {
                 Unit::None,
                 "Network problems detected on this node, including unreachable nodes; the agent's log has the details",
             ),
+            failing: registry.gauge_family(
+                "agent_task_failing",
+                Unit::None,
+                "1 if this task of the agent has failed for a minute; its log and `berthctl status` have the cause",
+                &["task"],
+            ),
             ages: registry.gauge_family(
                 "agent_resource_age",
                 Unit::Seconds,
@@ -156,6 +164,11 @@ impl Metrics {
         self.seconds.with(&[call]).observe(took);
     }
 
+    pub fn round_ended(&self, task: &str, problems: &[Problem]) {
+        let is_failing = problems.iter().any(|one| one.reason == TASK_FAILING);
+        self.failing.with(&[task]).set(f64::from(is_failing));
+    }
+
     /// Adds what the kernel has counted.
     pub fn denied(&self, denials: &Denials) {
         self.denied.with(&["ingress"]).add(denials.ingress.total);
@@ -174,6 +187,7 @@ impl Metrics {
         let problems = parts.cluster.for_renewal().1.into_iter();
         let faults = problems.filter(|one| one.reason != Problem::PAUSED && !is_note(&one.reason));
         let faults = faults.filter(|one| !egress::WARNINGS.contains(&one.reason.as_str()));
+        let faults = faults.filter(|one| one.reason != TASK_FAILING);
         self.problems.set(faults.count() as f64);
         self.policy_errors
             .set(f64::from(parts.policy.error().is_some()));

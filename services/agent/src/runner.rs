@@ -19,6 +19,9 @@ use crate::mutex::Mutex;
 pub const USUAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The host's changes are taken together for at least this long after a round.
 const REST_MIN: Duration = Duration::from_millis(20);
+/// A task that has only failed for this long is a problem, with the reason [`TASK_FAILING`].
+const FAILING_AFTER: Duration = Duration::from_secs(60);
+pub const TASK_FAILING: &str = "AgentTaskFailing";
 
 /// Brings one part of the kernel to what it should be, or looks for one kind of fault.
 pub struct Reconciler {
@@ -39,6 +42,7 @@ struct Work {
     pace: Pace,
     /// The last round's error, so that the log has it once.
     error: Option<String>,
+    failing_since: Option<Instant>,
 }
 
 /// What a round gets, and what it may change. Its interval and its problems stand until it does.
@@ -92,8 +96,13 @@ impl Reconciler {
                 round,
                 pace: Pace::default(),
                 error: None,
+                failing_since: None,
             },
         }
+    }
+
+    pub fn task(&self) -> &'static str {
+        self.work.task
     }
 
     pub fn every(mut self, interval: impl Into<Option<Duration>>) -> Self {
@@ -137,7 +146,7 @@ impl Reconciler {
         // Only a panic or the agent's end takes the work away, and a release build stops at a panic.
         while let Ok(done) = spawn_blocking(|| work.run()).await {
             work = done;
-            report(&work.round.problems);
+            report(&work.problems());
             let rested_at = Instant::now() + work.pace.rest().max(REST_MIN);
             // Triggered rounds do not put the regular one off.
             let next = work.pause().map(|pause| Instant::now() + pause);
@@ -164,8 +173,27 @@ impl Work {
         if let Some(reason) = error.as_ref().filter(|_| error != self.error) {
             warn!(%reason, "cannot {}; retrying", self.task);
         }
+        let since = self.failing_since.unwrap_or_else(Instant::now);
+        self.failing_since = error.is_some().then_some(since);
         self.error = error;
         self
+    }
+
+    /// Returns the round's problems, and the task's own failure if that has lasted.
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems = self.round.problems.clone();
+        if let Some(error) = &self.error
+            && self
+                .failing_since
+                .is_some_and(|since| since.elapsed() >= FAILING_AFTER)
+        {
+            let task = self.task;
+            let message = format!(
+                "berth-agent cannot {task}: {error}. It keeps trying; remove the cause, or see its log"
+            );
+            problems.push(Problem::new(TASK_FAILING, message));
+        }
+        problems
     }
 
     fn pause(&self) -> Option<Duration> {

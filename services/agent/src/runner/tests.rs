@@ -69,3 +69,16 @@ async fn a_failure_is_retried() {
         }
     }
 }
+
+/// Promise: a task that has failed for a minute is a problem until it works. Its first failure is none (the control).
+#[test]
+fn a_lasting_failure_is_a_problem() {
+    let failing = Reconciler::new("work", |_| Err(Error::Config("refused".into())));
+    let mut work = failing.work.run();
+    assert!(work.problems().is_empty());
+    work.failing_since = work.failing_since.map(|since| since - FAILING_AFTER);
+    work = work.run();
+    assert_eq!(work.problems()[0].reason, TASK_FAILING);
+    work.reconcile = Box::new(|_| Ok(()));
+    assert!(work.run().problems().is_empty());
+}
