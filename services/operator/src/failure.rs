@@ -1,8 +1,10 @@
 //! Why Kubernetes did not do what it was asked. All of it may pass by itself.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kube::core::Status;
+use kube::runtime::watcher;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
@@ -18,6 +20,9 @@ pub enum Failure {
     /// It could not be asked, or was not understood.
     #[error("the request to the Kubernetes API server failed")]
     Broken(#[source] kube::Error),
+    /// A cache's list failed, which all its readers learn.
+    #[error(transparent)]
+    Shared(Arc<Self>),
 }
 
 /// The request is malformed.
@@ -46,7 +51,11 @@ pub async fn within<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<
 impl Failure {
     /// Whether it was refused with this HTTP status.
     pub fn is(&self, code: u16) -> bool {
-        matches!(self, Self::Refused(status) if status.code == code)
+        match self {
+            Self::Refused(status) => status.code == code,
+            Self::Shared(failure) => failure.is(code),
+            Self::Silence(_) | Self::Broken(_) => false,
+        }
     }
 }
 
@@ -55,6 +64,15 @@ impl From<kube::Error> for Failure {
         match error {
             kube::Error::Api(status) => Self::Refused(status),
             error => Self::Broken(error),
+        }
+    }
+}
+
+impl From<watcher::Error> for Failure {
+    fn from(error: watcher::Error) -> Self {
+        match error {
+            watcher::Error::InitialListFailed(error) => error.into(),
+            error => Self::Broken(kube::Error::Service(error.into())),
         }
     }
 }

@@ -18,6 +18,7 @@ pub struct Health {
     settled: Gauge,
     objects: GaugeFamily,
     lists: CounterFamily,
+    failing: GaugeFamily,
 }
 
 /// Those of one kind of object.
@@ -53,6 +54,12 @@ impl Health {
                 "Full list requests to Kubernetes, by kind; more than one every few minutes means that watches keep breaking",
                 &["kind"],
             ),
+            failing: registry.gauge_family(
+                "operator_task_failing",
+                Unit::None,
+                "1 if this task of the operator has failed for a minute; its log and `berthctl status` have the cause",
+                &["task"],
+            ),
             registry,
         }
     }
@@ -80,6 +87,10 @@ impl Health {
     /// Whether Berth has taken what it was told.
     pub fn settled(&self, settled: bool) {
         self.settled.set(f64::from(settled));
+    }
+
+    pub fn task_failing(&self, task: &str, is_failing: bool) {
+        self.failing.with(&[task]).set(f64::from(is_failing));
     }
 
     /// For one kind's follower.

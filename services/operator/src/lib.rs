@@ -24,6 +24,7 @@ pub use error::{Error, chain};
 pub use known::Known;
 pub use objects::{NetworkPolicy, Object, Pod};
 
+mod cache;
 mod certificates;
 mod clock;
 mod election;
@@ -38,6 +39,7 @@ mod lease;
 mod network;
 mod objects;
 mod pauses;
+mod runner;
 mod scheduling;
 mod servers;
 mod subnets;

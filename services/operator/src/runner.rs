@@ -1,0 +1,241 @@
+//! The one runner of the operator's tasks: it starts their rounds, retries them, and reports those that keep failing.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::error::Error;
+use std::time::Duration;
+
+use berth_proto::v1::facts_report::Report;
+use berth_proto::v1::{FindingFact, RefusalCode, WorkloadFact};
+use futures::stream::{BoxStream, SelectAll, unfold};
+use futures::{FutureExt, StreamExt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::chain;
+use crate::health::Health;
+use crate::pauses::Pauses;
+
+/// The period of a task that sets none.
+const USUAL_PERIOD: Duration = Duration::from_secs(5);
+/// A task that has only failed for this long is a finding.
+const FAILING_AFTER: Duration = Duration::from_secs(60);
+const TASK_FAILING: &str = "OperatorTaskFailing";
+
+/// A round's error. Keep a `berth_client::Error` as the error or one of its sources, so that an outage is recognised:
+/// `#[error(transparent)]` hides it.
+pub type TaskError = Box<dyn Error>;
+
+/// What all tasks and caches share. Clones are the same runner.
+#[derive(Clone)]
+pub struct Runner {
+    pub health: Health,
+    /// The open findings, by the names of their facts.
+    findings: watch::Sender<BTreeMap<String, FindingFact>>,
+    relists: watch::Sender<()>,
+}
+
+/// Work that is repeated after each trigger, after its period, and sooner after a failure.
+pub struct Task {
+    runner: Runner,
+    name: String,
+    triggers: SelectAll<BoxStream<'static, ()>>,
+    period: Duration,
+    rest: Duration,
+    retries: Pauses,
+    /// The last round's error, so that the log has it once.
+    error: Option<String>,
+    failing_since: Option<Instant>,
+}
+
+// === impl Runner ===
+
+impl Runner {
+    pub fn new() -> Self {
+        Self {
+            health: Health::new(),
+            findings: watch::Sender::default(),
+            relists: watch::Sender::default(),
+        }
+    }
+
+    /// `name` ends the sentence "The operator cannot", and labels the task's metric.
+    pub fn task(&self, name: impl Into<String>) -> Task {
+        Task {
+            runner: self.clone(),
+            name: name.into(),
+            triggers: SelectAll::new(),
+            period: USUAL_PERIOD,
+            rest: Duration::ZERO,
+            retries: Pauses::new(),
+            error: None,
+            failing_since: None,
+        }
+    }
+
+    /// Opens or updates a finding, or ends it if there is no message. The servers' table of reasons must have `reason`.
+    pub fn set_finding(&self, reason: &str, subject: &str, message: Option<String>) {
+        let name = format!("Finding/{reason}/{subject}");
+        let finding = message.map(|message| FindingFact {
+            reason: reason.to_owned(),
+            subject: subject.to_owned(),
+            message,
+        });
+        self.findings.send_if_modified(|all| match finding {
+            Some(finding) => all.insert(name, finding.clone()) != Some(finding),
+            None => all.remove(&name).is_some(),
+        });
+    }
+
+    /// Passes the findings to `report` as facts, now and after each change.
+    pub async fn report_findings(&self, report: impl Fn(Report)) -> Infallible {
+        let mut findings = self.findings.subscribe();
+        let mut known = BTreeMap::new();
+        loop {
+            let open = findings.borrow_and_update().clone();
+            known.extend(open.clone());
+            for (name, finding) in known {
+                report(Report::Workload(WorkloadFact {
+                    gone: !open.contains_key(&name),
+                    name,
+                    finding: Some(finding),
+                    ..WorkloadFact::default()
+                }));
+            }
+            known = open;
+            // The sender lives in `self`, so this cannot fail.
+            _ = findings.changed().await;
+        }
+    }
+
+    /// Makes all caches list again, because their watches may have missed changes.
+    pub fn relist(&self) {
+        self.relists.send_replace(());
+    }
+
+    /// Changes with each call of [`Self::relist`].
+    pub fn relists(&self) -> watch::Receiver<()> {
+        self.relists.subscribe()
+    }
+}
+
+// === impl Task ===
+
+impl Task {
+    /// Starts a round when the value changes.
+    pub fn on<T: Send + Sync + 'static>(mut self, value: watch::Receiver<T>) -> Self {
+        let changes = unfold(value, |mut value| async {
+            Some((value.changed().await.ok()?, value))
+        });
+        self.triggers.push(changes.boxed());
+        self
+    }
+
+    /// Sets the longest pause between two rounds.
+    pub fn every(mut self, period: Duration) -> Self {
+        self.period = period;
+        self
+    }
+
+    /// Sets the shortest pause between two rounds, which triggers and retries obey too.
+    pub fn at_most_every(mut self, rest: Duration) -> Self {
+        self.rest = rest;
+        self
+    }
+
+    /// Runs rounds for ever, the first at once.
+    pub async fn run<E: Into<TaskError>>(
+        mut self,
+        mut round: impl AsyncFnMut() -> Result<(), E>,
+    ) -> Infallible {
+        loop {
+            self.record(Box::pin(round()).await);
+            self.wait().await;
+        }
+    }
+
+    /// Runs rounds until one returns true.
+    pub async fn until<E: Into<TaskError>>(
+        mut self,
+        mut round: impl AsyncFnMut() -> Result<bool, E>,
+    ) {
+        while self.record(Box::pin(round()).await) != Some(true) {
+            self.wait().await;
+        }
+    }
+
+    /// Notes a round's outcome, and returns its value. Work that paces itself calls this in place of [`Self::run`].
+    pub fn record<T>(&mut self, outcome: Result<T, impl Into<TaskError>>) -> Option<T> {
+        let outcome = outcome.map_err(Into::<TaskError>::into);
+        self.set_error(outcome.as_ref().err().map(|error| &**error));
+        outcome.ok()
+    }
+
+    fn set_error(&mut self, error: Option<&(dyn Error + 'static)>) {
+        let text = error.map(chain);
+        match &text {
+            _ if text == self.error => {}
+            Some(reason) => warn!(reason, "cannot {}; trying again", self.name),
+            None => info!("can {} now", self.name),
+        }
+        self.error = text;
+        // An outage has its own alerts, and a finding about it would reach the servers only when it is over.
+        let is_failure = error.is_some_and(|error| !is_outage(error));
+        self.failing_since = is_failure.then(|| self.failing_since.unwrap_or_else(Instant::now));
+        self.publish();
+    }
+
+    fn publish(&self) {
+        let name = &self.name;
+        let is_failing = self
+            .failing_since
+            .is_some_and(|since| since.elapsed() >= FAILING_AFTER);
+        let message = self.error.as_ref().filter(|_| is_failing).map(|error| {
+            format!("berth-operator cannot {name}: {error}. It keeps trying; remove the cause, or see its log")
+        });
+        self.runner.health.task_failing(name, is_failing);
+        // The subject is part of the finding's id, which people type into a shell.
+        let subject = name.replace('\'', "");
+        self.runner.set_finding(TASK_FAILING, &subject, message);
+    }
+
+    async fn wait(&mut self) {
+        let pause = if self.error.is_some() {
+            self.period.min(self.retries.after(Duration::ZERO))
+        } else {
+            self.retries.reset();
+            self.period
+        };
+        sleep(self.rest).await;
+        tokio::select! {
+            Some(()) = self.triggers.next() => {}
+            () = sleep(pause.saturating_sub(self.rest)) => {}
+        }
+        // One round serves all triggers so far.
+        while self.triggers.next().now_or_never().flatten().is_some() {}
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.failing_since = None;
+        self.publish();
+    }
+}
+
+/// Whether the error only says that no leader of Berth's has answered.
+pub fn is_outage(error: &(dyn Error + 'static)) -> bool {
+    use berth_client::Error::{DeadlineExceeded, OutcomeUnknown, Unreachable};
+    std::iter::successors(Some(error), |error| (*error).source())
+        .filter_map(|error| error.downcast_ref::<berth_client::Error>())
+        .any(|error| {
+            matches!(
+                error,
+                Unreachable { .. } | DeadlineExceeded { .. } | OutcomeUnknown { .. }
+            ) || error.code() == RefusalCode::NotLeader
+        })
+}
+
+#[cfg(test)]
+mod tests;
