@@ -11,6 +11,7 @@ mod ipam_claim;
 mod node_pool;
 mod outside;
 mod pod_networking;
+mod queue;
 mod quota;
 mod spec;
 mod tenants;
@@ -31,14 +32,19 @@ use crate::arguments::Arguments;
 use crate::failure::Failure;
 use crate::feed::Feed;
 use crate::follower::Told;
+use crate::runner::Runner;
 use crate::{Error, cluster};
-use controller::Controller;
 use declared::Declared;
+use queue::Queue;
+
+/// One `kubectl apply` changes many objects, and after this pause one round sees them all.
+const GATHER: Duration = Duration::from_millis(200);
 
 /// What all controllers share.
 struct Context<'a> {
     kubernetes: &'a kube::Client,
     berth: &'a Client,
+    runner: &'a Runner,
     /// The first part of claims' names.
     cluster: &'a str,
     /// The operator's own.
@@ -52,10 +58,16 @@ struct Context<'a> {
 }
 
 /// Applies all objects to the ledger, for ever.
-pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Client) -> Infallible {
+pub(crate) async fn run(
+    arguments: &Arguments,
+    kubernetes: &kube::Client,
+    berth: &Client,
+    runner: &Runner,
+) -> Infallible {
     let context = &Context {
         kubernetes,
         berth,
+        runner,
         cluster: &arguments.cluster,
         namespace: &arguments.lease.lease_namespace,
         has_chart: arguments.chart.subnets.is_some(),
@@ -63,13 +75,13 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, berth: &Clien
         finalizer_limit: Duration::from_secs(arguments.objects.finalizer_seconds.into()),
     };
     tokio::select! {
-        never = Controller::<vswitch::VSwitch>::run(context) => never,
-        never = Controller::<claim::IpClaim>::run(context) => never,
-        never = Controller::<claim_template::IpClaimTemplate>::run(context) => never,
-        never = Controller::<node_pool::NodePool>::run(context) => never,
-        never = Controller::<pod_networking::PodNetworking>::run(context) => never,
-        never = Controller::<quota::IpQuota>::run(context) => never,
-        never = Controller::<bgp_peer::BgpPeer>::run(context) => never,
+        never = Queue::<vswitch::VSwitch>::run(context) => never,
+        never = Queue::<claim::IpClaim>::run(context) => never,
+        never = Queue::<claim_template::IpClaimTemplate>::run(context) => never,
+        never = Queue::<node_pool::NodePool>::run(context) => never,
+        never = Queue::<pod_networking::PodNetworking>::run(context) => never,
+        never = Queue::<quota::IpQuota>::run(context) => never,
+        never = Queue::<bgp_peer::BgpPeer>::run(context) => never,
         never = terway::run(context) => never,
         never = ipam_claim::run(context) => never,
     }
@@ -93,7 +105,7 @@ pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
     for kind in Kind::OURS {
         let resources = Resources::new(&kubernetes, kind);
         let list = resources.list().await.map_err(failed)?;
-        for mut object in list.into_iter().flat_map(|list| list.objects) {
+        for mut object in list.into_iter().flatten() {
             let removed = resources.set_finalizer(&mut object, false).await;
             removed.map_err(failed)?;
         }

@@ -1,22 +1,17 @@
 //! Reads and writes the custom resources of one kind.
 
-use std::future::pending;
-use std::pin::pin;
-use std::time::Duration;
-
-use futures::TryStreamExt;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
-use kube::api::{
-    DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, WatchParams,
-};
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind, WatchEvent};
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::runtime::watcher::Config;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
 
+use crate::cache::{Cache, ChangeQueue, Reflector};
 use crate::events::{warn_once, warning};
 use crate::failure::{Failure, NOT_FOUND, within};
+use crate::runner::Runner;
 
 /// Of our kinds, and of Terway's.
 const VERSION: &str = "v1beta1";
@@ -24,8 +19,6 @@ const VERSION: &str = "v1beta1";
 const FINALIZER: &str = "berth.io/ledger";
 const FIELD_MANAGER: &str = "berth-operator";
 const PAGE_SIZE: u32 = 500;
-/// One `kubectl apply` changes many objects: one list sees them all.
-const GATHER: Duration = Duration::from_millis(200);
 
 /// As its definition names it.
 #[derive(Clone, Copy, Debug)]
@@ -41,12 +34,6 @@ pub struct Kind {
 pub struct Resources {
     kubernetes: kube::Client,
     resource: ApiResource,
-}
-
-/// The objects at one moment.
-pub struct List {
-    pub objects: Vec<DynamicObject>,
-    pub version: String,
 }
 
 /// Whether the object's deletion waits for the operator.
@@ -126,7 +113,7 @@ impl Resources {
     }
 
     /// None if Kubernetes does not know the kind.
-    pub async fn list(&self) -> Result<Option<List>, Failure> {
+    pub async fn list(&self) -> Result<Option<Vec<DynamicObject>>, Failure> {
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
         let mut objects = Vec::new();
         loop {
@@ -141,35 +128,31 @@ impl Resources {
             }));
             parameters.continue_token = page.metadata.continue_.filter(|rest| !rest.is_empty());
             if parameters.continue_token.is_none() {
-                let version = page.metadata.resource_version.unwrap_or_default();
-                return Ok(Some(List { objects, version }));
+                return Ok(Some(objects));
             }
         }
     }
 
-    /// Waits until a spec has changed since the list with this version, but no longer than `limit`.
-    pub async fn changed(&self, version: Option<String>, limit: Duration) {
-        let seen = async {
-            match version {
-                Some(version) if self.watch(&version).await.is_ok() => sleep(GATHER).await,
-                // The next list finds what a broken watch has missed, or reports the cause.
-                _ => pending().await,
-            }
-        };
-        timeout(limit, seen).await.unwrap_or(());
+    /// Begins to follow all objects.
+    pub fn cache(
+        &self,
+        runner: &Runner,
+        queue: Option<ChangeQueue<DynamicObject>>,
+    ) -> Cache<DynamicObject> {
+        Reflector::new(self.resource.clone(), |_| {}, queue).start(
+            runner,
+            self.api(None),
+            Config::default(),
+        )
     }
 
-    async fn watch(&self, version: &str) -> Result<(), Failure> {
-        let parameters = WatchParams::default();
-        let mut events = pin!(self.api(None).watch(&parameters, version).await?);
-        loop {
-            match events.try_next().await? {
-                Some(WatchEvent::Bookmark(_)) => {}
-                Some(WatchEvent::Modified(object)) if is_observed(&object) => {}
-                Some(WatchEvent::Error(status)) => return Err(Failure::Refused(status)),
-                _ => return Ok(()),
-            }
-        }
+    /// Whether the API server still has this version of the object. It asks by a list, because the role allows no `get`.
+    pub async fn is_current(&self, object: &DynamicObject) -> Result<bool, Failure> {
+        let named = ListParams::default().fields(&format!("metadata.name={}", object.name_any()));
+        let found = within(self.api(object.namespace()).list(&named)).await?;
+        Ok(found.iter().any(|one| {
+            one.uid() == object.uid() && one.resource_version() == object.resource_version()
+        }))
     }
 
     /// "vswitches.berth.io"

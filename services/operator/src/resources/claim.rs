@@ -5,14 +5,14 @@ use std::collections::{BTreeSet, HashMap};
 use berth_address::parse;
 use berth_client::{Client, Error};
 use berth_proto::v1::{
-    CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest, GetClaimRequest,
-    ListTroublesRequest, RefusalCode,
+    Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
+    GetClaimRequest, ListClaimsRequest, ListTroublesRequest, RefusalCode,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Kind;
-use super::spec::{Problem, Row, Spec, Target, ranges, texts};
+use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
 
 /// With any other release policy, the claim would end while its object stays.
 const POLICY: &str = "never";
@@ -54,22 +54,7 @@ impl Spec for IpClaim {
     async fn get(&self, at: &Target<'_>) -> Result<Row, Error> {
         let (name, stale) = (self.name(at), false);
         let row = at.berth.get_claim(GetClaimRequest { name, stale }).await?;
-        let lost = format!(
-            "the cloud has assigned this claim's address to {}; run `berthctl check --cloud`",
-            row.lost_to
-        );
-        Ok(Row {
-            settings: json!({
-                "vSwitch": row.vswitch, "addresses": row.addresses, "securityGroupIDs": row.security_groups, "policy": row.policy,
-            }),
-            status: json!({
-                "vSwitch": row.vswitch, "addresses": row.addresses, "state": row.state, "pod": row.holder_pod, "node": row.node,
-            }),
-            // The servers know whether the holder is terminating.
-            is_used: false,
-            warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
-            unservable: None,
-        })
+        Ok(row.into())
     }
 
     async fn put(&self, at: &Target<'_>, before: Option<&Row>) -> Result<(), Problem> {
@@ -137,6 +122,34 @@ impl Spec for IpClaim {
             (name, Problem::new(&pod.reason, pod.message))
         });
         Ok(named.collect())
+    }
+
+    async fn versions(berth: &Client, last: Versions) -> Result<Versions, Error> {
+        let first = ListClaimsRequest {
+            page_size: 1,
+            ..ListClaimsRequest::default()
+        };
+        let revision = Some(berth.list_claims(first).await?.revision);
+        if revision == last.revision {
+            return Ok(last);
+        }
+        let mut versions = Versions {
+            revision,
+            rows: HashMap::new(),
+        };
+        let mut pages = berth.pages(ListClaimsRequest::default());
+        while let Some(page) = pages.next().await? {
+            for claim in page.claims {
+                // Time alone ends a handover.
+                if claim.state == "handover" {
+                    versions.revision = None;
+                }
+                versions
+                    .rows
+                    .insert(claim.name.clone(), Row::from(claim).version());
+            }
+        }
+        Ok(versions)
     }
 }
 
@@ -215,5 +228,26 @@ impl IpClaim {
             is_named && !ranges.iter().any(|range| range.contains(address))
         });
         Ok(is_outside.then_some("addresses"))
+    }
+}
+
+impl From<Claim> for Row {
+    fn from(row: Claim) -> Self {
+        let lost = format!(
+            "the cloud has assigned this claim's address to {}; run `berthctl check --cloud`",
+            row.lost_to
+        );
+        Self {
+            settings: json!({
+                "vSwitch": row.vswitch, "addresses": row.addresses, "securityGroupIDs": row.security_groups, "policy": row.policy,
+            }),
+            status: json!({
+                "vSwitch": row.vswitch, "addresses": row.addresses, "state": row.state, "pod": row.holder_pod, "node": row.node,
+            }),
+            // The servers know whether the holder is terminating.
+            is_used: false,
+            warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
+            unservable: None,
+        }
     }
 }

@@ -1,9 +1,9 @@
 //! Keeps the ledger as the objects of one kind declare it, and reports the outcome on each object.
 //!
-//! Every round starts from a fresh list. A missing object never deletes a row: only a deletion that the finalizer has held does.
+//! An object is read afresh before it changes the ledger. A missing object never deletes a row:
+//! only a deletion that the finalizer has held does.
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::time::Duration;
 
@@ -13,16 +13,13 @@ use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::Value;
 use tokio::time::Instant;
-use tracing::warn;
 
 use super::api::{Resources, created_wall_ms, has_finalizer, is_observed};
 use super::condition::Ready;
-use super::outside::is_announced;
 use super::spec::{INPUTS, NO_NODE_CAN_SERVE, Problem, Row, Spec, Target, hash};
 use super::tenants::hide_holder;
 use super::{Context, Kind};
-use crate::chain;
-use crate::failure::{CONFLICT, Failure, NOT_FOUND};
+use crate::failure::Failure;
 
 /// "true" on one of Berth's objects stops the operator from applying it.
 const PAUSED: &str = "berth.io/paused";
@@ -32,16 +29,18 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 
 pub struct Controller<'a, S> {
     context: &'a Context<'a>,
-    resources: Resources,
-    /// By the objects' uids. The next operator starts its waits anew.
-    memory: HashMap<Option<String>, Memory>,
-    round: Round,
+    pub resources: Resources,
+    /// The troubles at the last resync, by the names of their rows.
+    pub troubles: HashMap<String, Problem>,
+    pub round: Round,
     spec: PhantomData<S>,
 }
 
-/// Of one object.
+/// What the controller remembers of one object. The next operator starts its waits anew.
 #[derive(Default)]
-struct Memory {
+pub struct Memory {
+    /// The version of the object's row, if the last round left nothing to do.
+    pub settled: Option<String>,
     generation: Option<i64>,
     /// When a refused spec is tried again, and why it was refused.
     refused: Option<(Instant, Problem)>,
@@ -50,19 +49,18 @@ struct Memory {
     deleted_at: Option<Instant>,
 }
 
-/// What one pass over all objects has learnt so far.
+/// What one pass over the due objects has learnt so far.
 #[derive(Default)]
-struct Round {
+pub struct Round {
     /// The names of objects that are not deleted, by the names of their rows.
     owners: HashMap<String, String>,
-    troubles: HashMap<String, Problem>,
     /// After one unanswered call, the other objects do not each wait for a deadline.
     outage: Option<Problem>,
 }
 
 impl Memory {
     /// The pause before the next try. It begins short, because pods wait, and what is in the way often goes with the same Helm command.
-    fn pause(&self) -> Duration {
+    pub fn pause(&self) -> Duration {
         let since = self.deleted_at.or(self.unapplied_at);
         since.map_or(Duration::MAX, |since| RETRY_MIN.max(since.elapsed() / 4))
     }
@@ -71,80 +69,28 @@ impl Memory {
 // === impl Controller ===
 
 impl<'a, S: Spec> Controller<'a, S> {
-    pub async fn run(context: &'a Context<'a>) -> Infallible {
-        let mut controller = Self {
+    pub fn new(context: &'a Context<'a>) -> Self {
+        Self {
             context,
             resources: Resources::new(context.kubernetes, S::KIND),
-            memory: HashMap::new(),
+            troubles: HashMap::new(),
             round: Round::default(),
             spec: PhantomData,
-        };
-        loop {
-            let version = Box::pin(controller.look()).await.unwrap_or_else(|failure| {
-                let (kind, failure) = (S::KIND.name, chain(&failure));
-                warn!(
-                    kind,
-                    failure, "cannot list Berth's custom resources of this kind; trying again"
-                );
-                None
-            });
-            let pauses = controller.memory.values().map(Memory::pause);
-            let pause = pauses.fold(context.resync, Duration::min);
-            controller.resources.changed(version, pause).await;
         }
     }
 
-    /// One round; the version of its list.
-    async fn look(&mut self) -> Result<Option<String>, Failure> {
-        let Some(mut list) = self.resources.list().await? else {
-            let note = "this CustomResourceDefinition is missing. Berth keeps its configuration and all addresses; \
-                run `helm upgrade`, then apply the objects again";
-            self.resources
-                .warn_of_definition("DefinitionMissing", note)
-                .await;
-            return Ok(None);
-        };
-        self.round = Round::default();
-        if !list.objects.is_empty() {
-            // An outage shows at the first object.
-            let troubles = S::troubles(self.context.berth, self.context.cluster).await;
-            self.round.troubles = troubles.unwrap_or_default();
-        }
-        // Of two objects for one row, the one that has it keeps it; else the older one gets it. Deleted ones come after their heirs.
-        list.objects.sort_by_key(|one| {
-            (
-                is_deleted(one),
-                !has_finalizer(one),
-                is_announced(&one.data["spec"]),
-                one.creation_timestamp(),
-            )
-        });
-        let mut before = std::mem::take(&mut self.memory);
-        for mut object in list.objects {
-            let mut memory = before.remove(&object.uid()).unwrap_or_default();
-            match self.reconcile(&mut object, &mut memory).await {
-                Err(failure) if !failure.is(CONFLICT) && !failure.is(NOT_FOUND) => {
-                    let (kind, name, failure) = (S::KIND.name, object.name_any(), chain(&failure));
-                    warn!(
-                        kind,
-                        name,
-                        failure,
-                        "cannot update this Berth custom resource in Kubernetes; trying again"
-                    );
-                }
-                // If it has changed meanwhile, the next round sees that.
-                _ => {}
-            }
-            self.memory.insert(object.uid(), memory);
-        }
-        Ok(Some(list.version))
+    /// The name of the object's row, or its own if its spec cannot be read.
+    pub fn row_name(&self, object: &DynamicObject) -> String {
+        self.spec(object)
+            .map_or_else(|_| object.name_any(), |(spec, at)| spec.name(&at))
     }
 
-    async fn reconcile(
+    pub async fn reconcile(
         &mut self,
         object: &mut DynamicObject,
         memory: &mut Memory,
     ) -> Result<(), Failure> {
+        memory.settled = None;
         if is_deleted(object) {
             return self.finalize(object, memory).await;
         }
@@ -153,7 +99,8 @@ impl<'a, S: Spec> Controller<'a, S> {
             memory.unapplied_at = Some(Instant::now());
         }
         let (ready, row) = match self.apply(object, memory).await {
-            Ok(applied) => applied,
+            Ok(Some(applied)) => applied,
+            Ok(None) => return Ok(()),
             // An outage changes no row, and is no reason to rewrite every object.
             Err(problem) if problem.is_unavailable() && is_observed(object) => return Ok(()),
             Err(problem) => (problem.into(), None),
@@ -163,7 +110,10 @@ impl<'a, S: Spec> Controller<'a, S> {
             memory.unapplied_at = None;
             self.resources.set_finalizer(object, true).await?;
         }
-        self.report(object, &ready, row).await
+        let version = row.as_ref().map(Row::version);
+        self.report(object, &ready, row).await?;
+        memory.settled = version.filter(|_| ready.is_applied());
+        Ok(())
     }
 
     fn spec<'o>(&self, object: &'o DynamicObject) -> Result<(S, Target<'o>), Problem>
@@ -213,11 +163,12 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
     }
 
+    /// Returns none if the object is outdated. The cache then brings its next version.
     async fn apply(
         &mut self,
         object: &DynamicObject,
         memory: &mut Memory,
-    ) -> Result<(Ready, Option<Row>), Problem> {
+    ) -> Result<Option<(Ready, Option<Row>)>, Problem> {
         let (mut spec, at) = self.spec(object)?;
         if !is_paused(object) {
             spec.resolve(self.context).await?;
@@ -227,7 +178,8 @@ impl<'a, S: Spec> Controller<'a, S> {
             let message = format!(
                 "this object is paused, so the operator does not apply it; remove the annotation {PAUSED} to resume"
             );
-            return Ok((Ready::Unknown(Problem::new("Paused", message)), row));
+            let ready = Ready::Unknown(Problem::new("Paused", message));
+            return Ok(Some((ready, row)));
         }
         // A lost claim takes its address back as soon as that has cooled.
         let is_lost = at.is_owner && row.is_none();
@@ -244,6 +196,10 @@ impl<'a, S: Spec> Controller<'a, S> {
                 Err(problem.clone())
             }
             _ => {
+                let is_current = self.resources.is_current(object).await;
+                if !is_current.map_err(|failure| Problem::unresolved("metadata", &failure))? {
+                    return Ok(None);
+                }
                 let outcome = spec.put(&at, row.as_ref()).await;
                 let pause = memory.pause().min(self.context.resync * RETRY_RESYNCS);
                 memory.refused = outcome
@@ -266,13 +222,13 @@ impl<'a, S: Spec> Controller<'a, S> {
             }
             (Ok(()), Some(why)) => Ready::False(Problem::new(NO_NODE_CAN_SERVE, why)),
             (Ok(()), None) => Ready::True(
-                self.round
-                    .troubles
-                    .remove(&spec.name(&at))
+                self.troubles
+                    .get(&spec.name(&at))
+                    .cloned()
                     .or_else(|| row.as_ref()?.warning()),
             ),
         };
-        Ok((ready, row))
+        Ok(Some((ready, row)))
     }
 
     /// If a spec changes its row a second time, somebody else has changed the row in between.
@@ -301,7 +257,7 @@ impl<'a, S: Spec> Controller<'a, S> {
         object: &mut DynamicObject,
         memory: &mut Memory,
     ) -> Result<(), Failure> {
-        if !has_finalizer(object) {
+        if !has_finalizer(object) || !self.resources.is_current(object).await? {
             return Ok(());
         }
         // A deleted definition takes all its objects along, which must not free their addresses.
@@ -311,9 +267,7 @@ impl<'a, S: Spec> Controller<'a, S> {
             if since.elapsed() < self.context.finalizer_limit {
                 return self.report(object, &problem.into(), None).await;
             }
-            let name = self
-                .spec(object)
-                .map_or_else(|_| object.name_any(), |(spec, at)| spec.name(&at));
+            let name = self.row_name(object);
             let (noun, why) = (S::NOUN, problem.message);
             let note = format!(
                 "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. \

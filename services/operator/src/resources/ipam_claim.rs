@@ -11,11 +11,10 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::{Value, json};
-use tracing::{debug, warn};
 
-use super::{Context, Kind, Resources};
-use crate::chain;
-use crate::failure::{CONFLICT, NOT_FOUND};
+use super::{Context, GATHER, Kind, Resources};
+use crate::failure::{CONFLICT, Failure, NOT_FOUND};
+use crate::runner::TaskError;
 
 /// The condition and its reasons are those that OVN-Kubernetes writes.
 const CONDITION: &str = "IPsAllocated";
@@ -33,24 +32,30 @@ type Outcomes = HashMap<(String, String), Outcome>;
 /// For ever.
 pub(super) async fn run(context: &Context<'_>) -> Infallible {
     let resources = Resources::new(context.kubernetes, Kind::IPAM_CLAIM);
-    loop {
+    let cache = resources.cache(context.runner, None);
+    let round = async || -> Result<(), TaskError> {
         // The follower of this kind reports a list that fails.
-        let list = resources.list().await.ok().flatten();
-        let (objects, version) =
-            list.map_or_else(Default::default, |list| (list.objects, Some(list.version)));
+        let objects = cache.list().await.unwrap_or_default();
         if !objects.is_empty() {
-            match outcomes(context, &objects).await {
-                Ok(outcomes) => write(&resources, objects, &outcomes).await,
-                Err(error) => {
-                    debug!(%error, "Berth does not say what IPAMClaims have; asking again later")
-                }
-            }
+            let outcomes = outcomes(context, &objects).await?;
+            write(&resources, objects, &outcomes).await?;
         }
-        resources.changed(version, context.resync).await;
-    }
+        Ok(())
+    };
+    let task = context.runner.task("update the status of IPAMClaims");
+    task.on(cache.changes())
+        .every(context.resync)
+        .at_most_every(GATHER)
+        .run(round)
+        .await
 }
 
-async fn write(resources: &Resources, objects: Vec<DynamicObject>, outcomes: &Outcomes) {
+async fn write(
+    resources: &Resources,
+    objects: Vec<DynamicObject>,
+    outcomes: &Outcomes,
+) -> Result<(), Failure> {
+    let mut written = Ok(());
     for mut object in objects {
         let name = (object.namespace().unwrap_or_default(), object.name_any());
         let Some(outcome) = outcomes.get(&name) else {
@@ -61,15 +66,10 @@ async fn write(resources: &Resources, objects: Vec<DynamicObject>, outcomes: &Ou
             && !failure.is(CONFLICT)
             && !failure.is(NOT_FOUND)
         {
-            let (namespace, name) = name;
-            warn!(
-                namespace,
-                name,
-                failure = chain(&failure),
-                "cannot update the IPAMClaim's status; check that the operator's ClusterRole allows update on ipamclaims/status"
-            );
+            written = Err(failure);
         }
     }
+    written
 }
 
 async fn outcomes(

@@ -57,6 +57,20 @@ pub(super) trait Spec: DeserializeOwned {
     async fn troubles(_berth: &Client, _cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         Ok(HashMap::new())
     }
+
+    /// Reads all rows' versions at once. A resync skips the objects whose rows are as the controller last saw them.
+    async fn versions(_berth: &Client, _last: Versions) -> Result<Versions, Error> {
+        Ok(Versions::default())
+    }
+}
+
+/// A kind's rows at the last resync.
+#[derive(Default)]
+pub struct Versions {
+    /// No row changes while the ledger has this revision.
+    pub revision: Option<u64>,
+    /// The [`Row::version`] of each row, by its name.
+    pub rows: HashMap<String, String>,
 }
 
 /// One object, and the Berth that it configures.
@@ -163,6 +177,17 @@ impl Target<'_> {
 // === impl Row ===
 
 impl Row {
+    /// A hash of all that the row's object shows or declares.
+    pub fn version(&self) -> String {
+        let parts = (
+            &self.settings,
+            &self.status,
+            &self.warnings,
+            &self.unservable,
+        );
+        hash(parts)
+    }
+
     pub fn warning(&self) -> Option<Problem> {
         (!self.warnings.is_empty()).then(|| Problem::new("Warning", self.warnings.join("; ")))
     }

@@ -5,10 +5,8 @@ use std::convert::Infallible;
 use kube::ResourceExt;
 use kube::core::DynamicObject;
 use serde_json::json;
-use tracing::warn;
 
-use super::{Context, Kind, Resources};
-use crate::chain;
+use super::{Context, GATHER, Kind, Resources};
 use crate::failure::Failure;
 
 /// The label of a copy of Terway's PodNetworking: the original's uid and generation. An object without it belongs to the user.
@@ -21,34 +19,27 @@ const DEFINITION: &str = "berth.io/terway-definition";
 pub async fn run(context: &Context<'_>) -> Infallible {
     let theirs = Resources::new(context.kubernetes, Kind::TERWAY);
     let ours = Resources::new(context.kubernetes, Kind::POD_NETWORKING);
-    loop {
-        let version = look(&theirs, &ours).await.unwrap_or_else(|failure| {
-            let failure = chain(&failure);
-            warn!(failure, "cannot copy Terway's PodNetworkings; trying again");
-            None
-        });
-        theirs.changed(version, context.resync).await;
-    }
+    let originals = theirs.cache(context.runner, None);
+    let task = context.runner.task("copy PodNetworkings from Terway");
+    task.on(originals.changes())
+        .every(context.resync)
+        .at_most_every(GATHER)
+        .run(async || look(&theirs, &ours).await)
+        .await
 }
 
-/// One round; the version of Terway's list.
-async fn look(theirs: &Resources, ours: &Resources) -> Result<Option<String>, Failure> {
+/// One round. It lists afresh, because a missing original deletes its copy.
+async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
     let Some(originals) = theirs.list().await? else {
-        return Ok(None);
+        return Ok(());
     };
     let Some(known) = ours.list().await? else {
-        return Ok(None);
+        return Ok(());
     };
     // After the list, which a deleted definition may have emptied.
     let definition = theirs.definition_uid().await?;
-    for original in &originals.objects {
-        let copied = copy(
-            ours,
-            original,
-            namesake(&known.objects, original),
-            &definition,
-        )
-        .await;
+    for original in &originals {
+        let copied = copy(ours, original, namesake(&known, original), &definition).await;
         if let Err(Failure::Refused(status)) = &copied {
             let note = format!(
                 "Berth cannot apply this PodNetworking, because Kubernetes rejected its berth.io copy: {}; correct the PodNetworking \
@@ -60,16 +51,16 @@ async fn look(theirs: &Resources, ours: &Resources) -> Result<Option<String>, Fa
             copied?;
         }
     }
-    for copy in &known.objects {
+    for copy in &known {
         let labels = copy.labels();
         let follows = labels.contains_key(COPY_OF)
             && definition.is_some()
             && labels.get(DEFINITION) == definition.as_ref();
-        if follows && namesake(&originals.objects, copy).is_none() {
+        if follows && namesake(&originals, copy).is_none() {
             ours.delete(copy).await?;
         }
     }
-    Ok(Some(originals.version))
+    Ok(())
 }
 
 async fn copy(

@@ -213,6 +213,16 @@ async fn an_object_wins_unless_it_is_paused() {
     let slot = eventually("the slots are back", async || world.claim("some#0").await).await;
     assert_eq!(slot.addresses[0], slots["addresses"][0]);
 
+    // A running operator finds the change by comparing the rows, because the object stays as it is.
+    api.reason("ipclaims/db-0", "Applied").await;
+    let request = ExtendClaimRequest {
+        name: "default/shop/db-0".into(),
+        policy: "ttl=1h".into(),
+        ..ExtendClaimRequest::default()
+    };
+    world.berth.extend_claim(request).await.expect("changed");
+    assert!(api.event("db-0", "Reverted").await.contains("policy"));
+
     api.kubectl("annotate pnw/queues berth.io/paused=True");
     api.reason("podnetworkings/queues", "Paused").await;
     raise_priority(&world).await;

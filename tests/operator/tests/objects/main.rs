@@ -8,6 +8,7 @@ mod leftovers;
 mod network;
 mod outside;
 mod policies;
+mod queue;
 mod races;
 mod reset;
 mod rollout;

@@ -1,0 +1,225 @@
+//! Decides which objects of one kind the controller looks at: those that have changed, whose rows have, or whose retry is due.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::channel::mpsc::{UnboundedSender, unbounded};
+use futures::{FutureExt, StreamExt};
+use kube::ResourceExt;
+use kube::core::DynamicObject;
+use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::scheduler::{ScheduleRequest, scheduler};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::api::has_finalizer;
+use super::controller::{Controller, Memory, Round, is_deleted};
+use super::outside::is_announced;
+use super::spec::{Spec, Versions};
+use super::{Context, GATHER, Kind};
+use crate::chain;
+use crate::failure::{CONFLICT, Failure, NOT_FOUND};
+
+type Key = ObjectRef<DynamicObject>;
+
+/// Work is queued by the names of rows, because the objects that declare the same row are judged together.
+pub struct Queue<'a, S> {
+    context: &'a Context<'a>,
+    controller: Controller<'a, S>,
+    /// The objects of each row.
+    rows: HashMap<String, Vec<Entry>>,
+    row_names: HashMap<Key, String>,
+    versions: Versions,
+    due: HashSet<String>,
+    retries: UnboundedSender<ScheduleRequest<String>>,
+    /// The rows with an object that Kubernetes did not update, and why.
+    failures: BTreeMap<String, String>,
+}
+
+struct Entry {
+    key: Key,
+    /// The object as it was last read or written.
+    object: Arc<DynamicObject>,
+    memory: Memory,
+}
+
+impl<'a, S: Spec> Queue<'a, S> {
+    pub async fn run(context: &'a Context<'a>) -> Infallible {
+        let (retries, requests) = unbounded();
+        let mut queue = Self {
+            context,
+            controller: Controller::new(context),
+            rows: HashMap::new(),
+            row_names: HashMap::new(),
+            versions: Versions::default(),
+            due: HashSet::new(),
+            retries,
+            failures: BTreeMap::new(),
+        };
+        let mut retries = scheduler(requests);
+        let (sender, mut changes) = mpsc::unbounded_channel();
+        let cache = queue
+            .controller
+            .resources
+            .cache(context.runner, Some(sender));
+        let mut task = context
+            .runner
+            .task(format!("apply {} objects", S::KIND.name));
+        let mut changed = Vec::new();
+        let mut resync_at = Instant::now();
+        loop {
+            tokio::select! {
+                _ = changes.recv_many(&mut changed, 1) => sleep(GATHER).await,
+                Some(row) = retries.next() => queue.due.extend([row]),
+                () = sleep_until(resync_at) => {}
+            }
+            let is_resync = resync_at <= Instant::now();
+            let store = cache.store().await;
+            changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
+            match store {
+                Ok(store) => {
+                    changed.drain(..).for_each(|key| queue.update(key, store));
+                    queue
+                        .due
+                        .extend(std::iter::from_fn(|| retries.next().now_or_never()?));
+                    if is_resync && !queue.rows.is_empty() {
+                        Box::pin(queue.resync()).await;
+                    }
+                    Box::pin(queue.work()).await;
+                    task.record(queue.failures.values().next().cloned().map_or(Ok(()), Err));
+                }
+                Err(failure) => {
+                    task.record::<()>(Err(queue.explain(&failure).await));
+                }
+            }
+            if is_resync {
+                resync_at = Instant::now() + context.resync;
+            }
+        }
+    }
+
+    /// Says why the kind cannot be listed. A missing definition also gets an event.
+    async fn explain(&self, failure: &Failure) -> String {
+        if !failure.is(NOT_FOUND) {
+            return chain(failure);
+        }
+        let note = "this CustomResourceDefinition is missing. Berth keeps its configuration and all addresses; \
+            run `helm upgrade`, then apply the objects again";
+        let resources = &self.controller.resources;
+        resources
+            .warn_of_definition("DefinitionMissing", note)
+            .await;
+        note.to_owned()
+    }
+
+    /// Takes an object's new version from the cache. The echo of the controller's own write makes nothing due.
+    fn update(&mut self, key: Key, store: &Store<DynamicObject>) {
+        let object = store.get(&key);
+        let row = self.row_names.remove(&key);
+        let entries = row.as_ref().and_then(|row| self.rows.get_mut(row));
+        let before = entries.and_then(|all| all.extract_if(.., |one| one.key == key).next());
+        let is_echo = before.as_ref().map(|one| &one.object) == object.as_ref();
+        if let Some(object) = object {
+            let row = self.controller.row_name(&object);
+            let same = before.filter(|one| one.object.uid() == object.uid());
+            let memory = same.map(|one| one.memory).unwrap_or_default();
+            self.row_names.insert(key.clone(), row.clone());
+            self.due.extend((!is_echo).then(|| row.clone()));
+            self.rows.entry(row).or_default().push(Entry {
+                key,
+                object,
+                memory,
+            });
+        }
+        self.due.extend(row.filter(|_| !is_echo));
+    }
+
+    /// Makes the rows due that may have changed in the ledger, or have other troubles.
+    async fn resync(&mut self) {
+        let berth = self.context.berth;
+        let last = std::mem::take(&mut self.versions);
+        // An outage shows at the first object.
+        self.versions = S::versions(berth, last).await.unwrap_or_default();
+        let troubles = S::troubles(berth, self.context.cluster)
+            .await
+            .unwrap_or_default();
+        for (row, entries) in &self.rows {
+            let version = self.versions.rows.get(row);
+            if entries
+                .iter()
+                .any(|one| one.memory.settled.as_ref() != version)
+                || troubles.get(row) != self.controller.troubles.get(row)
+            {
+                self.due.insert(row.clone());
+            }
+        }
+        self.controller.troubles = troubles;
+    }
+
+    /// Reconciles the objects of all due rows.
+    async fn work(&mut self) {
+        // Waiting subnets are tried together, so that the announced ones stay last.
+        if S::KIND.name == Kind::VSWITCH.name && !self.due.is_empty() {
+            let waiting = self
+                .rows
+                .iter()
+                .filter(|(_, all)| all.iter().any(|one| one.memory.settled.is_none()));
+            self.due.extend(waiting.map(|(row, _)| row.clone()));
+        }
+        let mut entries = Vec::new();
+        for row in self.due.drain() {
+            self.failures.remove(&row);
+            entries.extend(
+                self.rows
+                    .remove(&row)
+                    .into_iter()
+                    .flatten()
+                    .map(|one| (row.clone(), one)),
+            );
+        }
+        // Of two objects for one row, the one that has it keeps it; else the older one gets it. Deleted ones come after their heirs.
+        entries.sort_by_cached_key(|(_, Entry { object, .. })| {
+            (
+                is_deleted(object),
+                !has_finalizer(object),
+                is_announced(&object.data["spec"]),
+                object.creation_timestamp(),
+                object.namespace(),
+                object.name_any(),
+            )
+        });
+        self.controller.round = Round::default();
+        for (row, mut entry) in entries {
+            self.reconcile(&row, &mut entry).await;
+            self.rows.entry(row).or_default().push(entry);
+        }
+    }
+
+    async fn reconcile(&mut self, row: &str, entry: &mut Entry) {
+        let mut object = DynamicObject::clone(&entry.object);
+        match self
+            .controller
+            .reconcile(&mut object, &mut entry.memory)
+            .await
+        {
+            Ok(()) if object == *entry.object => {}
+            Ok(()) => {
+                object.metadata.managed_fields = None;
+                entry.object = Arc::new(object);
+            }
+            // The object has changed meanwhile, and the cache brings that.
+            Err(failure) if failure.is(CONFLICT) || failure.is(NOT_FOUND) => {}
+            Err(failure) => {
+                let cause = format!("{row}: {}", chain(&failure));
+                self.failures.insert(row.to_owned(), cause);
+            }
+        }
+        if entry.memory.settled.is_none() {
+            _ = self.retries.unbounded_send(ScheduleRequest {
+                message: row.to_owned(),
+                run_at: Instant::now() + entry.memory.pause().min(self.context.resync),
+            });
+        }
+    }
+}
