@@ -8,7 +8,7 @@ mod wait;
 
 use clap::Args;
 
-pub use leftovers::delete_leftovers;
+pub(crate) use leftovers::delete_leftovers;
 pub use mounts::{mount_and_run, run_agent};
 pub use prepare::prepare_node;
 pub use wait::{Awaited, wait};

@@ -8,6 +8,7 @@ mod warning;
 pub use warning::{named, warn_once, warning};
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
@@ -18,13 +19,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use k8s_openapi::jiff::Timestamp;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
-use tokio::time::{Instant, sleep};
-use tracing::{debug, info, warn};
+use tokio::time::Instant;
+use tracing::info;
 
-use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND, within};
 use crate::known::Directory;
 use crate::objects::{Name, NetworkPolicy, Object};
+use crate::runner::{Runner, TaskError};
 use due::Due;
 
 /// A pod that waits for so long is worth a word.
@@ -41,8 +42,6 @@ pub struct Events {
     objects: Directory,
     due: Due<(String, String)>,
     started: Instant,
-    /// Kubernetes takes them.
-    is_heard: bool,
 }
 
 // === impl Events ===
@@ -56,26 +55,24 @@ impl Events {
             objects,
             due: Due::default(),
             started: Instant::now(),
-            is_heard: true,
         }
     }
 
     /// For ever: that an event cannot be written keeps nobody from telling facts.
-    pub async fn run<T>(mut self, berth: &Client) -> T {
-        loop {
+    pub async fn run(mut self, berth: &Client, runner: &Runner) -> Infallible {
+        let task = runner
+            .task("write Kubernetes events")
+            .at_most_every(LOOK_EVERY);
+        task.run(async || -> Result<(), TaskError> {
             let cluster = self.cluster.clone();
-            match berth.list_troubles(ListTroublesRequest { cluster }).await {
-                Ok(answer) => self.write(answer.troubles).await,
-                Err(error) => {
-                    debug!(%error, "Berth does not say what is wrong; asking again later")
-                }
-            }
-            sleep(LOOK_EVERY).await;
-        }
+            let answer = berth.list_troubles(ListTroublesRequest { cluster }).await?;
+            Ok(self.write(answer.troubles).await?)
+        })
+        .await
     }
 
     /// Writes those that are due. Call it at most every [`LOOK_EVERY`].
-    pub async fn write(&mut self, troubles: Vec<Trouble>) {
+    pub async fn write(&mut self, troubles: Vec<Trouble>) -> Result<(), Failure> {
         let events = troubles.into_iter().filter_map(|one| self.event(one));
         // Several pods of one workload may wait for the same.
         let events: BTreeMap<_, Event> = events.map(|event| (key(&event), event)).collect();
@@ -88,22 +85,18 @@ impl Events {
             )
         });
         let (keys, events): (Vec<_>, Vec<_>) = events.into_iter().unzip();
+        let mut outcome = Ok(());
         for (place, said) in self.due.look(&keys, self.started.elapsed()) {
             let (event, key) = (&events[place], &keys[place]);
             match self.say(event, said).await {
-                Ok(count) => {
-                    self.due.wrote(key.clone(), count, self.started.elapsed());
-                    self.is_heard = true;
-                }
+                Ok(count) => self.due.wrote(key.clone(), count, self.started.elapsed()),
                 Err(failure) if failure.is(NOT_FOUND) => self.due.lost(key),
-                Err(failure) => {
-                    if std::mem::take(&mut self.is_heard) {
-                        let reason = chain(&failure);
-                        warn!(%reason, "cannot write a Kubernetes event; check that the operator's ClusterRole allows create and patch on events.events.k8s.io");
-                    }
-                }
+                // A namespace that is being deleted takes no events.
+                Err(Failure::Refused(status)) if status.message.contains("being terminated") => {}
+                Err(failure) => outcome = Err(failure),
             }
         }
+        outcome
     }
 
     /// None if the object is not there, or is none that is followed.

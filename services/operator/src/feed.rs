@@ -22,6 +22,7 @@ use crate::objects::{
     Deployment, EndpointSlice, Namespace, NetworkPolicy, Node, Object, Pod, Service, StatefulSet,
 };
 use crate::objects::{Instance, IpamClaim, Migration, VirtualMachine};
+use crate::runner::Runner;
 
 /// Read ahead of what Berth's client takes in, which is memory alone.
 const AHEAD: usize = 64;
@@ -38,7 +39,7 @@ const OUTDATED: Duration = Duration::from_secs(25);
 pub struct Feed {
     followers: JoinSet<Error>,
     told: mpsc::Receiver<Told>,
-    health: Health,
+    runner: Runner,
     kubernetes: kube::Client,
     objects: Directory,
     /// The cluster's choice, which may change.
@@ -101,7 +102,7 @@ impl Feed {
     /// Begins to follow. Needs a tokio runtime.
     pub fn start(
         kubernetes: &kube::Client,
-        health: &Health,
+        runner: &Runner,
         mode: watch::Receiver<NetworkPolicyMode>,
         restores: watch::Receiver<()>,
         arguments: &Arguments,
@@ -110,7 +111,7 @@ impl Feed {
         let mut feed = Self {
             followers: JoinSet::new(),
             told,
-            health: health.clone(),
+            runner: runner.clone(),
             kubernetes: kubernetes.clone(),
             objects: Directory::default(),
             mode,
@@ -143,10 +144,11 @@ impl Feed {
         if arguments.chart.network.is_some() {
             let kubernetes = kubernetes.clone();
             let namespace = arguments.lease.lease_namespace.clone();
+            let runner = runner.clone();
             feed.followers.spawn(async move {
                 tokio::select! {
                     never = surroundings::report(&kubernetes, &namespace, &tell) => match never {},
-                    never = failed_sandboxes::report(&kubernetes, &tell) => match never {},
+                    never = failed_sandboxes::report(&kubernetes, &runner, &tell) => match never {},
                 }
             });
         }
@@ -168,7 +170,7 @@ impl Feed {
         kubernetes: &kube::Client,
         tell: &mpsc::Sender<Told>,
     ) {
-        let (known, seen) = (Known::default(), self.health.seen(K::KIND));
+        let (known, seen) = (Known::default(), self.runner.health.seen(K::KIND));
         self.objects.add::<K>(&known);
         let follower = Follower::new::<K>(kubernetes.clone(), tell.clone(), known, seen);
         self.followers.spawn(follower.run(self.restores.clone()));
@@ -190,12 +192,13 @@ impl Feed {
         let session = self
             .session
             .insert(source.start_with(berth.clone(), everything));
-        let health = &self.health;
+        let runner = &self.runner;
         tokio::select! {
             error = ended(&mut self.followers) => error,
-            never = forward(&mut self.told, &mut self.mode, &mut self.followed, session) => never,
-            never = events.run(berth) => never,
-            refused = look_after(session, health, &self.is_synced) => refused,
+            never = forward(&mut self.told, &mut self.mode, &mut self.followed, session, runner) => never,
+            never = events.run(berth, runner) => match never {},
+            never = runner.report_findings(|fact| session.report(fact)) => match never {},
+            refused = look_after(session, &runner.health, &self.is_synced) => refused,
         }
     }
 
@@ -245,13 +248,18 @@ async fn forward<T>(
     mode: &mut watch::Receiver<NetworkPolicyMode>,
     followed: &mut Followed,
     session: &FactsSession,
+    runner: &Runner,
 ) -> T {
     loop {
         tokio::select! {
             Some(told) = told.recv() => match told {
                 Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
                 Told::Confirmed(kind, at) => _ = followed.0.insert(kind, at),
-                Told::Interrupted(kind) => followed.interrupt(kind),
+                Told::Interrupted(kind) => {
+                    followed.interrupt(kind);
+                    // The caches' watches may hang too, and kube's watcher would not say so.
+                    runner.relist();
+                }
                 Told::Forbidden(kind) => _ = followed.0.remove(kind),
             },
             Ok(()) = mode.changed() => {}

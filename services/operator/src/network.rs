@@ -17,12 +17,13 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::PostParams;
 use kube::{Api, Resource};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
-use crate::{certificates, chain, subnets};
+use crate::runner::Runner;
+use crate::{certificates, subnets};
 pub use plan::recorded_scheduling;
 use plan::{Choice, Data, Values};
 pub use policy_mode::PolicyMode;
@@ -32,7 +33,7 @@ pub const RECORD: &str = "berth-node";
 const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
 /// The first pod waits for the record.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const TASK: &str = "write the network configuration for nodes";
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
 
 /// Keeps the record.
@@ -84,31 +85,19 @@ impl Network {
     }
 
     /// Returns when the kind of network is decided. Needs no lease: in an upgrade, an older operator may still hold it.
-    pub async fn begin(&mut self) {
-        loop {
-            self.try_update().await;
-            if self.is_decided {
-                return;
-            }
-            sleep(BEGIN_EVERY).await;
-        }
+    pub async fn begin(&mut self, runner: &Runner) {
+        let task = runner.task(TASK).every(BEGIN_EVERY);
+        task.until(async || match self.update().await {
+            Err(trouble) if !self.is_decided => Err(trouble),
+            // The leader reports values that cannot be used.
+            _ => Ok(true),
+        })
+        .await;
     }
 
     /// Follows the chart's values and the Service CIDRs.
-    pub async fn keep(&mut self) -> Infallible {
-        loop {
-            self.try_update().await;
-            sleep(LOOK_EVERY).await;
-        }
-    }
-
-    async fn try_update(&mut self) {
-        if let Err(trouble) = self.update().await {
-            warn!(
-                reason = chain(&trouble),
-                "cannot write the nodes' network configuration; trying again"
-            );
-        }
+    pub async fn keep(&mut self, runner: &Runner) -> Infallible {
+        runner.task(TASK).run(async || self.update().await).await
     }
 
     async fn update(&mut self) -> Result<(), Trouble> {

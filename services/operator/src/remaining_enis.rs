@@ -11,12 +11,12 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, ResourceExt};
 use serde_json::json;
-use tokio::time::sleep;
 
 use crate::arguments::Arguments;
 use crate::failure::within;
+use crate::runner::{Runner, TaskError};
 use crate::subnets::NOTE;
-use crate::{Error, chain, cluster};
+use crate::{Error, cluster};
 
 /// Set by the operator on the ConfigMap berth-cluster: whether Berth has ENIs, for the warning of `helm uninstall`.
 const HAS_ENIS: &str = "berth.io/has-enis";
@@ -30,35 +30,25 @@ pub(crate) async fn keep_note(
     kubernetes: &kube::Client,
     namespace: &str,
     berth: &Client,
+    runner: &Runner,
 ) -> Infallible {
     let notes = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     let mut noted = None;
-    loop {
-        if let Some(has_enis) = has_enis(berth).await
-            && noted != Some(has_enis)
-        {
-            let patch = Patch::Merge(
-                json!({"metadata": {"annotations": {HAS_ENIS: has_enis.to_string()}}}),
-            );
-            let written = within(notes.patch(NOTE, &PatchParams::default(), &patch)).await;
-            noted = written.is_ok().then_some(has_enis);
-            if let Err(failure) = written {
-                tracing::warn!(
-                    reason = chain(&failure),
-                    "cannot note whether Berth has ENIs; trying again"
-                );
-            }
+    let task = runner.task("note whether Berth has ENIs").every(INTERVAL);
+    task.run(async || -> Result<(), TaskError> {
+        let first = ListEnisRequest {
+            page_size: 1,
+            ..ListEnisRequest::default()
+        };
+        let has_enis = !berth.list_enis(first).await?.enis.is_empty();
+        if noted.take() != Some(has_enis) {
+            let patch = json!({"metadata": {"annotations": {HAS_ENIS: has_enis.to_string()}}});
+            within(notes.patch(NOTE, &PatchParams::default(), &Patch::Merge(patch))).await?;
         }
-        sleep(INTERVAL).await;
-    }
-}
-
-async fn has_enis(berth: &Client) -> Option<bool> {
-    let first = ListEnisRequest {
-        page_size: 1,
-        ..ListEnisRequest::default()
-    };
-    Some(!berth.list_enis(first).await.ok()?.enis.is_empty())
+        noted = Some(has_enis);
+        Ok(())
+    })
+    .await
 }
 
 /// A note that cannot be read gives a warning too, and does not fail the uninstall.

@@ -11,12 +11,11 @@ use tracing::info;
 use crate::arguments::Arguments;
 use crate::certificates::Certificates;
 use crate::feed::Feed;
-use crate::health::Health;
 use crate::lease::Candidate;
 use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
+use crate::runner::Runner;
 use crate::scheduling::Scheduling;
-use crate::servers::Volumes;
 use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets};
 
 /// As the servers name the source of facts.
@@ -25,17 +24,19 @@ const SOURCE: &str = "operator";
 /// Runs until it is stopped by a signal, which is no error. Needs a tokio runtime of one thread that is dropped right
 /// after: a stream that is cut tells the servers to wait for another operator, one that is closed tells them not to.
 pub async fn run(arguments: &Arguments) -> Result<(), Error> {
-    let health = Health::new();
+    let runner = Runner::new();
     if let Some(address) = arguments.listen {
-        let address = health.serve(address).await?;
+        let address = runner.health.serve(address).await?;
         info!(%address, "serving /metrics and /healthz");
     }
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
-    let scheduling = Scheduling::new(arguments, &kubernetes);
+    let scheduling = Scheduling::new(arguments, &kubernetes, &runner);
+    // A standby needs the servers' addresses too, for the admission webhook.
+    let mirror = servers::mirror(arguments, Some(&arguments.lease.lease_namespace), |_| {});
     tokio::select! {
-        ended = compete(arguments, &kubernetes, &health, &scheduling) => ended?,
+        ended = compete(arguments, &kubernetes, &runner, &scheduling) => ended?,
         never = scheduling.admit_pods() => match never {},
-        never = mirror_hosts(arguments) => match never {},
+        never = mirror, if arguments.chart.servers.is_some() => match never {},
     }
     scheduling.linger().await;
     Ok(())
@@ -45,20 +46,26 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
 async fn compete(
     arguments: &Arguments,
     kubernetes: &kube::Client,
-    health: &Health,
+    runner: &Runner,
     scheduling: &Scheduling<'_>,
 ) -> Result<(), Error> {
-    let way = match arguments.authority_for {
-        None => Way::Open(client(arguments)?),
-        Some(replicas) => Way::Certified(Box::new(Certificates::new(
+    let namespace = &arguments.lease.lease_namespace;
+    let certificates = match arguments.authority_for {
+        None => None,
+        Some(replicas) => Some(Certificates::new(
             kubernetes,
-            &arguments.lease.lease_namespace,
+            namespace,
             replicas,
             arguments.authority_secrets.clone(),
             arguments.clients.clone(),
             arguments.berth.own_files("--authority-for")?,
-        ))),
+        )),
     };
+    // Wrong options end a standby too, unless its client must wait for certificates.
+    let berth = certificates
+        .is_none()
+        .then(|| client(arguments))
+        .transpose()?;
     let options = arguments.lease.options();
     info!(
         identity = options.identity,
@@ -68,13 +75,12 @@ async fn compete(
     let mut candidate = Candidate::new(kubernetes, options);
     let mut stopped = std::pin::pin!(stopped()?);
 
-    let namespace = &arguments.lease.lease_namespace;
     let source = arguments.chart.network.as_deref();
     let (set_mode, mode) = watch::channel(PolicyMode::reported(arguments.network_policy));
     let mut network = source.map(|source| Network::new(kubernetes, namespace, source, set_mode));
     let win = async {
         if let Some(network) = &mut network {
-            network.begin().await;
+            network.begin(runner).await;
         }
         candidate.win().await
     };
@@ -83,23 +89,33 @@ async fn compete(
         () = &mut stopped => return Ok(()),
     };
     info!(token, "acquired the Lease; this operator now leads");
-    health.leads();
+    runner.health.leads();
     let source = FactsSource::new(&arguments.cluster, SOURCE).fenced(token);
-    let mut feed = Feed::start(kubernetes, health, mode, candidate.restores(), arguments);
+    let mut feed = Feed::start(kubernetes, runner, mode, candidate.restores(), arguments);
     let objects = feed.objects();
     let synced = feed.synced();
+    let restores = candidate.restores();
+    let tasks_with_berth = async {
+        if let Some(certificates) = &certificates {
+            certificates.begin(runner).await;
+        }
+        let berth = &berth.map_or_else(|| client(arguments), Ok)?;
+        tokio::select! {
+            blind = feed.run(source, berth) => Err(blind),
+            never = optional(certificates.as_ref().map(|all| all.run(runner))) => match never {},
+            never = scheduling.publish_resources(berth, objects) => match never {},
+            never = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => match never {},
+            never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},
+        }
+    };
+    let relist = relist_after(candidate.restores(), runner);
     let ended = tokio::select! {
         lost = candidate.hold(token) => Err(lost),
-        blind = lead(arguments, way, async |berth| tokio::select! {
-            blind = feed.run(source, berth) => blind,
-            never = scheduling.publish_resources(berth, objects) => match never {},
-            never = keep_members(arguments, kubernetes, berth) => match never {},
-            never = configure(arguments, kubernetes, berth, synced) => match never {},
-        }) => Err(blind),
-        never = make_volumes(arguments, kubernetes) => match never {},
-        never = keep_servers(arguments, kubernetes) => match never {},
-        never = data_path::delete_leftovers(arguments, kubernetes) => match never {},
-        never = keep_network(network) => match never {},
+        ended = Box::pin(tasks_with_berth) => ended,
+        never = Box::pin(servers::run(arguments, kubernetes, runner)) => match never {},
+        never = data_path::delete_leftovers(arguments, kubernetes, runner) => match never {},
+        never = optional(network.as_mut().map(|network| network.keep(runner))) => match never {},
+        never = relist => match never {},
         () = &mut stopped => Ok(()),
     };
     match ended {
@@ -118,133 +134,46 @@ async fn compete(
     }
 }
 
-/// How Berth will be reached.
-enum Way {
-    Open(Client),
-    /// Once we have made certificates.
-    Certified(Box<Certificates>),
-}
-
-/// Works for as long as it can, and looks after certificates beside that.
-async fn lead(arguments: &Arguments, way: Way, work: impl AsyncFnOnce(&Client) -> Error) -> Error {
-    let certificates = match way {
-        Way::Open(berth) => return work(&berth).await,
-        Way::Certified(certificates) => certificates,
-    };
-    certificates.begin().await;
-    let berth = match client(arguments) {
-        Ok(berth) => berth,
-        Err(error) => return error,
-    };
-    tokio::select! {
-        ended = work(&berth) => ended,
-        never = certificates.run() => match never {},
-    }
-}
-
+/// Applies the chart's subnets and pools, and all configuration objects.
 async fn configure(
     arguments: &Arguments,
     kubernetes: &kube::Client,
     berth: &Client,
+    runner: &Runner,
     synced: impl Future,
 ) -> Infallible {
     let namespace = &arguments.lease.lease_namespace;
     let objects = async {
         synced.await;
-        resources::run(arguments, kubernetes, berth).await
+        resources::run(arguments, kubernetes, berth, runner).await
     };
-    match &arguments.chart.subnets {
-        Some(file) => {
-            subnets::begin(kubernetes, namespace, berth).await;
-            tokio::select! {
-                never = objects => never,
-                // After the note, with which an empty server joins and begins no cluster.
-                never = move_servers(arguments, kubernetes, berth) => never,
-                never = subnets::keep(kubernetes, berth, Kind::VSWITCH, file) => never,
-                never = keep_pools(arguments, kubernetes, berth) => never,
-            }
-        }
-        None if arguments.objects.enabled => objects.await,
-        None => pending().await,
-    }
-}
-
-async fn keep_pools(
-    arguments: &Arguments,
-    kubernetes: &kube::Client,
-    berth: &Client,
-) -> Infallible {
-    let Some(file) = &arguments.chart.pools else {
-        return pending().await;
+    let Some(file) = &arguments.chart.subnets else {
+        return optional(arguments.objects.enabled.then_some(objects)).await;
     };
+    subnets::begin(kubernetes, namespace, berth, runner).await;
+    let pools = arguments.chart.pools.as_ref();
+    let keep_pools =
+        pools.map(|file| subnets::keep(kubernetes, berth, runner, Kind::NODE_POOL, file));
     tokio::select! {
-        never = subnets::keep(kubernetes, berth, Kind::NODE_POOL, file) => never,
-        never = remaining_enis::keep_note(kubernetes, &arguments.lease.lease_namespace, berth) => never,
+        never = objects => never,
+        never = subnets::keep(kubernetes, berth, runner, Kind::VSWITCH, file) => never,
+        never = optional(keep_pools) => never,
+        never = remaining_enis::keep_note(kubernetes, namespace, berth, runner), if pools.is_some() => never,
     }
 }
 
-/// Also on standby, where the admission webhook asks the servers.
-async fn mirror_hosts(arguments: &Arguments) -> Infallible {
-    match arguments.chart.servers {
-        Some(_) => servers::mirror(arguments, Some(&arguments.lease.lease_namespace)).await,
-        None => pending().await,
+/// After a restore of etcd, the caches' watches would skip changes without an error.
+async fn relist_after(mut restores: watch::Receiver<()>, runner: &Runner) -> Infallible {
+    while restores.changed().await.is_ok() {
+        runner.relist();
     }
+    pending().await
 }
 
-async fn keep_servers(arguments: &Arguments, kubernetes: &kube::Client) -> Infallible {
-    let Some(selector) = &arguments.chart.servers else {
-        return pending().await;
-    };
-    let namespace = &arguments.lease.lease_namespace;
-    let publisher = servers::Publisher::new(kubernetes, namespace, selector)
-        .with_collector(arguments.chart.collector_service.as_deref());
-    tokio::select! {
-        never = publisher.run() => never,
-        never = servers::Rollout::new(kubernetes, namespace, selector).run() => never,
-    }
-}
-
-async fn keep_members(
-    arguments: &Arguments,
-    kubernetes: &kube::Client,
-    berth: &Client,
-) -> Infallible {
-    let Some(selector) = &arguments.chart.servers else {
-        return pending().await;
-    };
-    let namespace = &arguments.lease.lease_namespace;
-    servers::Membership::new(kubernetes, namespace, selector)
-        .run(berth)
-        .await
-}
-
-async fn move_servers(
-    arguments: &Arguments,
-    kubernetes: &kube::Client,
-    berth: &Client,
-) -> Infallible {
-    let namespace = &arguments.lease.lease_namespace;
-    match &arguments.chart.servers {
-        Some(selector) => {
-            servers::Mover::new(kubernetes, namespace, selector)
-                .run(berth)
-                .await
-        }
-        None => pending().await,
-    }
-}
-
-async fn keep_network(network: Option<Network>) -> Infallible {
-    match network {
-        Some(mut network) => network.keep().await,
-        None => pending().await,
-    }
-}
-
-async fn make_volumes(arguments: &Arguments, kubernetes: &kube::Client) -> Infallible {
-    let namespace = &arguments.lease.lease_namespace;
-    match &arguments.chart.volumes {
-        Some(folder) => Volumes::new(kubernetes, namespace, folder).run().await,
+/// Runs a task that the flags may have left out.
+async fn optional(task: Option<impl Future<Output = Infallible>>) -> Infallible {
+    match task {
+        Some(task) => task.await,
         None => pending().await,
     }
 }

@@ -18,16 +18,15 @@ use kube::Api;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::warn;
 
 use crate::arguments::Arguments;
 use crate::failure::{Failure, within};
 use crate::known::Directory;
-use crate::{chain, network};
+use crate::network;
+use crate::runner::{Runner, TaskError};
 use webhook::Webhook;
 
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// A Service sends requests to a pod for a moment after it was told to stop.
 const LINGER: Duration = Duration::from_secs(2);
 
@@ -42,15 +41,17 @@ struct Settings {
 pub struct Scheduling<'a> {
     arguments: &'a Arguments,
     kubernetes: &'a kube::Client,
+    runner: &'a Runner,
     /// None until the record was read.
     settings: watch::Sender<Option<Settings>>,
 }
 
 impl<'a> Scheduling<'a> {
-    pub fn new(arguments: &'a Arguments, kubernetes: &'a kube::Client) -> Self {
+    pub fn new(arguments: &'a Arguments, kubernetes: &'a kube::Client, runner: &'a Runner) -> Self {
         Self {
             arguments,
             kubernetes,
+            runner,
             settings: watch::Sender::new(None),
         }
     }
@@ -61,24 +62,22 @@ impl<'a> Scheduling<'a> {
             return pending().await;
         };
         let mut webhook = Webhook::new(self.arguments, self.kubernetes, address);
-        loop {
-            if let Err(error) = self.update(&mut webhook).await {
-                warn!(
-                    reason = chain(&*error),
-                    "cannot set up the admission webhook, so pods may be placed on nodes that cannot serve them; trying again"
-                );
-            }
-            let has_begun = self.settings.borrow().is_some();
-            sleep(if has_begun { LOOK_EVERY } else { BEGIN_EVERY }).await;
-        }
+        let task = || self.runner.task("set up the admission webhook");
+        let begin = async || {
+            let updated = self.update(&mut webhook).await;
+            updated.map(|()| self.settings.borrow().is_some())
+        };
+        task().every(BEGIN_EVERY).until(begin).await;
+        task().run(async || self.update(&mut webhook).await).await
     }
 
-    async fn update(&self, webhook: &mut Webhook<'_>) -> Result<(), webhook::Error> {
+    async fn update(&self, webhook: &mut Webhook<'_>) -> Result<(), TaskError> {
         if let Some(settings) = self.read_record().await? {
             self.settings.send_replace(Some(settings));
         }
         if self.is_on() {
-            webhook.keep(self.settings.subscribe()).await?;
+            let kept = webhook.keep(self.settings.subscribe()).await;
+            kept.map_err(|error| error as TaskError)?;
         }
         Ok(())
     }
@@ -118,7 +117,9 @@ impl<'a> Scheduling<'a> {
             return pending().await;
         }
         let publisher = nodes::Publisher::new(self.kubernetes, &self.arguments.cluster, objects);
-        publisher.run(berth, self.settings.subscribe()).await
+        publisher
+            .run(berth, self.runner, self.settings.subscribe())
+            .await
     }
 
     /// Goes on answering for a moment. A drain stops the operator just when the node's other pods are created again.

@@ -16,12 +16,10 @@ use kube::core::DynamicObject;
 use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::sleep;
-use tracing::warn;
 
-use crate::chain;
 use crate::failure::{CONFLICT, Failure, within};
 use crate::resources::{Kind, Resources, is_announced, is_paused};
+use crate::runner::Runner;
 
 /// The servers' starts read it.
 pub const NOTE: &str = "berth-cluster";
@@ -56,15 +54,12 @@ enum Trouble {
 }
 
 /// Returns when the note is there.
-pub async fn begin(kubernetes: &kube::Client, namespace: &str, berth: &Client) {
+pub async fn begin(kubernetes: &kube::Client, namespace: &str, berth: &Client, runner: &Runner) {
     let notes = Api::namespaced(kubernetes.clone(), namespace);
-    while let Err(trouble) = note(&notes, berth).await {
-        warn!(
-            reason = chain(&trouble),
-            "cannot confirm yet that Berth's servers have formed a cluster; trying again"
-        );
-        sleep(BEGIN_EVERY).await;
-    }
+    let task = runner.task("confirm that the servers have formed a cluster");
+    task.every(BEGIN_EVERY)
+        .until(async || note(&notes, berth).await.map(|()| true))
+        .await;
 }
 
 async fn note(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
@@ -96,19 +91,15 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
 pub async fn keep(
     kubernetes: &kube::Client,
     berth: &Client,
+    runner: &Runner,
     kind: Kind,
     file: &Path,
 ) -> Infallible {
     let objects = Resources::new(kubernetes, kind);
-    loop {
-        if let Err(trouble) = apply(&objects, berth, kind, file).await {
-            warn!(
-                reason = chain(&trouble),
-                "cannot apply the chart's {} objects; trying again", kind.name
-            );
-        }
-        sleep(LOOK_EVERY).await;
-    }
+    let task = runner.task(format!("create {} objects from the Helm values", kind.name));
+    task.every(LOOK_EVERY)
+        .run(async || apply(&objects, berth, kind, file).await)
+        .await
 }
 
 async fn apply(

@@ -4,7 +4,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::authority::{Authority, Standing, Subject, standing_by_dates};
@@ -12,16 +12,14 @@ use super::clients::Clients;
 use super::secrets::{Authorities, Data, Secrets, identity, keep, set};
 use super::signer::Signer;
 use super::trouble::Trouble;
+use crate::clock;
 use crate::files::OwnFiles;
-use crate::pauses::Pauses;
-use crate::{chain, clock};
+use crate::runner::Runner;
 
 /// Of the replicas' and our own. Two thirds pass before there are new ones.
 const LIVES: Duration = Duration::from_secs(90 * 24 * 3_600);
 /// What somebody deletes is missed by no running program.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
-/// At the authorities: a stolen one is to be replaced quickly.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Every replica's certificate also has these names, for callers on its own machine.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// What the servers' history calls us.
@@ -68,16 +66,10 @@ impl Certificates {
     }
 
     /// Until we have a certificate ourselves.
-    pub async fn begin(&self) {
-        let mut pauses = Pauses::new();
-        while let Err(trouble) = self.get_own().await {
-            let trouble = chain(&trouble);
-            warn!(
-                trouble,
-                "cannot issue the operator's own certificate yet; trying again"
-            );
-            sleep(pauses.after(Duration::ZERO)).await;
-        }
+    pub async fn begin(&self, runner: &Runner) {
+        let task = runner.task("issue its own certificate");
+        task.until(async || self.get_own().await.map(|()| true))
+            .await;
     }
 
     async fn get_own(&self) -> Result<(), Trouble> {
@@ -87,31 +79,12 @@ impl Certificates {
     }
 
     /// Keeps everything as new as it should be, and signs what is asked for.
-    pub async fn run(&self) -> Infallible {
+    pub async fn run(&self, runner: &Runner) -> Infallible {
+        let mut published = None;
+        let task = runner.task("check and renew certificates");
         tokio::select! {
-            never = self.tend() => never,
-            never = self.signer.run(&self.secrets) => never,
-        }
-    }
-
-    async fn tend(&self) -> Infallible {
-        let (mut pauses, mut published) = (Pauses::new(), None);
-        loop {
-            let began = Instant::now();
-            match self.look(&mut published).await {
-                Ok(()) => {
-                    pauses.reset();
-                    sleep(LOOK_EVERY).await;
-                }
-                Err(trouble) => {
-                    let trouble = chain(&trouble);
-                    warn!(
-                        trouble,
-                        "cannot check and renew Berth's certificates; trying again"
-                    );
-                    sleep(pauses.after(began.elapsed())).await;
-                }
-            }
+            never = task.run(async || self.look(&mut published).await) => never,
+            never = self.signer.run(&self.secrets, runner) => never,
         }
     }
 

@@ -3,31 +3,28 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use futures::TryStreamExt;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
-use kube::api::{ListParams, PostParams, WatchParams};
-use kube::core::WatchEvent;
+use kube::api::PostParams;
+use kube::runtime::watcher::Config;
 use kube::{Api, ResourceExt};
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tracing::info;
 
 use super::clients::Clients;
 use super::secrets::Secrets;
 use super::trouble::Trouble;
 use super::verdict::{Order, Refusal, SIGNER, Verdict, has, verdict};
-use crate::chain;
+use crate::cache::Cache;
 use crate::events::warning;
-use crate::failure::{Failure, within};
-use crate::pauses::Pauses;
+use crate::failure::{FORBIDDEN, Failure, within};
+use crate::runner::Runner;
 
-/// Then everything is looked at anew, which also shows that the server lives.
-const WATCH_SECONDS: u32 = 240;
-const SILENT_FOR: Duration = Duration::from_secs(WATCH_SECONDS as u64 + 10);
+/// A request whose update Kubernetes has rejected is tried again this often.
+const RETRY_EVERY: Duration = Duration::from_secs(240);
 /// Where Kubernetes keeps the events of what is in no namespace.
 const EVENTS: &str = "default";
 
@@ -53,48 +50,24 @@ impl Signer {
     }
 
     /// Answers every request, for ever.
-    pub async fn run(&self, secrets: &Secrets) -> Infallible {
-        let mut pauses = Pauses::new();
-        loop {
-            let began = Instant::now();
-            if let Err(trouble) = self.follow(secrets).await {
-                let trouble = chain(&trouble);
-                warn!(
-                    trouble,
-                    "cannot process CertificateSigningRequests; trying again"
-                );
+    pub async fn run(&self, secrets: &Secrets, runner: &Runner) -> Infallible {
+        let ours = Config::default().fields(&format!("spec.signerName={SIGNER}"));
+        let requests = Cache::start(runner, self.requests.clone(), ours, |_| {});
+        let round = async || {
+            // One request's failure must not hold up the others.
+            let mut outcome = Ok(());
+            for request in requests.list().await? {
+                outcome = outcome.and(self.answer(request, secrets).await);
             }
-            sleep(pauses.after(began.elapsed())).await;
-        }
-    }
-
-    async fn follow(&self, secrets: &Secrets) -> Result<(), Trouble> {
-        let ours = format!("spec.signerName={SIGNER}");
-        let list = within(self.requests.list(&ListParams::default().fields(&ours))).await?;
-        for request in list.items {
-            self.answer(request, secrets).await?;
-        }
-        let parameters = WatchParams::default().fields(&ours).timeout(WATCH_SECONDS);
-        let version = list.metadata.resource_version.unwrap_or_default();
-        let changes = within(self.requests.watch(&parameters, &version)).await?;
-        let mut changes = std::pin::pin!(changes);
-        let mut next = async || {
-            let next = timeout(SILENT_FOR, changes.try_next()).await;
-            Ok::<_, Failure>(next??)
+            outcome
         };
-        while let Some(change) = next().await? {
-            match change {
-                WatchEvent::Added(request) | WatchEvent::Modified(request) => {
-                    self.answer(request, secrets).await?;
-                }
-                WatchEvent::Error(status) => return Err(Failure::Refused(status).into()),
-                WatchEvent::Deleted(_) | WatchEvent::Bookmark(_) => {}
-            }
-        }
-        Ok(())
+        let task = runner.task("answer CertificateSigningRequests");
+        task.on(requests.changes())
+            .every(RETRY_EVERY)
+            .run(round)
+            .await
     }
 
-    /// What Kubernetes refuses of one request must not hold up the others.
     async fn answer(
         &self,
         request: CertificateSigningRequest,
@@ -108,7 +81,9 @@ impl Signer {
             Verdict::Refuse(refusal) => self.refuse(request, &refusal).await,
         };
         match answered {
-            Err(Trouble::Kubernetes(Failure::Refused(status))) if status.code < 500 => {
+            Err(Trouble::Kubernetes(Failure::Refused(status)))
+                if status.code < 500 && status.code != FORBIDDEN =>
+            {
                 // Somebody else changed or deleted it: the watch shows that, if there is anything left to do.
                 let reason = status.message;
                 info!(

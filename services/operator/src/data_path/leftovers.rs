@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::batch::v1::Job;
@@ -11,34 +10,28 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, ClusterRoleBinding, Role, RoleBind
 use kube::api::{DeleteParams, ListParams, Preconditions};
 use kube::core::{ApiResource, DynamicObject};
 use kube::{Api, Client, ResourceExt};
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
 use super::cleanup::NAME as CLEANUP;
 use super::wait::unready;
 use crate::arguments::Arguments;
-use crate::chain;
 use crate::failure::{Failure, within};
+use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
-const TRY_EVERY: Duration = Duration::from_secs(5);
 
 /// Deletes the leftover hooks in all namespaces, if the chart has installed this operator.
-pub async fn delete_leftovers(arguments: &Arguments, kubernetes: &Client) -> Infallible {
+pub(crate) async fn delete_leftovers(
+    arguments: &Arguments,
+    kubernetes: &Client,
+    runner: &Runner,
+) -> Infallible {
     if arguments.chart.servers.is_none() {
         return pending().await;
     }
-    loop {
-        match try_delete(kubernetes, &arguments.lease.lease_namespace).await {
-            Ok(true) => break,
-            Ok(false) => {}
-            Err(failure) => warn!(
-                failure = chain(&failure),
-                "cannot look for or delete an earlier uninstall's hooks; trying again"
-            ),
-        }
-        sleep(TRY_EVERY).await;
-    }
+    let task = runner.task("delete the hooks of an earlier uninstall");
+    task.until(async || try_delete(kubernetes, &arguments.lease.lease_namespace).await)
+        .await;
     info!("no hook of an earlier uninstall is left");
     pending().await
 }

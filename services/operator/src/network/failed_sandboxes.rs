@@ -1,6 +1,7 @@
 //! Passes on the kubelets' events about sandboxes that got no network. Only they show the failures of all plugins of a conflist.
 //!
 //! The API server has no cache of events, so this keeps one long watch, where a `Follower` would open one every few seconds.
+//! A `Cache` would need the right to list all events.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -13,24 +14,38 @@ use k8s_openapi::api::core::v1::Event;
 use kube::api::{WatchEvent, WatchParams};
 use kube::{Api, ResourceExt};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
-use tracing::warn;
+use tokio::time::sleep;
 
+use crate::failure::Failure;
 use crate::follower::Told;
+use crate::runner::Runner;
 
 /// The API server ends a watch a little earlier.
 const ENDED_WITHIN: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Reports the last failure of each pod, for ever.
-pub async fn report(kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) -> Infallible {
+pub async fn report(
+    kubernetes: &kube::Client,
+    runner: &Runner,
+    tell: &mpsc::Sender<Told>,
+) -> Infallible {
     let events = Api::all(kubernetes.clone());
     let mut before = BTreeSet::new();
+    let mut task = runner.task("watch events for pods that get no network");
     loop {
         let mut seen = BTreeSet::new();
-        if let Ok(Err(reason)) = timeout(ENDED_WITHIN, watch(&events, tell, &mut seen)).await {
-            warn!(%reason, "cannot watch events, so `berthctl check` misses pods that get no network; trying again");
-        }
+        // A refusal comes at once, so a watch that outlasts the pause works.
+        let time_limit = async {
+            sleep(PAUSE).await;
+            task.record(Ok::<_, Failure>(()));
+            sleep(ENDED_WITHIN - PAUSE).await;
+        };
+        let outcome = tokio::select! {
+            outcome = watch(&events, tell, &mut seen) => outcome,
+            () = time_limit => Ok(()),
+        };
+        task.record(outcome.map_err(Failure::from));
         let gone = before
             .difference(&seen)
             .map(|(namespace, uid)| fact(namespace, uid, None));

@@ -13,19 +13,17 @@ use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use tracing::warn;
 
 use super::Settings;
 use super::mutation::ZONE_LABEL;
-use crate::chain;
 use crate::events::{self, Events};
 use crate::failure::{Failure, NOT_FOUND, within};
 use crate::known::Directory;
 use crate::objects::Quantities;
+use crate::runner::{Runner, TaskError};
 
 /// The pause is ten times the servers' answer, within these bounds, so that a large cluster does not keep them busy.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-const WARN_AFTER: Duration = Duration::from_secs(30);
 /// In one round. Further numbers would be outdated before they are written.
 const PATCHES_MAX: usize = 200;
 const PATCHES_AT_ONCE: usize = 16;
@@ -60,9 +58,10 @@ impl Publisher {
     pub async fn run(
         mut self,
         berth: &Client,
+        runner: &Runner,
         settings: watch::Receiver<Option<Settings>>,
     ) -> Infallible {
-        let mut quiet_since = Instant::now();
+        let mut task = runner.task("update the extended resources of Nodes");
         loop {
             sleep(self.pause).await;
             let settings = settings.borrow().clone();
@@ -70,23 +69,11 @@ impl Publisher {
             else {
                 continue;
             };
-            match self.update(berth, settings).await {
-                Err(_) if quiet_since.elapsed() < WARN_AFTER => continue,
-                Err(error) => warn!(
-                    reason = chain(&*error),
-                    "cannot update the nodes' extended resources, so the scheduler uses old numbers; trying again"
-                ),
-                Ok(()) => {}
-            }
-            quiet_since = Instant::now();
+            task.record(self.update(berth, settings).await);
         }
     }
 
-    async fn update(
-        &mut self,
-        berth: &Client,
-        settings: Settings,
-    ) -> Result<(), Box<dyn std::error::Error>> {
+    async fn update(&mut self, berth: &Client, settings: Settings) -> Result<(), TaskError> {
         let request = ListNodeResourcesRequest {
             network: Some(settings.network),
             switched_off: !settings.is_on,
@@ -108,7 +95,7 @@ impl Publisher {
         let patched = self.patch(&answer.nodes).await;
         if !answer.troubles.is_empty() && self.events_due <= Instant::now() {
             self.events_due = Instant::now() + events::LOOK_EVERY;
-            self.events.write(answer.troubles).await;
+            self.events.write(answer.troubles).await?;
         }
         Ok(patched?)
     }
