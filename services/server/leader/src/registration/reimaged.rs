@@ -8,8 +8,8 @@
 use super::{Opening, Registration};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeUid};
-use berth_domain::id::{BootId, NodeName, NodeUid};
-use berth_domain::row::{Allocation, Node};
+use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
+use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
 use berth_domain::version::OVERLAY;
 use berthd_facts::{Lookup, NodePlace};
 use berthd_replica::failure::Failure;
@@ -21,6 +21,12 @@ struct Remains {
     /// After a restore, the ledger does not know all that runs there.
     is_recovering: bool,
     allocations: Vec<Arc<Allocation>>,
+}
+
+/// Whether a new cluster has not heard the old machine. The unknown nodes keep its recovery open until the new one has registered.
+fn is_awaited(ledger: &Ledger, node: NodeId) -> bool {
+    let recovery = ledger.recovery().filter(|row| !row.kind.is_in_place());
+    recovery.is_some_and(|row| row.waiting.contains(&node) && row.waiting.contains(&UNKNOWN_NODES))
 }
 
 /// The uid of the Node, if Kubernetes hears this boot under it.
@@ -54,9 +60,11 @@ impl Registration {
             return Ok(false);
         }
         let id = node.id;
+        let has_waited = self.sessions.served_ms() >= Some(self.sessions.times().ttl_ms);
         let remains = self.reads.read(move |ledger| Remains {
             is_silent: ledger.open_session(id).is_none(),
-            is_recovering: ledger.is_recovering() || ledger.strays().any(|row| row.node == id),
+            is_recovering: ledger.is_recovering() && !(has_waited && is_awaited(ledger, id))
+                || ledger.strays().any(|row| row.node == id),
             allocations: ledger.node_allocations(id).cloned().collect(),
         });
         match remains.await?.obstacle(|row| self.has_left(row)) {
