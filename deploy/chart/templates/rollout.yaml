@@ -24,7 +24,7 @@ spec:
       matchLabels:
         {{- include "berth.labels" "server" | nindent 8 }}
       matchExpressions:
-        - {key: berth.io/no-redundancy, operator: DoesNotExist}
+        - {key: berth.io/no-redundancy, operator: NotIn, values: ["true"]}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:
