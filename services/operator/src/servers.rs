@@ -14,6 +14,7 @@ mod record;
 mod rollout;
 mod scale;
 mod snapshot;
+mod steps;
 mod volumes;
 mod votes;
 

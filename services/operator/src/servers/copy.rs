@@ -58,6 +58,13 @@ impl Manifest {
         value(&self.0, PROBLEM)
     }
 
+    fn set_problem(&mut self, problem: &str) {
+        self.0
+            .data
+            .get_or_insert_default()
+            .insert(PROBLEM.to_owned(), problem.to_owned());
+    }
+
     fn free_slot(&self) -> &'static str {
         let used = Vec::from_iter(
             [CURRENT, PREVIOUS]
@@ -97,6 +104,8 @@ struct Keeper<'a> {
     /// The ConfigMap's version at that time.
     version: Option<String>,
     verified_at: Instant,
+    /// Since when every write of a new copy has failed.
+    unstored_since: Option<Instant>,
 }
 
 pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
@@ -106,6 +115,7 @@ pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
         checked_revision: 0,
         version: None,
         verified_at: Instant::now(),
+        unstored_since: None,
     };
     let mut worked_at = Instant::now();
     let task = runner
@@ -165,6 +175,7 @@ impl Keeper<'_> {
             ));
         }
         let before = manifest.0.clone();
+        let mut stored = Ok(());
         let is_too_large = parts
             .iter()
             .any(|part| part.values().map(|bytes| bytes.0.len()).sum::<usize>() > SECRET_BYTES_MAX);
@@ -174,17 +185,24 @@ impl Keeper<'_> {
             } else {
                 IS_BEHIND
             };
-            manifest
-                .0
-                .data
-                .get_or_insert_default()
-                .insert(PROBLEM.to_owned(), problem.to_owned());
+            manifest.set_problem(problem);
         } else if let Some(copy) = first.copy {
-            self.store(&mut manifest, copy, parts).await?;
+            stored = self.store(&mut manifest, copy, parts).await;
+        }
+        self.unstored_since = stored
+            .is_err()
+            .then(|| self.unstored_since.unwrap_or_else(Instant::now));
+        // The next operator must not take this copy for current.
+        if self
+            .unstored_since
+            .is_some_and(|since| since.elapsed() > STALE_AFTER)
+        {
+            manifest.set_problem("the operator cannot write the copy's Secrets; see its log");
         }
         if manifest.0 != before {
             manifest.0 = save(&self.apis.maps, COPY, manifest.0).await?;
         }
+        stored?;
         self.version = manifest.0.resource_version();
         self.checked_revision = if first.is_behind { 0 } else { first.revision };
         Ok(manifest.problem().to_owned())
@@ -243,4 +261,34 @@ pub async fn nodes(
     Ok(serde_json::from_slice(
         &part.remove(NODES).unwrap_or_default().0,
     )?)
+}
+
+#[cfg(test)]
+mod tests {
+    use berth_proto::v1::LedgerPosition;
+
+    use super::*;
+
+    /// Promise: no write touches the current copy, or the last one from before a rebuild.
+    #[test]
+    fn the_previous_copy_is_kept() {
+        let mut manifest = Manifest(ConfigMap::default());
+        let write = |recovered_revision| {
+            let slot = manifest.free_slot();
+            let position = Some(LedgerPosition {
+                recovered_revision,
+                ..LedgerPosition::default()
+            });
+            manifest.replace(&LedgerCopy {
+                slot: slot.to_owned(),
+                position,
+                ..LedgerCopy::default()
+            });
+            slot
+        };
+        assert_eq!(
+            [0, 0, 0, 7, 7, 7, 7].map(write),
+            ["a", "b", "a", "b", "c", "b", "c"]
+        );
+    }
 }

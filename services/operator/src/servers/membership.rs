@@ -4,29 +4,31 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
-use berth_proto::v1::{Change, ListMembersResponse, PromoteMemberRequest, RemoveMemberRequest};
+use berth_proto::v1::ListMembersResponse;
 use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::ResourceExt;
 use kube::api::{Patch, PatchParams};
 use kube::runtime::watcher::Config;
-use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::apis::{Apis, delete};
-use super::plan::{ClusterState, Server, first_server, intruder};
-use super::rebuild::Rebuilder;
+use super::plan::{ClusterState, Server, first_server, in_a_voters_way, intruder};
+use super::rebuild::{Rebuilder, poll};
 use super::record::{Members, Record};
-use super::snapshot::{Snapshot, Timers, named};
+use super::snapshot::{Snapshot, Timers};
 use super::votes::{Layout, Place, Step};
-use super::{GATHER, budget, follow_pods, node_of, nodes, scale};
+use super::{GATHER, budget, follow_pods, node_of, nodes, scale, steps};
 use crate::cache::Cache;
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::subnets;
 
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
+/// Longer than the scheduler's backoff, so that a waiting voter is next in its queue.
+const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
 /// The controller for the servers of one namespace.
 pub struct Membership<'a> {
@@ -90,13 +92,17 @@ impl<'a> Membership<'a> {
         else {
             return Ok(());
         };
+        // A new leader lists itself without a name until it has registered.
+        let is_whole = |list: &ListMembersResponse| {
+            list.members
+                .iter()
+                .any(|one| one.id == list.leader_id && !one.name.is_empty())
+        };
+        let list = answer.ok().and_then(Result::ok).filter(is_whole);
         self.rebuilder
-            .read_lock(&snapshot, &mut self.timers)
+            .update_lock(&snapshot, list.as_ref(), &mut self.timers)
             .await?;
-        let list = answer
-            .ok()
-            .and_then(Result::ok)
-            .filter(|list| self.rebuilder.accepts(list));
+        let list = list.filter(|list| self.rebuilder.accepts(list));
         let has_begun = self.has_begun(list.is_some()).await?;
         let record = Record::read(self.apis).await?;
         let mut members = self
@@ -118,10 +124,13 @@ impl<'a> Membership<'a> {
         }
         let step = next_step(&layout).filter(|_| may_act);
         // The record and the marks come before the step, so that neither a crash nor an eviction can come in between.
-        if let Some(Step::Remove(name)) = &step {
+        if let Some(Step::Remove(name) | Step::Discard(name)) = &step {
             members
                 .retiring
                 .extend(snapshot.server(name).and_then(|server| server.claim.uid()));
+        }
+        if list.is_some() && members.hosts != record.members().hosts {
+            poll::stamp(self.apis).await?;
         }
         if members != record.members() {
             record.write(self.apis, &members).await?;
@@ -150,13 +159,31 @@ impl<'a> Membership<'a> {
         }
         pods_kept?;
         if let Some(step) = step {
+            steps::take(
+                self.apis,
+                self.berth,
+                step,
+                &snapshot,
+                &list.unwrap_or_default(),
+            )
+            .await?;
             self.again.send_replace(());
-            return self.take(step, &snapshot, &list.unwrap_or_default()).await;
+            return Ok(());
         }
         if self.rebuilder.lock.is_none() {
-            self.report_stranded(&snapshot, &layout).await;
+            steps::report_stranded(self.apis, &snapshot, &layout).await;
         }
-        scale::follow_nodes(self.apis, &snapshot, &members).await?;
+        let is_crowded = list.is_none() && snapshot.free_nodes() == 0;
+        // A new pod may win the node again, so this is repeated.
+        if let Some(server) = in_a_voters_way(&snapshot.servers, &members).filter(|_| is_crowded)
+            && self
+                .timers
+                .lasted(&format!("{:?} is in the way", server.pod.uid()))
+                > IN_THE_WAY_FOR
+        {
+            delete(&self.apis.pods, &server.pod).await?;
+        }
+        scale::follow_nodes(self.apis, &snapshot, &members, self.rebuilder.is_manual).await?;
         let is_needed =
             members.voters.len() > 1 || layout.replicas.iter().any(|one| layout.must_stay(one));
         Ok(budget::set(
@@ -241,80 +268,21 @@ impl<'a> Membership<'a> {
                 self.again.send_replace(());
             }
         }
-        match intruder(&snapshot.servers, state.members).filter(|_| state.rebuild.is_none()) {
+        // The server that rebuilds has the only data that count.
+        let is_builder = |server: &&Server| {
+            state
+                .rebuild
+                .is_some_and(|lock| lock.order_for(server).is_some())
+        };
+        let builder = snapshot.servers.iter().find(is_builder);
+        let builder = builder.map(|server| Members {
+            voters: [server.pod.name_any()].into(),
+            ..Members::default()
+        });
+        match intruder(&snapshot.servers, builder.as_ref().unwrap_or(state.members)) {
             Some(intruder) => self.evict(intruder, &snapshot.servers).await,
             None => Ok(()),
         }
-    }
-
-    async fn report_stranded(&self, snapshot: &Snapshot, layout: &Layout) {
-        let note = "this server's node was deleted, but it can move only while the other voters are a healthy majority. Bring them back. \
-            If a majority's Nodes are deleted, see the events of the StatefulSet berth";
-        let stranded = layout
-            .replicas
-            .iter()
-            .filter(|one| one.place == Place::Deleted && one.is_tied && !one.is_scheduled);
-        for server in stranded.filter_map(|one| snapshot.server(&one.name)) {
-            self.apis
-                .report(server.pod.object_ref(&()), "ServerNotMoved", note)
-                .await;
-        }
-    }
-
-    async fn take(
-        &self,
-        step: Step,
-        snapshot: &Snapshot,
-        list: &ListMembersResponse,
-    ) -> Result<(), TaskError> {
-        let (Step::Promote(name) | Step::Remove(name) | Step::Discard(name)) = &step;
-        let server = snapshot.server(name).ok_or("the server has no pod")?;
-        // By its id, so that a late call cannot reach the next member of this name.
-        let member = named(list, name)
-            .last()
-            .map(|one| one.id.to_string())
-            .unwrap_or_default();
-        let change = |reason: &str| {
-            Some(Change {
-                reason: reason.to_owned(),
-                ..Change::default()
-            })
-        };
-        let (reason, note) = match &step {
-            Step::Promote(_) => {
-                let note = "this server takes the vote, because the only voter's node is leaving";
-                self.berth
-                    .promote_member(PromoteMemberRequest {
-                        change: change(note),
-                        member,
-                        replaces: String::new(),
-                    })
-                    .await?;
-                ("VoteMoved", note)
-            }
-            Step::Remove(_) => {
-                let note = "this server leaves the Berth cluster, because a node is leaving; it will join again when it has a usable node";
-                self.berth
-                    .remove_member(RemoveMemberRequest {
-                        change: change(note),
-                        member,
-                        force: false,
-                    })
-                    .await?;
-                ("MemberRemoved", note)
-            }
-            Step::Discard(_) => {
-                delete(&self.apis.claims, &server.claim).await?;
-                (
-                    "ServerMoved",
-                    "this server will start with a new volume on a usable node, and copy its data from the other servers",
-                )
-            }
-        };
-        self.apis
-            .report(server.pod.object_ref(&()), reason, note)
-            .await;
-        Ok(())
     }
 
     /// The choice of the first server stands for as long as its claim exists, which may hold a cluster already.

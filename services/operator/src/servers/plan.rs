@@ -13,8 +13,8 @@ use super::{is_ready, node_of};
 /// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all. It also carries
 /// the order to rebuild.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while fewer than three vote. The usual disruption budget and the rollout's guard
-/// skip them. With the value `holds-vote`, a second budget refuses their eviction.
+/// A label that the operator sets on the servers' pods while fewer than three vote. With `true`, disruption budgets and the rollout's
+/// guard skip them. With `holds-vote`, a second budget refuses their eviction.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
 /// An autoscaler would delete the only data with the node. Unlike a disruption budget, these let an administrator drain it.
 const PINS: [(&str, &str); 2] = [
@@ -125,6 +125,19 @@ pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Serv
     let taken = Vec::from_iter(owners.filter_map(Server::node));
     let mut empty = servers.iter().filter(|server| !server.has_data(members));
     empty.find(|server| server.node().is_some_and(|node| taken.contains(&node)))
+}
+
+/// A server without a vote that has a node, while a voter whose volume could follow it there has none.
+pub fn in_a_voters_way<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
+    let (voters, others): (Vec<_>, Vec<_>) = servers
+        .iter()
+        .partition(|server| members.voters.contains(&server.pod.name_any()));
+    let is_awaited = voters
+        .iter()
+        .any(|voter| is_bound(&voter.claim) && !voter.is_placed());
+    others
+        .into_iter()
+        .find(|server| is_awaited && server.is_running())
 }
 
 #[cfg(test)]

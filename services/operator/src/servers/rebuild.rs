@@ -1,60 +1,32 @@
 //! Rebuilds the cluster when a majority's data are gone for good: gathers the proof, orders one server to create a new cluster, and
 //! confirms that all nodes have reported to it.
 
+mod lock;
 pub mod poll;
 mod probe;
 mod proof;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use berth_client::Client;
-use berth_client::rebuild::{CURRENT, HOLDER, LOCK, OPERATOR, Order, PROGRESS, PROGRESS_LASTS_S};
-use berth_proto::v1::{Change, ConfirmNodeRequest, ListMembersResponse, ListNodesRequest};
+use berth_client::rebuild::CURRENT;
+use berth_proto::v1::{Change, ConfirmNodeRequest, ListNodesRequest, TakeOverRequest};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::ListParams;
 use kube::{Resource, ResourceExt};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
-use super::apis::{Apis, delete, save, value};
+use super::apis::{Apis, delete, save};
 use super::copy::{self, Manifest};
 use super::plan::Server;
-use super::record::{Host, Members};
+use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
 use super::{hosts, nodes};
 use crate::failure::{Failure, within};
 use crate::runner::TaskError;
+pub use lock::Lock;
 use proof::{DELETED_FOR, Loss};
-
-/// berthctl records its progress right after it has taken the lock.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60);
-const ORDER: &str = "order";
-
-/// The operator's rebuild, as the lock records it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Lock {
-    cluster: String,
-    copy_revision: u64,
-    /// Where the new cluster is created. No other volume ever gets this order.
-    builder: Host,
-    /// The uids of the other servers' claims. They go once the new cluster has a leader.
-    pub outdated_claims: Vec<String>,
-}
-
-impl Lock {
-    /// The text for this server's bootstrap file, if it is the one that rebuilds.
-    pub fn order_for(&self, server: &Server) -> Option<String> {
-        let order = Order {
-            cluster: self.cluster.clone(),
-            copy_revision: self.copy_revision,
-        };
-        (server.claim.uid() == self.builder.claim_uid).then(|| order.to_string())
-    }
-}
 
 enum Progress {
     Idle,
@@ -87,43 +59,6 @@ impl<'a> Rebuilder<'a> {
         }
     }
 
-    /// Also releases a lock that nobody works under any more.
-    pub async fn read_lock(
-        &mut self,
-        snapshot: &Snapshot,
-        timers: &mut Timers,
-    ) -> Result<(), Failure> {
-        self.map = self.apis.map(LOCK).await?;
-        // Earlier releases of berthctl take no lock, and only record their progress.
-        let progress = snapshot
-            .set
-            .annotations()
-            .get(PROGRESS)
-            .and_then(|text| serde_json::from_str::<Value>(text).ok());
-        let written_s = progress.and_then(|progress| progress["written_s"].as_u64());
-        let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let has_progress =
-            written_s.is_some_and(|written_s| now_s < written_s.saturating_add(PROGRESS_LASTS_S));
-        let is_abandoned = match value(&self.map, HOLDER) {
-            "" => false,
-            OPERATOR => has_progress || !self.is_enabled,
-            _ => !has_progress && timers.lasted("an unused lock") > ABANDONED_AFTER,
-        };
-        if is_abandoned {
-            delete(&self.apis.maps, &std::mem::take(&mut self.map)).await?;
-        }
-        self.lock = serde_json::from_str(value(&self.map, ORDER)).ok();
-        self.is_manual = has_progress || !["", OPERATOR].contains(&value(&self.map, HOLDER));
-        Ok(())
-    }
-
-    /// Once a rebuild is ordered, the old cluster's leader no longer counts.
-    pub fn accepts(&self, list: &ListMembersResponse) -> bool {
-        self.lock
-            .as_ref()
-            .is_none_or(|lock| lock.cluster == list.cluster_id)
-    }
-
     /// Returns whether it has taken a step.
     pub async fn reconcile(
         &self,
@@ -134,14 +69,16 @@ impl<'a> Rebuilder<'a> {
     ) -> Result<bool, TaskError> {
         let is_lost = !has_leader && !self.is_manual && Loss::of(snapshot, members).is_some();
         let builder = self.lock.as_ref().map(|lock| &lock.builder);
-        let is_building = builder.is_some_and(|host| proof::may_build(snapshot, host, timers));
+        let is_building = self.lock.as_ref().is_some_and(|lock| {
+            !lock.is_built && proof::may_build(snapshot, &lock.builder, timers)
+        });
         let progress = if is_lost && !is_building {
             self.order(snapshot, members, timers).await?
         } else {
             poll::close(self.apis).await?;
             match builder {
                 Some(_) if has_leader => self.finish(snapshot).await?,
-                Some(host) if timers.lasted("a server rebuilds") > DELETED_FOR => {
+                Some(host) if is_building && timers.lasted("a server rebuilds") > DELETED_FOR => {
                     Progress::Waiting(format!(
                         "the server on node {} has not finished, perhaps because the backup store does not answer; see its log",
                         host.node
@@ -222,6 +159,7 @@ impl<'a> Rebuilder<'a> {
                 .flatten()
                 .collect(),
             builder,
+            is_built: false,
         };
         self.take_lock(snapshot, &lock).await?;
         Ok(Progress::Made)
@@ -252,19 +190,7 @@ impl<'a> Rebuilder<'a> {
             ..self.apis.map(hosts::CONFIG_MAP).await?
         };
         save(&self.apis.maps, hosts::CONFIG_MAP, hosts).await?;
-        let data = [
-            (HOLDER.to_owned(), OPERATOR.to_owned()),
-            (ORDER.to_owned(), json!(lock).to_string()),
-        ];
-        save(
-            &self.apis.maps,
-            LOCK,
-            ConfigMap {
-                data: Some(data.into()),
-                ..self.map.clone()
-            },
-        )
-        .await?;
+        self.write_lock(lock).await?;
         let note = format!(
             "the nodes of a majority of Berth's servers were deleted, so the server on node {} creates the cluster {}; \
              `kubectl berth check` will say what was lost",
@@ -285,6 +211,16 @@ impl<'a> Rebuilder<'a> {
             .recovery
             .unwrap_or_default();
         if recovery.closed_revision > 0 {
+            // This is no drill, so a deleted Node loses its ENIs as at any other time.
+            let change = Change {
+                reason: "the original cluster's Nodes were deleted".to_owned(),
+                ..Change::default()
+            };
+            self.berth
+                .take_over(TakeOverRequest {
+                    change: Some(change),
+                })
+                .await?;
             delete(&self.apis.maps, &self.map).await?;
             return Ok(Progress::Made);
         }

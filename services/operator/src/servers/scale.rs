@@ -56,6 +56,7 @@ pub async fn follow_nodes(
     apis: &Apis,
     snapshot: &Snapshot,
     members: &Members,
+    is_being_restored: bool,
 ) -> Result<(), Failure> {
     let set = &snapshot.set;
     let Some(wanted) = wanted(set) else {
@@ -83,11 +84,7 @@ pub async fn follow_nodes(
             .max(members.min_replicas()),
     };
     // `kubectl berth restore` starts the servers one by one.
-    if set.annotations().contains_key(FOLLOWS_NODES)
-        && !set
-            .annotations()
-            .contains_key(berth_client::rebuild::PROGRESS)
-    {
+    if set.annotations().contains_key(FOLLOWS_NODES) && !is_being_restored {
         // A server between two pods may still have a claim to discard.
         let size = |current: usize| {
             counts.servers().max(if snapshot.servers.len() < current {

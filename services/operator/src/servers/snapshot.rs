@@ -22,6 +22,8 @@ use crate::failure::{Failure, within};
 const GRACE: Duration = Duration::from_secs(30);
 /// A node that takes no waiting server for so long is no spare. It may be full, or in another zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
+/// A drain of all nodes waits so long for new ones, because the history would go with the last server.
+const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
 /// A healthy member's log is at most so many entries behind.
 const LAG_MAX: u64 = 1_000;
 
@@ -237,11 +239,17 @@ impl Snapshot {
         };
         let replicas = names.into_iter().map(replica).collect();
         let has_free_node = self.free_nodes() > 0 && scale::wanted(&self.set) != Some(1);
+        let has_usable_node = self
+            .nodes
+            .iter()
+            .any(|node| nodes::is_usable(node, &self.template));
         let is_waiting = has_free_node && !self.servers.iter().all(Server::is_placed);
         let is_refused = is_waiting && timers.lasted("a server waits") > SCHEDULED_WITHIN;
         Layout {
             replicas,
             has_spare_node: has_free_node && !is_refused,
+            expects_nodes: !has_usable_node
+                && timers.lasted("no node is usable") < NEW_NODES_WITHIN,
             is_operator_evicted: self.operators.iter().any(|pod| node_of(pod).is_none()),
             is_pair_overdue: members.voters.len() == 2
                 && self.min_voters() > 2

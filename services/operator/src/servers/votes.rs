@@ -45,6 +45,8 @@ pub struct Layout {
     pub replicas: Vec<Replica>,
     /// A usable node has no server.
     pub has_spare_node: bool,
+    /// The last usable node was cordoned only now, and an autoscaler may be starting others.
+    pub expects_nodes: bool,
     /// An operator's pod waits for a node, which shows a drain too.
     pub is_operator_evicted: bool,
     /// Two servers have voted for longer than a change by hand takes, and nobody has asked for that.
@@ -145,7 +147,8 @@ impl Layout {
             return absent.is_tied.then(|| Step::Discard(absent.name.clone()));
         }
         let is_for_good = absent.place == Place::Deleted || others.any(|one| one.is_leaving());
-        (is_for_good && self.keeper().is_some()).then(|| Step::Remove(absent.name.clone()))
+        (is_for_good && !self.expects_nodes && self.keeper().is_some())
+            .then(|| Step::Remove(absent.name.clone()))
     }
 
     /// The voter that is to remain. It has the lowest number, so that the StatefulSet can shrink.

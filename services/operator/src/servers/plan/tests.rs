@@ -91,3 +91,22 @@ fn only_an_empty_server_gives_way() {
     assert_eq!(gives_way("a", &["berth-0", "berth-1"]), None);
     assert_eq!(gives_way("a", &[]), None);
 }
+
+/// Promise: a voter on a network's disk gets the only node. One whose data are on another node does not (the control).
+#[test]
+fn a_voter_gets_the_only_node() {
+    let mut servers = [
+        server("berth-0", "Running", Some("new")),
+        server("berth-1", "Pending", Some("old")),
+    ];
+    let members = voters(&["berth-1"]);
+    assert!(in_a_voters_way(&servers, &members).is_none());
+    servers[1].hostname = None;
+    assert_eq!(
+        in_a_voters_way(&servers, &members)
+            .expect("one gives way")
+            .pod
+            .name_any(),
+        "berth-0"
+    );
+}

@@ -1,9 +1,11 @@
-//! Asks the agents whether one of them still has a leader. They have no port, so the question travels in the ConfigMap that their nodes
+//! Asks the agents whether one of them still has a leader, or remembers more than Kubernetes.
+//!
+//! They have no port, so the question travels in the ConfigMap that their nodes
 //! watch, and an objection is an event.
 
 use std::convert::Infallible;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use berth_client::{Client, Options};
 use berth_proto::v1::StatusRequest;
@@ -13,16 +15,19 @@ use kube::{Resource, ResourceExt};
 use tokio::sync::watch;
 
 use crate::arguments::Arguments;
-use crate::cluster;
 use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::servers::apis::{Apis, save};
 use crate::servers::hosts::CONFIG_MAP;
 use crate::servers::snapshot::Timers;
+use crate::{cluster, files};
 
 /// Set by the operator on the ConfigMap berth-hosts before a rebuild: the name of the event by which a node with a leader objects.
 const POLL: &str = "berth.io/leader-poll";
+/// Set by the operator on the ConfigMap berth-hosts: when the members last moved, in ms since 1970. Nodes remember it, and so notice a
+/// restore of etcd.
+const MOVED_AT: &str = "berth.io/members-moved-at";
 /// Each node asks its agent several times in this period. It is also the pause between two polls.
 const OPEN_FOR: Duration = Duration::from_secs(30);
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -50,6 +55,30 @@ pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option
     Ok(Some(cause))
 }
 
+/// Tells the nodes that the members have moved.
+pub async fn stamp(apis: &Apis) -> Result<(), Failure> {
+    let mut map = apis.map(CONFIG_MAP).await?;
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let stamp = now_ms.max(moved_at(&map).unwrap_or(0).saturating_add(1));
+    map.annotations_mut()
+        .insert(MOVED_AT.to_owned(), stamp.to_string());
+    save(&apis.maps, CONFIG_MAP, map).await.map(drop)
+}
+
+fn moved_at(map: &ConfigMap) -> Option<u64> {
+    map.annotations().get(MOVED_AT)?.parse().ok()
+}
+
+/// Keeps the newest stamp in a file, and returns whether the ConfigMap has an older one.
+fn has_gone_back(map: &ConfigMap, file: &Path) -> Result<bool, TaskError> {
+    let Some(stamp) = moved_at(map) else {
+        return Ok(false);
+    };
+    let newest = files::read(file).parse().unwrap_or(0).max(stamp);
+    files::update(file, &newest.to_string())?;
+    Ok(stamp < newest)
+}
+
 pub(super) async fn close(apis: &Apis) -> Result<(), Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     if map.annotations_mut().remove(POLL).is_some() {
@@ -67,6 +96,10 @@ pub async fn answer(
 ) -> Infallible {
     let round = async || -> Result<(), TaskError> {
         let map = hosts.borrow().clone();
+        let is_restored = match &arguments.berth.hosts_file {
+            Some(file) => has_gone_back(&map, &file.with_extension("moved-at"))?,
+            None => false,
+        };
         let Some(name) = map.annotations().get(POLL) else {
             return Ok(());
         };
@@ -78,22 +111,50 @@ pub async fn answer(
             })
             .await;
         // Only a leader's answer has a revision.
-        if status.is_ok_and(|status| status.revision > 0) {
-            let note = format!(
+        let note = if status.is_ok_and(|status| status.revision > 0) {
+            format!(
                 "the agent of node {node} still has a leader. Repair the network, or switch the deleted servers' machines off"
-            );
-            let mut event = warning(map.object_ref(&()), ("Rebuild", "AgentHasLeader"), &note);
-            event.metadata.name = Some(name.clone());
-            warn_once(
-                &cluster::client(arguments.kubeconfig.as_deref()).await?,
-                event,
             )
-            .await;
-        }
+        } else if is_restored {
+            format!(
+                "node {node} remembers a move of the servers that Kubernetes has forgotten, so etcd was restored. Living nodes may \
+                 have newer backups; run `kubectl berth restore --node NAME` with those that last ran servers"
+            )
+        } else {
+            return Ok(());
+        };
+        let mut event = warning(map.object_ref(&()), ("Rebuild", "RebuildVetoed"), &note);
+        event.metadata.name = Some(name.clone());
+        warn_once(
+            &cluster::client(arguments.kubeconfig.as_deref()).await?,
+            event,
+        )
+        .await;
         Ok(())
     };
     Runner::new()
         .task("tell the operator whether the agent has a leader")
         .run(round)
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a node notices a restore of etcd, until a leader has confirmed the members again.
+    #[test]
+    fn a_node_remembers_the_last_move() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let objects = |stamp: u64| {
+            let mut map = ConfigMap::default();
+            map.annotations_mut()
+                .insert(MOVED_AT.to_owned(), stamp.to_string());
+            has_gone_back(&map, &folder.path().join("moved-at")).expect("a file")
+        };
+        assert_eq!(
+            [1, 2, 2, 1, 1, 3].map(objects),
+            [false, false, false, true, true, false]
+        );
+    }
 }

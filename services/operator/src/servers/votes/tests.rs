@@ -124,6 +124,7 @@ impl World {
                 .iter()
                 .any(|node| node.is_drained && !node.is_deleted),
             is_pair_overdue: true,
+            expects_nodes: false,
         }
     }
 

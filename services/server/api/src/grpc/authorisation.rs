@@ -194,7 +194,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Recovery/NodeReport", NODES, USUAL),
     row("/berth.v1.Recovery/ConfirmNode", OPERATORS, USUAL),
     row("/berth.v1.Recovery/Reinstate", ADMINS, USUAL),
-    row("/berth.v1.Recovery/TakeOver", ADMINS, USUAL),
+    row("/berth.v1.Recovery/TakeOver", OPERATORS, USUAL),
     row("/berth.peer.v1.Peer/Exchange", MEMBERS, KEPT),
     row("/berth.peer.v1.Peer/FetchSnapshot", MEMBERS, USUAL),
     row("/berth.peer.v1.Peer/FetchHistory", MEMBERS, USUAL),
