@@ -1,6 +1,6 @@
 //! The copy: the rows that people declared, and that no node could report. It is a ledger without pods, so their churn leaves it as it is.
 
-use super::{Error, Ledger, Record};
+use super::{Error, Ledger, Record, SnapshotHeader};
 use crate::id::{Generation, NodeId, Revision, SessionEpoch};
 use crate::planted::{self, Planted};
 use crate::row::{
@@ -15,7 +15,8 @@ use std::sync::Arc;
 pub(super) fn is_affected_by(change: &Change) -> bool {
     match change {
         Change::Address { after, .. } => matches!(after, Some(AddressState::Held { .. })),
-        Change::Allocation { .. } | Change::Tombstone { .. } | Change::Request { .. } => false,
+        Change::Allocation { after, .. } => after.as_ref().is_some_and(|row| row.claim.is_some()),
+        Change::Tombstone { .. } | Change::Request { .. } => false,
         _ => true,
     }
 }
@@ -112,10 +113,13 @@ impl Ledger {
         if matches!(row.state, EniState::InUse | EniState::Kept) {
             return Some(row.clone());
         }
+        let instance = self.node(row.node).map(|node| node.identity.clone());
+        let last_instance = instance.or(row.last_instance.clone());
         Some(Arc::new(Eni {
             node: NO_NODE,
             state: EniState::Kept,
             vlan: None,
+            last_instance,
             ..(**row).clone()
         }))
     }
@@ -140,7 +144,7 @@ impl Ledger {
             settled_at_ms: 0,
             release_at_ms,
         };
-        row.generation = Generation(claim.id.0);
+        row.generation = Generation(claim.id.revision().0);
         row.migration = None;
         row.handover = 0;
         Arc::new(row)
@@ -148,12 +152,13 @@ impl Ledger {
 
     /// Loads a copy. Claims that had a holder count as vacated at the copy's time.
     pub fn from_copy(records: impl IntoIterator<Item = Record>) -> Result<Self, Error> {
-        let mut now_ms = 0;
-        Self::from_records(records.into_iter().map(|mut record| {
-            match &mut record {
-                Record::Header(header) => now_ms = header.ledger_time_ms,
-                Record::Claim(row) => start_waiting(Arc::make_mut(row), now_ms),
-                _ => {}
+        let mut records = records.into_iter().peekable();
+        let Some(Record::Header(header)) = records.peek().cloned() else {
+            return Err(Error::Header);
+        };
+        Self::from_records(records.map(|mut record| {
+            if let Record::Claim(row) = &mut record {
+                start_waiting(Arc::make_mut(row), &header);
             }
             record
         }))
@@ -268,7 +273,12 @@ fn without_progress(session: &Session) -> Arc<Session> {
     })
 }
 
-fn start_waiting(claim: &mut Claim, now_ms: u64) {
+fn start_waiting(claim: &mut Claim, header: &SnapshotHeader) {
+    // An older generation would let an old sandbox's report, or a later template, end the claim.
+    if claim.was_ever_used() {
+        claim.generation = Generation(header.revision.0);
+    }
+    let now_ms = header.ledger_time_ms;
     let due_ms = match claim.policy {
         Policy::Ttl { ttl_ms } if claim.had_a_holder() => Some(now_ms.saturating_add(ttl_ms)),
         _ => None,

@@ -26,12 +26,16 @@ impl Ledger {
         let steps =
             std::iter::once(jump).chain(changes.chunks(CHANGES_PER_GROUP).map(<[Change]>::to_vec));
         self.chain = older.chain;
+        let blank = EventGroup {
+            changes: Vec::new(),
+            ..recovery.clone()
+        };
         let mut groups = Vec::new();
         for (revision, changes) in (recovery.revision.0..).zip(steps) {
             let mut group = EventGroup {
                 revision: Revision(revision),
                 changes,
-                ..recovery.clone()
+                ..blank.clone()
             };
             group.chain = chained(&self.chain, &group, &mut self.scratch);
             self.chain = group.chain;

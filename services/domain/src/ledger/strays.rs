@@ -89,11 +89,11 @@ impl Ledger {
         self.version() >= AUDIT && self.recovery().is_some() && self.session(node).is_none()
     }
 
-    /// Whether a bind or claim of this generation comes from the backup, and the lost cluster bound the stray after it.
+    /// Whether a bind or claim of this generation comes from the backup or the copy, and the lost cluster bound the stray after it.
     pub(crate) fn is_outdated_by(&self, generation: Generation, stray: &Stray) -> bool {
         let is_restored = self
             .recovery()
-            .is_some_and(|row| generation.0 <= row.follows.0);
+            .is_some_and(|row| generation.0 <= row.copied.unwrap_or(row.follows).0);
         is_restored
             && stray
                 .bind()

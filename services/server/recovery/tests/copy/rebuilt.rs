@@ -18,9 +18,13 @@ fn rebuild(backup: &World, copied: Option<&World>) -> World {
         wall_ms: WALL_MS + 3_600_000,
         copy: copied.map(|world| read(world.mounted().path()).expect("a copy")),
     };
-    let new = recover_ledger(backup.ledger.clone(), RecoveryKind::Restored, &order).expect("a ledger");
+    let new =
+        recover_ledger(backup.ledger.clone(), RecoveryKind::Restored, &order).expect("a ledger");
     assert_eq!(invariant::check_all(&new.ledger), []);
-    assert_eq!(invariant::replays(&backup.ledger, &new.groups, &new.ledger), Ok(()));
+    assert_eq!(
+        invariant::replays(&backup.ledger, &new.groups, &new.ledger),
+        Ok(())
+    );
     World { ledger: new.ledger }
 }
 
@@ -32,7 +36,11 @@ fn deletions_and_revocations_win() {
     let backup = world.clone();
     world.stop("db-0");
     let claim = world.ledger.claims().next().expect("a claim").id;
-    world.apply(Command::DeleteClaim(DeleteClaim { claim, override_holder: false, policy_fired: false }));
+    world.apply(Command::DeleteClaim(DeleteClaim {
+        claim,
+        override_holder: false,
+        policy_fired: false,
+    }));
     world.apply(Command::SetRevoked(SetRevoked {
         identity: Principal::new("admin/anna").expect("a name"),
         serial: SerialNumber::new("").expect("all certificates"),
@@ -67,7 +75,10 @@ fn a_claim_displaces_only_its_address_former_pod() {
     let ledger = rebuild(&backup, Some(&world)).ledger;
     let kept = ["db-0", "stays", "leaves"].map(|pod| ledger.allocation(&key(pod)).is_some());
     assert_eq!(kept, [true, true, false]);
-    assert_eq!(ledger.claim_with(address(3)).expect("a claim").name, claim_name("db-1"));
+    assert_eq!(
+        ledger.claim_with(address(3)).expect("a claim").name,
+        claim_name("db-1")
+    );
 }
 
 /// Promise (A3): another pod's report ends a copied claim only if that pod got the address after the copy was made.
@@ -90,8 +101,15 @@ fn only_a_later_bind_ends_a_copied_claim() {
             subnets: Vec::new(),
         });
         let mut rebuilt = rebuild(&World::new(), Some(&world));
-        let live = vec![Live { bind, ..Live::from(&**pod) }];
-        rebuilt.apply(Command::ConfirmNode(ConfirmNode { node: world.node(), word: Word::Report, live }));
+        let live = vec![Live {
+            bind,
+            ..Live::from(&**pod)
+        }];
+        rebuilt.apply(Command::ConfirmNode(ConfirmNode {
+            node: world.node(),
+            word: Word::Report,
+            live,
+        }));
         assert_eq!(rebuilt.ledger.claims_len(), claims, "bound at {bound}");
     }
 }

@@ -27,14 +27,25 @@ fn with_claims(count: u32) -> World {
         let mut row = (**sample).clone();
         row.id = ClaimId(u64::from(number) * 1_024);
         row.name = claim_name(&format!("{workload}-0"));
-        row.name.namespace = Namespace::new(&format!("team-{}-production", &random[10..13])).expect("a name");
+        row.name.namespace =
+            Namespace::new(&format!("team-{}-production", &random[10..13])).expect("a name");
         row.addresses = vec![address(number * 17)];
         row.first_add_wall_ms = WALL_MS + u64::from(number) * 61_237;
-        row.last_use = Some(Arc::new(LastUse { network: key("any").network, is_legacy: false }));
+        row.last_use = Some(Arc::new(LastUse {
+            network: key("any").network,
+            is_legacy: false,
+        }));
         let life_cycle = Arc::make_mut(row.life_cycle.get_or_insert_default());
         life_cycle.owners = Some(Owners::new(&format!("StatefulSet/{workload}")).expect("a name"));
-        let state = AddressState::Held { claim: row.id, on: None };
-        records.push(Record::Address { vswitch: row.vswitch, address: row.addresses[0], state });
+        let state = AddressState::Held {
+            claim: row.id,
+            on: None,
+        };
+        records.push(Record::Address {
+            vswitch: row.vswitch,
+            address: row.addresses[0],
+            state,
+        });
         if number % 10 == 0 {
             records.push(Record::Node(Arc::new(Node {
                 id: NodeId(row.id.0 + 1),
@@ -45,7 +56,9 @@ fn with_claims(count: u32) -> World {
         }
         records.push(Record::Claim(Arc::new(row)));
     }
-    World { ledger: Ledger::from_records(records).expect("a ledger") }
+    World {
+        ledger: Ledger::from_records(records).expect("a ledger"),
+    }
 }
 
 /// Promise: ordinary pods and a static pod's restart leave the parts as they are. Control: a static pod's new owner changes them.
@@ -82,7 +95,10 @@ fn a_new_claim_changes_one_part() {
     assert_eq!(before.len(), 3);
     world.start_static("db-1", 2);
     let after = world.parts();
-    assert_eq!(after.iter().filter(|part| !before.contains(part)).count(), 1);
+    assert_eq!(
+        after.iter().filter(|part| !before.contains(part)).count(),
+        1
+    );
     let loaded = read(world.mounted().path()).expect("a copy");
     assert!(loaded.ledger.copy() == world.ledger.copy());
 }
@@ -120,7 +136,6 @@ fn a_wrong_part_is_refused() {
 #[test]
 fn the_first_form_is_read() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/copy-1");
-    if !folder.exists() { let mut w = World::new(); w.start_static("db-0", 1); println!("GOLD {}", w.mounted().keep().display()); }
     let copy = read(&folder).expect("a copy");
     let claim = copy.ledger.claim_with(address(1)).expect("a claim");
     assert_eq!(claim.name, claim_name("db-0"));

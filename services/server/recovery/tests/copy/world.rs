@@ -27,13 +27,21 @@ pub fn address(number: u32) -> IpAddr {
 
 pub fn claim_name(pod: &str) -> ClaimName {
     let request = add(pod, "n1");
-    ClaimName { cluster: request.key.cluster, namespace: request.pod.namespace, identity: ClaimIdentity::Pod(request.pod.name) }
+    ClaimName {
+        cluster: request.key.cluster,
+        namespace: request.pod.namespace,
+        identity: ClaimIdentity::Pod(request.pod.name),
+    }
 }
 
 impl World {
     pub fn new() -> Self {
-        let mut world = Self { ledger: Ledger::new(ClusterId::new("first").expect("an id")) };
-        world.apply(Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY }));
+        let mut world = Self {
+            ledger: Ledger::new(ClusterId::new("first").expect("an id")),
+        };
+        world.apply(Command::SetClusterVersion(SetClusterVersion {
+            to: INTEGRITY,
+        }));
         world.apply(create_vswitch("pods", "10.0.0.0/12", 1_000).command);
         world.apply(register_node("n1", 0).command);
         world
@@ -42,7 +50,10 @@ impl World {
     /// Each command comes some seconds after the last, so that addresses have cooled.
     pub fn apply(&mut self, command: Command) {
         let ledger_time_ms = self.ledger.ledger_time_ms() + 3_001;
-        let header = Header { ledger_time_ms, wall_time_ms: WALL_MS + ledger_time_ms };
+        let header = Header {
+            ledger_time_ms,
+            wall_time_ms: WALL_MS + ledger_time_ms,
+        };
         let applied = self.ledger.apply(&header, vec![proposal(command)]);
         applied.answers[0].result.as_ref().expect("accepted");
     }
@@ -52,13 +63,14 @@ impl World {
     }
 
     fn bind(&mut self, pod: &str, number: u32, claim: BindClaim) {
+        let vswitch = self.ledger.vswitches().next().expect("a vSwitch").id;
         self.apply(Command::Bind(Bind {
             key: key(pod).into(),
             node: self.node(),
             boot: boot(),
             invoked_at_ms: self.ledger.ledger_time_ms(),
             pod: add(pod, "n1").pod,
-            vswitch: self.ledger.vswitches().next().expect("a vSwitch").id,
+            vswitch,
             eni: None,
             addresses: vec![address(number)],
             claim,
@@ -76,7 +88,10 @@ impl World {
         let name = claim_name(pod);
         let claim = match self.ledger.claim_named(&name) {
             Some(claim) => BindClaim::Existing(claim.id),
-            None => BindClaim::New { name, policy: Policy::Never },
+            None => BindClaim::New {
+                name,
+                policy: Policy::Never,
+            },
         };
         self.bind(pod, number, claim);
     }

@@ -58,7 +58,7 @@ pub fn encode(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> (LedgerCop
     (copy, parts)
 }
 
-/// None for the rows that others refer to. They are in the first part, which is loaded first.
+/// None for the kinds that have few rows. Those are in the first part.
 fn shard_key(record: &Record) -> Option<u64> {
     match record {
         Record::Claim(row) => Some(row.id.0),
@@ -67,6 +67,7 @@ fn shard_key(record: &Record) -> Option<u64> {
             ..
         } => Some(claim.0),
         Record::Eni(row) => Some(row.number.0),
+        Record::Node(row) => Some(row.id.0),
         Record::Session(row) => Some(row.node.0),
         Record::Identity(row) => Some(crc32c::crc32c(row.name.as_str().as_bytes()).into()),
         _ => None,
@@ -103,6 +104,10 @@ fn load(folder: &Path) -> Result<LoadedCopy, Box<dyn Error>> {
         whole.records.extend(chunk.records);
         whole.clusters_with_facts.extend(chunk.clusters_with_facts);
     }
+    // An address is indexed under its node, which may be in a later part.
+    whole
+        .records
+        .sort_by_key(|record| matches!(record, Record::Address { .. }));
     Ok(LoadedCopy {
         ledger: Ledger::from_copy(whole.records)?,
         with_facts: whole.clusters_with_facts.into_iter().collect(),

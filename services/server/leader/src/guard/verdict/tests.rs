@@ -1,9 +1,9 @@
 use super::*;
-use berthd_replica::samples::register_node;
 use crate::guard::encode;
 use berth_domain::command::{Command, Header, Recover, SetClusterVersion};
 use berth_domain::id::ClusterId;
 use berth_domain::version::LIFE_CYCLE;
+use berthd_replica::samples::register_node;
 use berthd_replica::versions::server_proposal;
 
 fn after(ledger: &Ledger, command: Command, wall_time_ms: u64) -> Ledger {
@@ -100,7 +100,11 @@ fn only_a_ledger_with_all_of_the_copy_replaces_it() {
     assert!(includes(&newer, &copy, false));
     assert!(includes(&restored(&newer), &copy, false));
 
-    assert!(!includes(&Ledger::new(older.cluster().clone()), &copy, false));
+    assert!(!includes(
+        &Ledger::new(older.cluster().clone()),
+        &copy,
+        false
+    ));
     assert!(!includes(&grown(&installed("one", 11)), &copy, false));
     assert!(!includes(&grown(&installed("other", 10)), &copy, false));
     assert!(!includes(&older, &copy, false));
@@ -114,9 +118,15 @@ fn only_a_ledger_with_all_of_the_copy_replaces_it() {
         revision_jump: JUMP_MIN,
         unknown_nodes: false,
     });
-    let header = Header { ledger_time_ms: 0, wall_time_ms: 0 };
+    let header = Header {
+        ledger_time_ms: 0,
+        wall_time_ms: 0,
+    };
     let applied = rebuilt.apply(&header, vec![server_proposal("", recover)]);
     rebuilt.rebase(&older, &applied.groups[0]);
     assert!(includes(&rebuilt, &copy, true));
-    assert!(!includes(&newer, &encode(&rebuilt.position()), false), "it was replaced");
+    assert!(
+        !includes(&newer, &encode(&rebuilt.position()), false),
+        "it was replaced"
+    );
 }

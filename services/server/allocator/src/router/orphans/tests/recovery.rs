@@ -9,7 +9,9 @@ use berth_domain::version::INTEGRITY;
 /// Node n1 owes its report, and its Node is deleted.
 fn recovering(has_joined: bool) -> World {
     let mut world = World::new();
-    world.apply(Command::SetClusterVersion(SetClusterVersion { to: INTEGRITY }));
+    world.apply(Command::SetClusterVersion(SetClusterVersion {
+        to: INTEGRITY,
+    }));
     let mut register = register_node("n1", 0).command;
     if let Command::RegisterNode(register) = &mut register {
         register.joined = has_joined;
@@ -37,7 +39,10 @@ fn forgotten_after_ms(mut world: World) -> Option<u64> {
 #[test]
 fn a_deleted_node_is_not_awaited() {
     let after_ms = forgotten_after_ms(recovering(true)).expect("forgotten");
-    assert!((NODE_GONE_ALONE_MS..NODE_GONE_ALONE_MS + 5_000).contains(&after_ms), "{after_ms}");
+    assert!(
+        (NODE_GONE_ALONE_MS..NODE_GONE_ALONE_MS + 5_000).contains(&after_ms),
+        "{after_ms}"
+    );
 
     let mut leased = recovering(true);
     leased.evidence.sessions = Sessions::new(leased.clock.clone(), Times::of_ttl(300_000));
@@ -53,7 +58,11 @@ fn a_node_that_may_live_is_kept() {
     assert_eq!(forgotten_after_ms(silent), None);
 
     let mut reported = recovering(true);
-    reported.apply(Command::ConfirmNode(ConfirmNode { node: reported.node(), word: Word::Report, live: Vec::new() }));
+    reported.apply(Command::ConfirmNode(ConfirmNode {
+        node: reported.node(),
+        word: Word::Report,
+        live: Vec::new(),
+    }));
     assert_eq!(forgotten_after_ms(reported), None);
 
     let mut without_facts = recovering(true);
