@@ -39,6 +39,7 @@ mod pod_network;
 mod policies;
 mod protocol;
 mod reads;
+mod rebuild;
 mod requests;
 mod resize;
 mod revocation;

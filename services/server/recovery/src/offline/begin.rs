@@ -96,6 +96,12 @@ pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
 }
 
 impl RecoveryRequest {
+    /// The clusters whose facts a new leader awaits. The source may be older than a cluster's first facts.
+    pub(super) fn with_facts(&self, source: &BTreeSet<ClusterName>) -> BTreeSet<ClusterName> {
+        let copied = self.copy.iter().flat_map(|copy| &copy.with_facts);
+        source.iter().chain(copied).cloned().collect()
+    }
+
     fn proposal(&self, command: Command) -> Proposal {
         Proposal {
             principal: self.principal.clone(),
@@ -193,7 +199,8 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
             source,
         })?;
         let found = entry.file_name().to_string_lossy().into_owned();
-        if !is_beside_data(&found) {
+        // A creation that fails at its first step leaves only the lock file.
+        if !is_beside_data(&found) && found != "lock" {
             return Err(Error::NotEmpty {
                 path: path.into(),
                 found,

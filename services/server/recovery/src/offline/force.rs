@@ -125,13 +125,19 @@ pub(crate) fn force(
         return Err(Error::Gap { first, last });
     }
     let recover_ledger = recover_ledger(old.ledger, RecoveryKind::Forced, order)?;
-    begin::make(into, options, &recover_ledger, &old.with_facts, |history| {
-        copy(&reader, &old.survivor.missing_history, history)?;
-        let mut tail = old.tail.iter().map(|group| record(0, group));
-        tail.try_for_each(|record| begin::put(history, record))?;
-        history.commit()?;
-        Ok(())
-    })
+    begin::make(
+        into,
+        options,
+        &recover_ledger,
+        &order.with_facts(&old.with_facts),
+        |history| {
+            copy(&reader, &old.survivor.missing_history, history)?;
+            let mut tail = old.tail.iter().map(|group| record(0, group));
+            tail.try_for_each(|record| begin::put(history, record))?;
+            history.commit()?;
+            Ok(())
+        },
+    )
 }
 
 pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {

@@ -100,7 +100,7 @@ impl Rebuild {
         Ok(reason)
     }
 
-    fn own_data(&self, copy: &Ledger) -> io::Result<Option<OwnData>> {
+    fn own_data(&self, copy: &Ledger) -> Result<Option<OwnData>, Box<dyn Error>> {
         let mut path = self.data_directory.clone();
         if self.aside("").exists() || self.aside(".partial").exists() {
             self.set_aside()?;
@@ -110,6 +110,10 @@ impl Rebuild {
             return Ok(None);
         }
         let old = force::read(&path, Options::default());
+        // Such data are sound, and another process still writes them.
+        if let Err(super::Error::Store(error @ berth_store::Error::InUse { .. })) = old {
+            return Err(error.into());
+        }
         let old = old.inspect_err(
             |error| warn!(%error, "the rebuild cannot use this server's data, and sets them aside"),
         );

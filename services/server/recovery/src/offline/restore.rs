@@ -42,7 +42,7 @@ pub(crate) fn restore(
         directory,
         Options::default(),
         &recover_ledger,
-        &backup.with_facts,
+        &order.with_facts(&backup.with_facts),
         |history| {
             begin::leave_out(history, floor)?;
             let again = copy(file, history, watch)?;
