@@ -207,3 +207,33 @@ async fn a_dead_member_is_replaced_under_load() {
         told.longest
     );
 }
+
+/// Promise: a learner replaces an only voter, and serves its ledger alone.
+#[tokio::test]
+async fn an_only_voter_is_replaced() {
+    let plan = Plan::new(2);
+    let mut old = plan.spawn(0, 1, &["--bootstrap"]);
+    old.until_ready();
+    world(&mut old.admin().await, "10.0.0.0/16").await;
+    let mut new = plan.spawn(1, 0, &["--join", &plan.peer(0), "--learner"]);
+    new.until_ready();
+    let client = client(&endpoints(&plan, 2));
+    let request = v1::PromoteMemberRequest {
+        change: change(),
+        member: "berth-1".into(),
+        replaces: "berth-0".into(),
+    };
+    eventually("the learner has caught up", async || {
+        let promoted = client.promote_member(request.clone()).await;
+        promoted.inspect_err(|refused| assert!(refused.to_string().contains("wait"), "{refused}"))
+    })
+    .await;
+    voters(&new, 1).await;
+    let (_, said) = old.ended();
+    assert!(said.contains("removed from"), "{said}");
+    new.allocator()
+        .await
+        .allocate(add("one"))
+        .await
+        .expect("an address");
+}

@@ -105,7 +105,8 @@ impl Membership {
         let voters = &membership.voters;
         let done = voters.contains(&row.id.0) && old.is_none_or(|old| !takes_part(membership, old));
         if !done {
-            if !self.has_history(row.id) {
+            // A voter may lead by now, and a leader has no report of its own history.
+            if !voters.contains(&row.id.0) && !self.has_history(row.id) {
                 return Err(Failure::Membership {
                     reason: format!(
                         "member {member} is still fetching the history; wait until it has finished, and try again"
