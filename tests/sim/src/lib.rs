@@ -48,4 +48,6 @@ mod answer;
 
 mod oracle;
 
+mod rebuild;
+
 pub mod make;

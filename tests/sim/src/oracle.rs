@@ -6,6 +6,7 @@ mod answers;
 mod claims;
 mod entries;
 mod leaks;
+mod rebuild;
 mod sessions;
 
 use crate::answer::Sight;

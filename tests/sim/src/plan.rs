@@ -90,6 +90,10 @@ pub struct Disaster {
 pub enum Comeback {
     /// An administrator restores the backup.
     Restored,
+    /// The operator applies the copy of the claims and settings to the backup. Only scripts do this.
+    Rebuilt,
+    /// The operator has only the copy.
+    RebuiltFromNothing,
     /// Their disks are as old as the backup, and nobody says so.
     RolledBack,
     /// They are installed anew, under the same id.

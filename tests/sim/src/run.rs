@@ -3,6 +3,7 @@
 use crate::cloud;
 use crate::cluster::{Backup, Cluster};
 use crate::plan::{Comeback, Disaster, Plan};
+use crate::rebuild;
 use crate::world::Violation;
 use crate::world::World;
 use berth_domain::row::REPORTS_WITHIN_MS;
@@ -149,7 +150,9 @@ fn lose(world: &mut World, disaster: &Disaster, moments: u64) -> Result<Option<B
             continue;
         };
         world.cluster.outdate_backup();
+        let older = world.cluster.oracle.ledger().clone();
         world.run(moments * disaster.lost_after / 1_000)?;
+        rebuild::rehearse(world.cluster.oracle.ledger(), &older)?;
         if let Some(leader) = world.leader() {
             world.cluster.update_nodes(leader)?;
         }
@@ -162,7 +165,10 @@ fn lose(world: &mut World, disaster: &Disaster, moments: u64) -> Result<Option<B
 const ANEW: u64 = 0x616e_6577_2121;
 
 fn phases(world: &mut World, plan: &Plan, moments: u64) -> Result<(), Violation> {
-    world.run(moments)?;
+    world.run(moments / 2)?;
+    let older = world.cluster.oracle.ledger().clone();
+    world.run(moments - moments / 2)?;
+    rebuild::rehearse(world.cluster.oracle.ledger(), &older)?;
     settle(world, plan)
 }
 

@@ -1,7 +1,6 @@
 //! Every member is lost for good, and new disks are founded with an older ledger: restored by the code of `berthd snapshot restore`,
 //! or as it was. The nodes and their pods live on meanwhile.
 
-use crate::rebuild::rebuild;
 use super::Cluster;
 use crate::admin::CloudRequest;
 use crate::call::{Body, Call};
@@ -10,6 +9,7 @@ use crate::history::Shelf;
 use crate::make;
 use crate::oracle::Oracle;
 use crate::plan::Comeback;
+use crate::rebuild::rebuild;
 use crate::world::Violation;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
@@ -112,10 +112,12 @@ impl Cluster {
         self.cluster = recover_ledger.ledger.cluster().clone();
         self.desk.lost(self.now, recover_ledger.ledger.revision());
         if matches!(comeback, Comeback::Rebuilt | Comeback::RebuiltFromNothing) {
-            self.oracle.follow_rebuild(backup.oracle, &recover_ledger.groups)?;
+            self.oracle
+                .follow_rebuild(backup.oracle, &recover_ledger.groups)?;
         } else {
             let asked = self.desk.calls().filter_map(claim_to_end).collect();
-            self.oracle.begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;
+            self.oracle
+                .begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;
         }
         self.admin
             .begin_anew(&recover_ledger.ledger, &mut self.fleet);

@@ -9,6 +9,7 @@ mod lending;
 mod migration;
 mod plans;
 mod races;
+mod rebuilds;
 mod restarts;
 mod restores;
 mod seeds;

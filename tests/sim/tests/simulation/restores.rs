@@ -12,7 +12,7 @@ use berth_sim::script::{Script, Went};
 use berthd_replica::planted::Planted as Server;
 
 /// Until the recovery has closed, and the nodes' routes have been judged.
-fn recover(script: &mut Script) -> Went {
+pub fn recover(script: &mut Script) -> Went {
     script.reconnect();
     script.until_ledger("the recovery's end", |ledger| !ledger.is_recovering())?;
     script.wait(40)
@@ -107,7 +107,7 @@ fn an_old_majority_is_refused() {
 }
 
 /// Two machines with agents, on ENIs. Pod 0 is static.
-fn with_a_static_pod() -> Plan {
+pub fn with_a_static_pod() -> Plan {
     let mut plan = in_cloud();
     plan.sessions = with_sessions(small()).sessions;
     plan.fleet.nodes = 2;
