@@ -1,12 +1,14 @@
 //! `IPClaim`: a static address that lives as long as its object. It replaces only a claim that a faster pod has just made.
 
+mod versions;
+
 use std::collections::{BTreeSet, HashMap};
 
 use berth_address::parse;
 use berth_client::{Client, Error};
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
-    GetClaimRequest, ListClaimsRequest, ListTroublesRequest, RefusalCode,
+    GetClaimRequest, ListTroublesRequest, RefusalCode,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,6 +114,10 @@ impl Spec for IpClaim {
         at.berth.delete_claim(request).await.map(drop)
     }
 
+    async fn versions(berth: &Client, last: Versions) -> Result<Versions, Error> {
+        versions::update(berth, last).await
+    }
+
     /// What keeps a pod waiting shows on its claim too.
     async fn troubles(berth: &Client, cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         let cluster = cluster.to_owned();
@@ -122,34 +128,6 @@ impl Spec for IpClaim {
             (name, Problem::new(&pod.reason, pod.message))
         });
         Ok(named.collect())
-    }
-
-    async fn versions(berth: &Client, last: Versions) -> Result<Versions, Error> {
-        let first = ListClaimsRequest {
-            page_size: 1,
-            ..ListClaimsRequest::default()
-        };
-        let revision = Some(berth.list_claims(first).await?.revision);
-        if revision == last.revision {
-            return Ok(last);
-        }
-        let mut versions = Versions {
-            revision,
-            rows: HashMap::new(),
-        };
-        let mut pages = berth.pages(ListClaimsRequest::default());
-        while let Some(page) = pages.next().await? {
-            for claim in page.claims {
-                // Time alone ends a handover.
-                if claim.state == "handover" {
-                    versions.revision = None;
-                }
-                versions
-                    .rows
-                    .insert(claim.name.clone(), Row::from(claim).version());
-            }
-        }
-        Ok(versions)
     }
 }
 

@@ -67,10 +67,12 @@ pub(super) trait Spec: DeserializeOwned {
 /// A kind's rows at the last resync.
 #[derive(Default)]
 pub struct Versions {
-    /// No row changes while the ledger has this revision.
+    /// The rows have all changes up to this revision of the ledger.
     pub revision: Option<u64>,
     /// The [`Row::version`] of each row, by its name.
     pub rows: HashMap<String, String>,
+    /// The rows that time alone will change.
+    pub passing: Vec<String>,
 }
 
 /// One object, and the Berth that it configures.
