@@ -25,7 +25,6 @@ use tokio::sync::watch;
 use crate::cluster::Cluster;
 use crate::kernel::Kernel;
 use crate::kernel::links::Links;
-use crate::metrics::Metrics;
 use crate::pods::Pods;
 use crate::runner::Reconciler;
 use crate::scan::Scanner;
@@ -84,14 +83,17 @@ pub struct Parts {
 }
 
 /// Runs all reconcilers, for ever.
-pub async fn run(parts: &'static Parts, metrics: &'static Metrics) {
+pub async fn run(
+    parts: &'static Parts,
+    round_ended: impl Fn(&str, &[Problem]) + Copy + Send + Sync + 'static,
+) {
     let all = FEATURES
         .iter()
         .flat_map(|Feature(reconcilers, _)| reconcilers(parts));
     let running = FuturesUnordered::from_iter(all.enumerate().map(|(place, reconciler)| {
         let task = reconciler.task();
         reconciler.run(parts.host, move |problems| {
-            metrics.round_ended(task, problems);
+            round_ended(task, problems);
             let update = |all: &mut BTreeMap<_, _>| {
                 all.insert(place, problems.to_vec()).unwrap_or_default() != problems
             };

@@ -304,7 +304,9 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
                     changes; restart berth-agent");
         }
     });
-    tokio::spawn(features::run(parts, metrics));
+    tokio::spawn(features::run(parts, |task, problems| {
+        metrics.round_ended(task, problems)
+    }));
     if let Some(address) = arguments.listen {
         let tls = parts.session.client.certificates();
         let tls = tls.filter(|_| !arguments.is_clear());
