@@ -33,9 +33,24 @@ spec:
     matchLabels:
       app.kubernetes.io/name: berth
       app.kubernetes.io/component: server
-    # A sole voter has no majority to protect, and its node must stay drainable.
+    # Fewer than three voters have no spare vote to count.
     matchExpressions:
       - {key: berth.io/no-redundancy, operator: DoesNotExist}
+---
+# Holds a voter's eviction until it has handed its vote over. The operator sets the label only if another node can take the vote.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: berth-voter
+  namespace: berth
+spec:
+  maxUnavailable: 0
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: berth
+      app.kubernetes.io/component: server
+      berth.io/no-redundancy: holds-vote
 ---
 # On every node: the agent, which answers the plugin, and beside it what gets the node's certificate and installs the plugin.
 apiVersion: v1
@@ -1562,7 +1577,38 @@ rules:
       - berth-member-0
       - berth-member-1
       - berth-member-2
+      - berth-copy-a-0
+      - berth-copy-a-1
+      - berth-copy-a-2
+      - berth-copy-a-3
+      - berth-copy-a-4
+      - berth-copy-a-5
+      - berth-copy-a-6
+      - berth-copy-a-7
+      - berth-copy-b-0
+      - berth-copy-b-1
+      - berth-copy-b-2
+      - berth-copy-b-3
+      - berth-copy-b-4
+      - berth-copy-b-5
+      - berth-copy-b-6
+      - berth-copy-b-7
+      - berth-copy-c-0
+      - berth-copy-c-1
+      - berth-copy-c-2
+      - berth-copy-c-3
+      - berth-copy-c-4
+      - berth-copy-c-5
+      - berth-copy-c-6
+      - berth-copy-c-7
     verbs: [get, update]
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy], verbs: [get, update]}
+  # A rebuild's lock, and the nodes' objections to it.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get]}
+  # One operator must stay while a drain waits for it.
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create]}
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [berth-operator], verbs: [get, delete]}
   - apiGroups: [""]
     resources: [configmaps]
     resourceNames: [berth-ca, berth-members, berth-node]
@@ -1575,7 +1621,7 @@ rules:
     resources: [configmaps]
     resourceNames: [berth-hosts]
     verbs: [get, list, watch, update]
-  # To move a server whose node was deleted, and to tell servers at once that berth-hosts has changed.
+  # To move a server to another node, and to tell servers at once that berth-hosts has changed.
   - apiGroups: [""]
     resources: [pods]
     resourceNames:
@@ -1998,6 +2044,8 @@ spec:
               value: /var/lib/berth-operator/hosts
             - name: BERTH_SERVERS
               value: app.kubernetes.io/name=berth,app.kubernetes.io/component=server
+            - name: BERTH_AUTO_REBUILD
+              value: "true"
             - name: BERTH_AUTHORITY_FOR
               value: "3"
             - name: BERTH_TLS_CA
@@ -2079,6 +2127,40 @@ spec:
         - {key: node.kubernetes.io/unreachable, operator: Exists}
       affinity:
         nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - preference:
+              matchExpressions:
+              - key: node-role.kubernetes.io/control-plane
+                operator: Exists
+            weight: 50
+          - preference:
+              matchExpressions:
+              - key: karpenter.sh/capacity-type
+                operator: NotIn
+                values:
+                - spot
+              - key: eks.amazonaws.com/capacityType
+                operator: NotIn
+                values:
+                - SPOT
+              - key: cloud.google.com/gke-spot
+                operator: NotIn
+                values:
+                - "true"
+              - key: cloud.google.com/gke-preemptible
+                operator: NotIn
+                values:
+                - "true"
+              - key: kubernetes.azure.com/scalesetpriority
+                operator: NotIn
+                values:
+                - spot
+              - key: node.alibabacloud.com/spot-strategy
+                operator: NotIn
+                values:
+                - SpotAsPriceGo
+                - SpotWithPriceLimit
+            weight: 100
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
             - matchExpressions:
@@ -2129,6 +2211,8 @@ spec:
             # The operator chooses the server that creates the cluster. The others vote once there are three.
             - name: BERTH_BOOTSTRAP_FILE
               value: /etc/berth-bootstrap/state
+            - name: BERTH_COPY_DIR
+              value: /etc/berth-copy
             - name: BERTH_MIN_VOTERS
               value: "3"
             - name: BERTH_HOSTS_FILE
@@ -2171,6 +2255,7 @@ spec:
             - {name: data, mountPath: /var/lib/berth}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
             - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
+            - {name: berth-copy, mountPath: /etc/berth-copy, readOnly: true}
             - {name: hosts, mountPath: /etc/berth-hosts, readOnly: true}
             - {name: backups, mountPath: /var/backups/berth}
       volumes:
@@ -2179,6 +2264,36 @@ spec:
             items:
               - {path: state, fieldRef: {fieldPath: "metadata.annotations['berth.io/initial-cluster-state']"}}
         - {name: hosts, configMap: {name: berth-hosts, optional: true}}
+        # The copy of the claims and settings, for a rebuild. The servers have no token to read it with.
+        - name: berth-copy
+          projected:
+            defaultMode: 0440
+            sources:
+              - configMap: {name: berth-copy, optional: true}
+              - secret: {name: berth-copy-a-0, optional: true, items: [{key: part, path: a-0}]}
+              - secret: {name: berth-copy-a-1, optional: true, items: [{key: part, path: a-1}]}
+              - secret: {name: berth-copy-a-2, optional: true, items: [{key: part, path: a-2}]}
+              - secret: {name: berth-copy-a-3, optional: true, items: [{key: part, path: a-3}]}
+              - secret: {name: berth-copy-a-4, optional: true, items: [{key: part, path: a-4}]}
+              - secret: {name: berth-copy-a-5, optional: true, items: [{key: part, path: a-5}]}
+              - secret: {name: berth-copy-a-6, optional: true, items: [{key: part, path: a-6}]}
+              - secret: {name: berth-copy-a-7, optional: true, items: [{key: part, path: a-7}]}
+              - secret: {name: berth-copy-b-0, optional: true, items: [{key: part, path: b-0}]}
+              - secret: {name: berth-copy-b-1, optional: true, items: [{key: part, path: b-1}]}
+              - secret: {name: berth-copy-b-2, optional: true, items: [{key: part, path: b-2}]}
+              - secret: {name: berth-copy-b-3, optional: true, items: [{key: part, path: b-3}]}
+              - secret: {name: berth-copy-b-4, optional: true, items: [{key: part, path: b-4}]}
+              - secret: {name: berth-copy-b-5, optional: true, items: [{key: part, path: b-5}]}
+              - secret: {name: berth-copy-b-6, optional: true, items: [{key: part, path: b-6}]}
+              - secret: {name: berth-copy-b-7, optional: true, items: [{key: part, path: b-7}]}
+              - secret: {name: berth-copy-c-0, optional: true, items: [{key: part, path: c-0}]}
+              - secret: {name: berth-copy-c-1, optional: true, items: [{key: part, path: c-1}]}
+              - secret: {name: berth-copy-c-2, optional: true, items: [{key: part, path: c-2}]}
+              - secret: {name: berth-copy-c-3, optional: true, items: [{key: part, path: c-3}]}
+              - secret: {name: berth-copy-c-4, optional: true, items: [{key: part, path: c-4}]}
+              - secret: {name: berth-copy-c-5, optional: true, items: [{key: part, path: c-5}]}
+              - secret: {name: berth-copy-c-6, optional: true, items: [{key: part, path: c-6}]}
+              - secret: {name: berth-copy-c-7, optional: true, items: [{key: part, path: c-7}]}
         # The operator makes them; the pods wait until they are there.
         - name: tls
           projected:
@@ -2279,7 +2394,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       matchExpressions:
-        - {key: berth.io/no-redundancy, operator: DoesNotExist}
+        - {key: berth.io/no-redundancy, operator: NotIn, values: ["true"]}
     resourceRules:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:
