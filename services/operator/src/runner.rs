@@ -27,7 +27,7 @@ const TASK_FAILING: &str = "OperatorTaskFailing";
 /// `#[error(transparent)]` hides it.
 pub type TaskError = Box<dyn Error>;
 
-/// What all tasks and caches share. Clones are the same runner.
+/// The state that all tasks and caches share. Clones are the same runner.
 #[derive(Clone)]
 pub struct Runner {
     pub health: Health,

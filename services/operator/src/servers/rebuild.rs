@@ -30,7 +30,7 @@ use proof::{DELETED_FOR, Loss};
 
 enum Progress {
     Idle,
-    /// What the rebuild waits for, and what a person can do.
+    /// The cause of the wait, and its remedy.
     Waiting(String),
     /// A step was taken.
     Made,

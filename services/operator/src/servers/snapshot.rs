@@ -18,7 +18,7 @@ use super::votes::{Layout, Place, Replica, Role};
 use super::{is_ready, node_of, nodes, scale};
 use crate::failure::{Failure, within};
 
-/// In this time, somebody can undo a Node's deletion by restarting its kubelet, or finish a change of the members.
+/// The time in which somebody can undo a Node's deletion by restarting its kubelet, or finish a change of the members.
 const GRACE: Duration = Duration::from_secs(30);
 /// A node that takes no waiting server for so long is no spare. It may be full, or in another zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);

@@ -29,9 +29,9 @@ pub struct Replica {
     /// None = the server is no member.
     pub role: Option<Role>,
     pub place: Place,
-    /// Its pod has a node.
+    /// The server's pod has a node.
     pub is_scheduled: bool,
-    /// Its claim keeps it from other nodes.
+    /// The server's claim keeps it from other nodes.
     pub is_tied: bool,
     /// The leader hears it, its pod is ready, and it has the log and the whole history.
     pub is_healthy: bool,

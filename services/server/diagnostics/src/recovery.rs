@@ -41,7 +41,9 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 }
 
 fn rebuilt(ledger: &Ledger) -> Option<Finding> {
-    let recovery = ledger.recovery().filter(|row| row.ordered_by.as_str() == berth_client::rebuild::OPERATOR)?;
+    let recovery = ledger
+        .recovery()
+        .filter(|row| row.ordered_by.as_str() == berth_client::rebuild::OPERATOR)?;
     let message = format!(
         "on {} the servers' nodes were gone, so the cluster was {}. Repeat any change from the last seconds before the loss; to keep \
          the history next time, set the Helm value backup.s3.url",
@@ -49,7 +51,9 @@ fn rebuilt(ledger: &Ledger) -> Option<Finding> {
         recovery.reason
     );
     let is_recent = now_wall_ms().saturating_sub(recovery.began_wall_ms) < REBUILD_SHOWN_MS;
-    is_recent.then(|| Finding::new(Reason::LedgerRebuilt, Subject::cluster(ledger), message).about(recovery.began))
+    is_recent.then(|| {
+        Finding::new(Reason::LedgerRebuilt, Subject::cluster(ledger), message).about(recovery.began)
+    })
 }
 
 fn not_reported(node: &Node) -> Finding {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::servers::Servers;
 use crate::error::Error;
 
-/// What a restore does with the copy.
+/// The ways in which a restore can use the copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CopyUse {
     /// Apply it on top of the backup, if it is newer

@@ -20,7 +20,7 @@ pub struct Loss {
     remaining: Vec<String>,
 }
 
-/// What a running server says of itself.
+/// A running server's own view of its state.
 #[derive(Clone, Debug, Default)]
 pub struct Survivor {
     pub name: String,

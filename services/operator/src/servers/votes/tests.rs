@@ -20,7 +20,7 @@ struct Server {
     last_node: Option<usize>,
     is_scheduled: bool,
     role: Option<Role>,
-    /// Its volume has its member's data.
+    /// The server's volume has its member's data.
     has_data: bool,
     is_retiring: bool,
     /// The operator's last mark for the disruption budgets.
