@@ -4,6 +4,7 @@
 # owners.sh FOLDER [guide|SEED ...] plays on the overlay, and owners.sh FOLDER vpc SEED ... in a simulated VPC, with the programs in this
 # folder. By default it runs the guide and five seeds, two in the VPC, and then platform.sh. It only sets the cluster up: owners/README.md
 # describes the play. With BERTH_KEEP_RUNS=1 and the NAME of a kept cluster, it goes on there with these programs.
+# OUTAGES="off hang freeze", or some of these, replaces the steps that a seed draws.
 set -euo pipefail
 programs=$(realpath "${1:?usage: owners.sh FOLDER [guide|SEED ...], or owners.sh FOLDER vpc SEED ...}")
 shift
@@ -46,6 +47,7 @@ install_berth() {
 restore_nodes() {
   "$HARNESS/node.sh" destroy n3
   "$HARNESS/up.sh" >/dev/null
+  in_parallel "n1 n2" "$HARNESS/node.sh" resume
   kubectl delete node n3 --ignore-not-found >/dev/null
   kubectl patch node n1 n2 --patch 'spec: {unschedulable: false, taints: []}' >/dev/null
 }
@@ -58,8 +60,9 @@ upgrade_berth() { # TAG
 }
 
 play() { # SEED
-  local first=pods second='cidr: 10.89.0.0/16' options=(--power "$HARNESS/node.sh")
+  local outage first=pods second='cidr: 10.89.0.0/16' options=(--power "$HARNESS/node.sh")
   if is_in_vpc; then first=vsw-i second='cloudID: vsw-j' options=(--power "$HARNESS/vpc.sh" --needs-taint); fi
+  for outage in ${OUTAGES:-}; do options+=(--outage "$outage"); done
   kubectl apply --filename - >/dev/null <<END
 apiVersion: berth.io/v1beta1
 kind: VSwitch

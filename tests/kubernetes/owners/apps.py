@@ -1,16 +1,27 @@
-"""The applications. Each is one Helm release that holds a workload and the objects that declare its addresses."""
+"""The applications. Each is one Helm release that holds a workload, its Service, and its addresses' objects."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
+from pathlib import Path
 
+from cluster import PYTHON
 from judge import Json, Pod
 
 # A pod answers with its uid. Each second it calls the witness, with a path that is new at each start of its container.
 SERVE = """echo $POD_UID >/tmp/index.html; httpd -h /tmp; trap 'exit 143' TERM
+("$@" &)
 path=$HOSTNAME/$(cat /proc/sys/kernel/random/uuid)
 until [ -e /tmp/done ]; do timeout 1 wget -qO- http://$WITNESS/$path 2>/dev/null; sleep 1; done & wait"""
+UDP_PORT = 7000
+# SERVE gets this server's command as its arguments, and detaches it, so that a Job can complete.
+SERVE_UDP = f"""import os, socket
+server = socket.socket(type=socket.SOCK_DGRAM)
+server.bind(("", {UDP_PORT}))
+while True: server.sendto(os.environb[b"POD_UID"], server.recvfrom(1024)[1])"""
+SURGE = {"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}
+NO_SURGE = {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
 MAX_REPLICAS = 2
 
 
@@ -33,11 +44,21 @@ def berth_object(kind: str, name: str, spec: Json) -> Json:
     return manifest("berth.io/v1beta1", kind, name, spec)
 
 
+def pod_spec(image: str, command: list[str], env: list[Json]) -> Json:
+    """Debian's BusyBox cannot answer by UDP, so the pod also gets the machine's Python."""
+    folders = [name for name in ("usr", "lib", "lib64") if Path("/", name).exists()]
+    mounts = [{"name": name, "mountPath": f"/{name}", "readOnly": True} for name in folders]
+    return {
+        "containers": [{"name": "main", "image": image, "command": command, "env": env, "volumeMounts": mounts}],
+        "volumes": [{"name": name, "hostPath": {"path": f"/{name}"}} for name in folders],
+    }
+
+
 def witnesses(image: str) -> Json:
     """A pod on each node, which logs its callers and makes the judge's calls."""
     command = ["sh", "-c", "trap exit TERM; httpd -f -vv -h /tmp & wait"]
     spec = {
-        "containers": [{"name": "main", "image": image, "command": command}],
+        **pod_spec(image, command, env=[]),
         "tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}],
     }
     labels = {"app": "witness"}
@@ -81,19 +102,23 @@ class App(ABC):
         return [f"{self.name} has not rolled out: {[(pod.name, pod.address) for pod in own]}"]
 
     def pod_template(self, annotations: Json) -> Json:
-        env = [
+        env: list[Json] = [
             {"name": "POD_UID", "valueFrom": {"fieldRef": {"fieldPath": "metadata.uid"}}},
             {"name": "WITNESS", "value": self.site.witness},
         ]
-        container = {"name": "main", "image": self.site.image, "command": ["sh", "-c", SERVE], "env": env}
+        spec = pod_spec(self.site.image, ["sh", "-c", SERVE, "sh", *PYTHON, SERVE_UDP], env)
         metadata = {"labels": {**self.labels, "version": str(self.version)}, "annotations": annotations}
-        return {"metadata": metadata, "spec": {"containers": [container], "terminationGracePeriodSeconds": 5}}
+        return {"metadata": metadata, "spec": {**spec, "terminationGracePeriodSeconds": 5}}
 
     def workload(self, annotations: Json, **more: Json) -> Json:
         template = self.pod_template(annotations)
         replicas = 0 if self.is_stopped else self.replicas
         spec = {"replicas": replicas, "selector": {"matchLabels": self.labels}, "template": template, **more}
         return manifest("apps/v1", self.kind, self.name, spec)
+
+    def service(self) -> Json:
+        ports = [{"name": "tcp", "protocol": "TCP", "port": 80}, {"name": "udp", "protocol": "UDP", "port": UDP_PORT}]
+        return manifest("v1", "Service", self.name, {"type": "NodePort", "selector": self.labels, "ports": ports})
 
     def claim_template(self) -> Json:
         spec: Json = {"vSwitch": self.site.vswitches[0], "slots": len(self.addresses), "addresses": self.addresses}
@@ -124,7 +149,8 @@ class Web(App):
     kind = "Deployment"
 
     def manifests(self) -> list[Json]:
-        return [self.claim_template(), self.workload({})]
+        has_free_slot = self.replicas < len(self.addresses)
+        return [self.claim_template(), self.workload({}, strategy=SURGE if has_free_slot else NO_SURGE)]
 
 
 class Export(App):
@@ -153,7 +179,7 @@ class Gateway(App):
         self.version += 1
 
     def manifests(self) -> list[Json]:
-        workload = self.workload({"berth.io/address": self.addresses[0]}, strategy={"type": "Recreate"})
+        workload = self.workload({"berth.io/address": self.addresses[0]}, strategy=NO_SURGE)
         key = f"vip-{self.addresses[0].replace('.', '-')}"
         spec = {"key": key, "vSwitchOptions": self.site.vswitches[:1], "addresses": self.addresses}
         return [berth_object("IPClaim", key, spec), workload] if self.is_variant else [workload]

@@ -12,6 +12,7 @@ from judge import Json, Pod
 
 PATIENCE_SECONDS = 180
 BEGAN = time.monotonic()
+PYTHON = ["/usr/bin/python3", "-ISc"]
 
 
 class Failure(Exception):
@@ -59,6 +60,7 @@ def read_pod(item: Json) -> Pod:
         annotations=metadata.get("annotations", {}),
         is_ready=is_ready(item),
         is_terminating="deletionTimestamp" in metadata,
+        node_address=item["status"].get("hostIP", ""),
     )
 
 
@@ -94,10 +96,10 @@ class Namespace:
             # The schema's download would take most of Helm's time. The API server validates all the same.
             self.helm("upgrade", "--install", name, chart, "--disable-openapi-validation")
 
-    def answers(self, caller: Pod, addresses: list[str]) -> list[str]:
-        """Returns what each address answers to the caller, or an empty text."""
-        script = 'for address; do echo "$(timeout 2 wget -qO- http://$address/)"; done'
-        return self.kubectl("exec", caller.name, "--", "sh", "-c", script, "sh", *addresses).splitlines()
+    def answers(self, caller: Pod, targets: list[str]) -> list[str]:
+        """Returns what each target of calls.py answers to a witness, or an empty text."""
+        script = Path(__file__).with_name("calls.py").read_text()
+        return self.kubectl("exec", caller.name, "--", *PYTHON, script, *targets).splitlines()
 
 
 BERTH = Namespace("berth")

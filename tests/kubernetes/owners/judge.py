@@ -23,6 +23,7 @@ class Pod:
     annotations: dict[str, str]
     is_ready: bool = True
     is_terminating: bool = False
+    node_address: str = ""
 
 
 @dataclass(frozen=True)
@@ -103,6 +104,34 @@ def doubled_in_packets(log: str) -> list[str]:
     """Finds addresses from which a container has called again after its successor."""
     turns = senders(log).items()
     return [f"{address} was used in turn by {users}" for address, users in turns if len(set(users)) < len(users)]
+
+
+def cluster_ip_targets(services: list[Json]) -> dict[str, str]:
+    """Returns each port's target, with the application that must answer there."""
+    return {
+        f"{port['protocol'].lower()}:{service['spec']['clusterIP']}:{port['port']}": service["metadata"]["name"]
+        for service in services
+        for port in service["spec"]["ports"]
+    }
+
+
+def node_port_targets(services: list[Json], node_addresses: list[str]) -> dict[str, str]:
+    return {
+        f"{port['protocol'].lower()}:{address}:{port['nodePort']}": service["metadata"]["name"]
+        for address in node_addresses
+        for service in services
+        for port in service["spec"]["ports"]
+    }
+
+
+def unserved(caller: str, targets: dict[str, str], answers: list[str], pods: list[Pod]) -> list[str]:
+    """Finds the calls to Services that no current pod of their application has answered."""
+    apps = {pod.uid: pod.labels["app"] for pod in pods if pod.is_ready and not pod.is_terminating}
+    return [
+        f"{caller} reaches {f'the wrong pod {answer}' if answer else 'nobody'} at {target} of the Service {app}"
+        for (target, app), answer in zip(targets.items(), answers, strict=True)
+        if apps.get(answer) != app
+    ]
 
 
 def names(finding: Json, pod: Pod) -> bool:

@@ -16,13 +16,14 @@ class Owner:
     space: Namespace
     job_count: int = 0
 
-    def release(self, app: App) -> None:
-        self.space.release(app.name, app.manifests())
+    def release(self, app: App, has_objects: bool = True) -> None:
+        manifests = [one for one in app.manifests() if has_objects or one["kind"] == app.kind]
+        self.space.release(app.name, [app.service(), *manifests])
 
     def start(self, app: App, has_objects: bool = True) -> None:
         app.is_stopped = False
         app.version += 1
-        self.space.release(app.name, [one for one in app.manifests() if has_objects or one["kind"] == app.kind])
+        self.release(app, has_objects)
         if app.kind == "CronJob":
             self.job_count += 1
             self.space.kubectl("create", "job", f"{app.name}-{self.job_count}", f"--from=cronjob/{app.name}")
@@ -58,7 +59,10 @@ class Owner:
         self.release(app)
 
     def scale(self, app: App) -> None:
-        app.replicas = self.random.choice([count for count in range(MAX_REPLICAS + 1) if count != app.replicas])
+        self.scale_to(app, self.random.choice([count for count in range(MAX_REPLICAS + 1) if count != app.replicas]))
+
+    def scale_to(self, app: App, replicas: int) -> None:
+        app.replicas = replicas
         say(f"scale {app.name} to {app.replicas}")
         self.release(app)
 

@@ -13,14 +13,9 @@ from random import Random
 from apps import App, Database, Export, Gateway, Queue, Site, Web, witnesses
 from cluster import PATIENCE_SECONDS, Failure, Namespace, await_none, check, run, say
 from judge import Judge
+from outages import Outages
 from owner import Owner
 from review import Review, unready_parts
-
-OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
-# How long `check` may still fail once a node that lost power is ready again.
-RETURN_SECONDS = 45
-# Kubernetes' default for pods on a lost node.
-EVICTION_SECONDS = 300
 
 
 @dataclass
@@ -30,7 +25,7 @@ class Play:
     review: Review
     power: str
     spare_node: str
-    needs_taint: bool
+    outages: Outages
 
     def busy_node(self) -> str:
         name = self.random.choice([Gateway.name, Export.name])
@@ -58,31 +53,7 @@ class Play:
         run("kubectl", "delete", "node", self.spare_node)
         self.review.dead_nodes.add(self.spare_node)
 
-    def switch_off(self) -> None:
-        node = self.busy_node()
-        say(f"switch {node} off")
-        run(self.power, "off", node)
-        self.review.dead_nodes.add(node)
-        if self.needs_taint:
-            run("kubectl", "wait", "--for=condition=Ready=Unknown", f"node/{node}", f"--timeout={PATIENCE_SECONDS}s")
-        else:
-            # Kubernetes replaces a StatefulSet's pod only after the taint, or when the node is back.
-            movable = [app for app in self.review.apps if app.kind != "StatefulSet"]
-            await_none(lambda: self.review.unsettled(movable), EVICTION_SECONDS + PATIENCE_SECONDS)
-            self.review.judge_packets()
-        is_tainted = self.random.choice([False, True]) or self.needs_taint
-        if is_tainted:
-            say(f"take {node} out of service")
-            run("kubectl", "taint", "node", node, OUT_OF_SERVICE)
-            self.review.judge_pods()
-        say(f"switch {node} on")
-        run(self.power, "on", node)
-        if is_tainted:
-            run("kubectl", "taint", "node", node, f"{OUT_OF_SERVICE}-")
-        self.review.dead_nodes.remove(node)
-        self.review.judge_all(RETURN_SECONDS)
-
-    def draw_steps(self, has_outage: bool) -> list[Callable[[], None]]:
+    def draw_steps(self, seed: int) -> list[Callable[[], None]]:
         apps = self.review.apps
         scalable = [app for app in apps if isinstance(app, Database | Web | Queue)]
         steps: list[Callable[[], None]] = [self.drain]
@@ -90,13 +61,17 @@ class Play:
             steps += [partial(action, app) for app in self.random.sample(apps, 2)]
         steps += [partial(self.owner.scale, app) for app in self.random.sample(scalable, 2)]
         self.random.shuffle(steps)
-        if has_outage:
-            steps.insert(self.random.randint(0, len(steps)), self.switch_off)
+        if seed % 2 == 1:
+            steps.insert(self.random.randint(0, len(steps)), partial(self.outages.play, "off"))
         else:
             # The drain puts pods on the new node.
             drain = steps.index(self.drain)
             steps.insert(self.random.randint(drain + 1, len(steps)), self.remove_node)
             steps.insert(self.random.randint(0, drain), self.add_node)
+            # The taint is only for a machine that is off.
+            if not self.outages.needs_taint:
+                verb = "freeze" if seed % 4 == 0 else "hang"
+                steps.insert(self.random.randint(0, len(steps)), partial(self.outages.play, verb))
         return steps
 
     def control(self, app: App) -> None:
@@ -141,14 +116,20 @@ def play(options: argparse.Namespace) -> None:
 
     owner = Owner(random, space)
     review = Review(space, owner, Judge(subnets), witness, apps)
-    script = Play(random, owner, review, options.power, options.spare_node, options.needs_taint)
+    named = {app.name: app for app in apps}
+    outages = Outages(random, owner, review, named[Gateway.name], named[Web.name], options.power, options.needs_taint)
+    script = Play(random, owner, review, options.power, options.spare_node, outages)
     for app in random.sample(apps, len(apps)):
         owner.install(app)
     review.judge_all()
     script.control(apps[0])
-    for step in script.draw_steps(has_outage=options.seed % 2 == 1):
-        step()
-        review.judge_all()
+    if options.outages:
+        for verb in options.outages:
+            outages.play(verb)
+    else:
+        for step in script.draw_steps(options.seed):
+            step()
+            review.judge_all()
     say("uninstall everything")
     clear(space)
     review.judge_check(grace_seconds=0)
@@ -158,11 +139,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--vswitches", nargs=2, required=True, help="two VSwitch objects that every node can serve")
-    parser.add_argument("--power", required=True, help="a program that takes on, off or destroy, and a node's name")
+    parser.add_argument("--power", required=True, help="a program that takes the arguments of ../node.sh")
     parser.add_argument("--spare-node", required=True, help="the name of a node that the play may add")
     parser.add_argument("--needs-taint", action="store_true", help="a dead node keeps its addresses until the taint")
     parser.add_argument("--image", default="localhost/busybox:1", help="an image with BusyBox")
+    parser.add_argument(
+        "--outage", dest="outages", action="append", choices=["off", "hang", "freeze"], help="replaces the drawn steps"
+    )
     options = parser.parse_args()
+    if options.needs_taint and {"hang", "freeze"} & set(options.outages or []):
+        parser.error("a hanging node keeps its addresses on this network; play the outage off, or use the overlay")
     try:
         play(options)
     except Failure as failure:

@@ -60,7 +60,7 @@ class Residents:
         targets = {known[app]: pod for app, pod in by_app(pods).items() for known in (self.addresses, self.services)}
         problems = []
         for node, caller in callers.items():
-            answers = self.namespace.answers(caller, list(targets))
+            answers = self.namespace.answers(caller, [f"tcp:{address}:80" for address in targets])
             for (address, pod), answer in zip(targets.items(), answers, strict=True):
                 if answer != pod.uid:
                     problems.append(f"{pod.name}, which has {pod.address}, does not answer {node} at {address}")

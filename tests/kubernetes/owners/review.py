@@ -3,8 +3,20 @@
 from dataclasses import dataclass, field
 
 from apps import App
+from calls import call_all
 from cluster import Failure, Namespace, await_none, check, is_ready
-from judge import Json, Judge, Pod, doubled_in_packets, doubled_in_status, names, senders
+from judge import (
+    Json,
+    Judge,
+    Pod,
+    cluster_ip_targets,
+    doubled_in_packets,
+    doubled_in_status,
+    names,
+    node_port_targets,
+    senders,
+    unserved,
+)
 from owner import Owner
 
 # How long a difference may be silent, and a finding may outlast its cause.
@@ -79,7 +91,7 @@ class Review:
             await_none(lambda: self.unsettled(self.apps))
         self.judge.remember(self.pods)
 
-    def unreached(self) -> list[str]:
+    def unreached(self, services: list[Json]) -> list[str]:
         log = self.space.kubectl("logs", self.witness.name)
         if doubled := doubled_in_packets(log):
             raise Failure("; ".join(doubled))
@@ -87,17 +99,23 @@ class Review:
         left = [
             f"{pod.name} is not heard from {pod.address}" for pod in self.pods if heard.get(pod.address) != pod.name
         ]
+        direct = [f"tcp:{pod.address}:80" for pod in self.pods]
+        cluster_ips = cluster_ip_targets(services)
         for caller in self.callers:
-            answers = self.space.answers(caller, [pod.address for pod in self.pods])
-            for pod, answer in zip(self.pods, answers, strict=True):
+            answers = self.space.answers(caller, [*direct, *cluster_ips])
+            left += unserved(f"a pod on {caller.node}", cluster_ips, answers[len(direct) :], self.pods)
+            for pod, answer in zip(self.pods, answers[: len(direct)], strict=True):
                 if not answer:
                     left.append(f"{pod.name} does not answer {caller.node} at {pod.address}")
                 elif answer != pod.uid:
                     raise Failure(f"{caller.node} reaches the pod {answer} at {pod.address}, which {pod.name} has")
-        return left
+        node_ports = node_port_targets(services, [caller.node_address for caller in self.callers])
+        return left + unserved("an outside host", node_ports, call_all(list(node_ports)), self.pods)
 
-    def judge_packets(self) -> None:
-        await_none(self.unreached, 30)
+    def judge_packets(self, seconds: float = 30) -> None:
+        by_name = {item["metadata"]["name"]: item for item in self.space.get("services")}
+        services = [by_name[app.name] for app in self.apps if app.own(self.pods)]
+        await_none(lambda: self.unreached(services), seconds)
 
     def judge_check(self, grace_seconds: float) -> None:
         """Nothing is wrong, so `check` passes, and its warnings about the pods end."""

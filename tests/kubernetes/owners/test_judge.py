@@ -3,7 +3,18 @@
 import unittest
 from dataclasses import replace
 
-from judge import Json, Judge, Pod, doubled_in_packets, doubled_in_status, names, remedy
+from judge import (
+    Json,
+    Judge,
+    Pod,
+    cluster_ip_targets,
+    doubled_in_packets,
+    doubled_in_status,
+    names,
+    node_port_targets,
+    remedy,
+    unserved,
+)
 
 SUBNETS = {"pods": "10.88.0.0/16", "second": "10.89.0.0/16"}
 POD = Pod("shop", "db-1", "uid", "n1", "10.88.0.7", {"app": "db"}, {})
@@ -48,6 +59,24 @@ class JudgeTest(unittest.TestCase):
         self.assertFalse(doubled_in_status([POD, replace(POD, name="web", is_terminating=True)]))
         self.assertTrue(doubled_in_packets(log("aaba")))
         self.assertFalse(doubled_in_packets(log("aabb")))
+
+    def test_only_a_current_pod_serves(self) -> None:
+        """Promise: on each path to a Service, silence and the answer of an old or foreign pod are found."""
+        ports = [{"protocol": "TCP", "port": 80, "nodePort": 30001}, {"protocol": "UDP", "port": 70, "nodePort": 30002}]
+        services = [{"metadata": {"name": "db"}, "spec": {"clusterIP": "10.96.0.7", "ports": ports}}]
+        targets = cluster_ip_targets(services) | node_port_targets(services, ["192.0.2.1"])
+        paths = ["tcp:10.96.0.7:80", "udp:10.96.0.7:70", "tcp:192.0.2.1:30001", "udp:192.0.2.1:30002"]
+        pods = [
+            POD,
+            replace(POD, uid="evicted", is_terminating=True),
+            replace(POD, uid="unready", is_ready=False),
+            replace(POD, uid="foreign", labels={"app": "web"}),
+        ]
+        self.assertFalse(unserved("n1", targets, [POD.uid] * len(paths), pods))
+        for path in paths:
+            for wrong in "", "evicted", "unready", "foreign", "deleted":
+                [problem] = unserved("n1", targets, [wrong if one == path else POD.uid for one in paths], pods)
+                self.assertIn(path, problem)
 
     def test_a_finding_excuses_only_its_pod(self) -> None:
         """Promise: a finding counts for the pod that it names, with the first remedy that it prints."""
