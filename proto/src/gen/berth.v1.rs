@@ -352,7 +352,8 @@ pub struct AllocateRequest {
     #[prost(string, tag = "4")]
     pub boot_id: ::prost::alloc::string::String,
     /// When the runtime started the shim, in ms of CLOCK_BOOTTIME. It orders the calls of one boot, so keep it the same in every
-    /// retry. 0 = earlier than every other call; refused for 5 minutes after a Release of this attachment.
+    /// retry. 0 = earlier than every other call; refused for 5 minutes after a Release of this attachment. More than 30 years
+    /// is refused, because that is the wall clock.
     #[prost(uint64, tag = "5")]
     pub invoked_at_ms: u64,
     /// The vSwitch's name. Empty = Berth chooses, by the pod's claim, annotations and rules, or else in the node's zone.
@@ -388,6 +389,10 @@ pub struct AllocateRequest {
     /// For a node without an agent that used host-local before. Absent = no leases are reported.
     #[prost(message, optional, tag = "300")]
     pub host_local: ::core::option::Option<HostLocalLeases>,
+    /// The content of /etc/machine-id, without the newline. While another machine has addresses under the node's name, the call is
+    /// refused with IN_USE. Empty = no id outlasts a reboot, so a namesake may pass for the rebooted node. Ignored without `boot_id`.
+    #[prost(string, tag = "830")]
+    pub machine_id: ::prost::alloc::string::String,
 }
 /// The addresses that host-local's files on the node name for this network. No pod gets them.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -676,6 +681,9 @@ pub struct ReleaseRequest {
     /// Only for berth-agent, in a session: another host on the link answers for one of the addresses, so no pod gets it for a while.
     #[prost(message, optional, tag = "80")]
     pub stranger: ::core::option::Option<Stranger>,
+    /// As in AllocateRequest. Another machine's DEL succeeds, and releases nothing.
+    #[prost(string, tag = "830")]
+    pub machine_id: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -728,6 +736,9 @@ pub struct CollectRequest {
     /// CNI.
     #[prost(message, repeated, tag = "6")]
     pub valid: ::prost::alloc::vec::Vec<ValidAttachment>,
+    /// As in AllocateRequest.
+    #[prost(string, tag = "830")]
+    pub machine_id: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2234,6 +2245,9 @@ pub struct NodeFact {
     /// The Node is cordoned, is being deleted, or has an autoscaler's taint for its removal.
     #[prost(bool, tag = "700")]
     pub cordoned: bool,
+    /// The machine's id, by its kubelet (status.nodeInfo.machineID); empty = the source does not say it.
+    #[prost(string, tag = "830")]
+    pub machine_id: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2289,6 +2303,9 @@ pub struct PodFact {
     /// What its containers request of Berth's extended resources.
     #[prost(map = "string, uint32", tag = "400")]
     pub requests: ::std::collections::HashMap<::prost::alloc::string::String, u32>,
+    /// The owner's API group, unless the owner is one of Kubernetes' own kinds: "apps.kruise.io".
+    #[prost(string, tag = "835")]
+    pub owner_group: ::prost::alloc::string::String,
 }
 /// What Kubernetes says that a pod has.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2303,6 +2320,9 @@ pub struct PodAddresses {
     /// It is being deleted, and may show addresses that it has given back.
     #[prost(bool, tag = "3")]
     pub is_terminating: bool,
+    /// When a terminating pod's grace period ends (metadata.deletionTimestamp), ms since 1970; absent = the source does not say it.
+    #[prost(uint64, optional, tag = "4")]
+    pub grace_ends_wall_ms: ::core::option::Option<u64>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2370,6 +2390,12 @@ pub struct WorkloadFact {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The annotations of its pod template that Berth reads on pods.
+    #[prost(map = "string, string", tag = "835")]
+    pub pod_annotations: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Set for one of Berth's own objects, such as "IPClaim/db-0", also when it is gone.
     #[prost(message, optional, tag = "620")]
     pub declared: ::core::option::Option<DeclaredFact>,
@@ -2382,6 +2408,9 @@ pub struct WorkloadFact {
     /// Set for "Finding/REASON/SUBJECT", also when it is gone.
     #[prost(message, optional, tag = "820")]
     pub finding: ::core::option::Option<FindingFact>,
+    /// Of a Deployment: its strategy is Recreate.
+    #[prost(bool, tag = "838")]
+    pub recreates: bool,
 }
 /// A problem that only the operator can see. It ends with the list that reported it.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4701,7 +4730,7 @@ pub struct VSwitch {
     /// How it is made sure that a static address never has two live holders. "cloud": a VPC confirms that it has left its old place.
     /// "manual": running pods are never cut off, and a hand-over waits for the old holder's end to be proven. "lease": the address may
     /// send only while its node's agent renews its session, so that the session's end is a proof too.
-    /// "overlay": as "manual", but it is also a proof that the other nodes drop the packets of an evicted pod whose node answers nobody.
+    /// "overlay": as "manual", but it is also a proof that the other nodes drop the packets of an evicted pod whose node is off or hangs.
     #[prost(string, tag = "14")]
     pub fencing: ::prost::alloc::string::String,
     /// Foreign addresses of which a node's agent has said who has them, at most 64. Of one vSwitch that is asked for by name.
@@ -4874,6 +4903,9 @@ pub struct Node {
     /// Those of its endpoint, and on the leader also those that Kubernetes reports.
     #[prost(string, repeated, tag = "730")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The static addresses that are taken from the node while their pods may still run, and what that means, in a sentence; empty = none.
+    #[prost(string, tag = "830")]
+    pub fence: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetVSwitchRequest {
@@ -5555,6 +5587,19 @@ pub struct Claim {
     /// Whether the cloud holds its address for Berth, so that nobody else in the VPC can get it; absent = its vSwitch is in no cloud.
     #[prost(bool, optional, tag = "780")]
     pub is_in_cloud: ::core::option::Option<bool>,
+    /// Only the leader knows it, and says it of a single claim only.
+    #[prost(message, optional, tag = "830")]
+    pub failover: ::core::option::Option<Failover>,
+}
+/// Whether a claim's address would leave a dead node without a person.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Failover {
+    #[prost(bool, tag = "1")]
+    pub is_automatic: bool,
+    /// When the address would move, or why it would not and what to change.
+    #[prost(string, tag = "2")]
+    pub explanation: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListAllocationsRequest {
@@ -8366,6 +8411,32 @@ pub mod recovery_server {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFormerHoldersRequest {
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListFormerHoldersResponse {
+    /// At most 1,000.
+    #[prost(message, repeated, tag = "1")]
+    pub pods: ::prost::alloc::vec::Vec<FormerHolder>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerHolder {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// The uid that the pod's runtime uses.
+    #[prost(string, tag = "3")]
+    pub uid: ::prost::alloc::string::String,
+    /// The first address in its status that has left it.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLoadTestStatusRequest {}
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -8819,6 +8890,21 @@ pub mod checks_client {
                     .await?,
             )
         }
+        /// The pods whose status still shows an address that has left them, and whose kubelets cannot correct it. Empty without current facts
+        /// of the cluster, and during a recovery.
+        pub async fn list_former_holders(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFormerHoldersRequest>,
+        ) -> rpc::Reply<super::ListFormerHoldersResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Checks/ListFormerHolders",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod checks_server {
@@ -8863,6 +8949,10 @@ pub mod checks_server {
             &self,
             request: tonic::Request<super::GetLoadTestStatusRequest>,
         ) -> rpc::Reply<super::GetLoadTestStatusResponse>;
+        async fn list_former_holders(
+            &self,
+            request: tonic::Request<super::ListFormerHoldersRequest>,
+        ) -> rpc::Reply<super::ListFormerHoldersResponse>;
     }
     #[derive(Debug)]
     pub struct ChecksServer<T>(Arc<T>, rpc::Limits);
@@ -9040,6 +9130,25 @@ pub mod checks_server {
                                     Ok(
                                         service
                                             .get_load_test_status(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Checks/ListFormerHolders" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .list_former_holders(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

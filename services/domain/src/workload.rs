@@ -20,6 +20,16 @@ const KINDS: [(&str, &str); 9] = [
     ("StatefulSet", "sts"),
 ];
 
+/// Kubernetes' controllers that give every pod a new name. Stored rows depend on this list, so a change needs a cluster version.
+const RENAMING_KINDS: [&str; 6] = [
+    "CronJob",
+    "DaemonSet",
+    "Deployment",
+    "Job",
+    "ReplicaSet",
+    "ReplicationController",
+];
+
 /// The pods of its namespace that a claim template is for. A pod must match all that is given.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection<'a> {
@@ -53,6 +63,18 @@ pub fn pod_prefix(workload: &str) -> Option<String> {
     known_kind(kind)?;
     let prefix = name.chars().chain(['-']).take(GENERATED_BASE_MAX);
     Some(prefix.map(|letter| letter.to_ascii_lowercase()).collect())
+}
+
+/// Whether an owner gives every pod a new name. Others, such as a database's operator, may keep names.
+pub fn renames_pods(owner: &str) -> bool {
+    RENAMING_KINDS.contains(&split(owner).0)
+}
+
+/// The StatefulSet that would give a pod this name, and the pod's ordinal there.
+pub fn stateful_set_of(pod: &PodName) -> Option<(String, u32)> {
+    let (set, ordinal) = pod.as_str().rsplit_once('-')?;
+    let ordinal = ordinal.parse().ok()?;
+    Some((format!("StatefulSet/{set}"), ordinal))
 }
 
 /// The name of the CronJob that would give a Job this name. It appends the scheduled minute since 1970.
@@ -124,6 +146,11 @@ impl Owners {
     /// Each owner as "KIND/NAME", the topmost first.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.as_str().split(',')
+    }
+
+    /// Whether the topmost owner is a custom resource that is recorded with its API group: "Job.batch.volcano.sh/train".
+    pub fn has_group(&self) -> bool {
+        split(self.workload()).0.contains('.')
     }
 
     /// The topmost owner.

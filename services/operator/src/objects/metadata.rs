@@ -29,6 +29,8 @@ pub struct Metadata {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Owner {
+    /// "apps/v1"
+    pub api_version: String,
     /// "StatefulSet"
     pub kind: String,
     /// "web"

@@ -6,6 +6,7 @@ use berth_address::parse;
 use berth_client::annotations::NETWORK_STATUS;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
+use k8s_openapi::jiff::Timestamp;
 use serde::Deserialize;
 use tracing::warn;
 
@@ -14,7 +15,7 @@ use super::metadata::Owner;
 use super::{Metadata, Name, Object, mesh};
 
 /// On a pod that a kubelet has from a file: the uid by which its runtime knows it. The object has another one.
-const MIRRORED_UID: &str = "kubernetes.io/config.mirror";
+pub const MIRRORED_UID: &str = "kubernetes.io/config.mirror";
 /// On each pod that a Deployment has made; the last part of its ReplicaSet's name.
 const TEMPLATE_HASH: &str = "pod-template-hash";
 /// The servers read it, after the reasons that are found here.
@@ -97,6 +98,13 @@ impl Pod {
         }
     }
 
+    /// OpenKruise and TiDB have a StatefulSet too, and Volcano has a Job, so the kind alone does not identify an owner.
+    fn owner_group(&self) -> Option<String> {
+        let (group, _) = self.metadata.controller()?.api_version.split_once('/')?;
+        // Kubernetes demands a dot in a custom resource's group.
+        group.contains('.').then(|| group.to_owned())
+    }
+
     fn named_ports(&self) -> Vec<NamedPort> {
         let sidecars = { self.spec.init_containers.iter() }.filter(|init| init.is_sidecar());
         let running = self.spec.containers.iter().chain(sidecars);
@@ -171,7 +179,13 @@ impl Pod {
                 .collect(),
             status,
             is_terminating: self.metadata.deletion_timestamp.is_some(),
+            grace_ends_wall_ms: self.grace_ends_wall_ms(),
         }
+    }
+
+    fn grace_ends_wall_ms(&self) -> Option<u64> {
+        let end: Timestamp = self.metadata.deletion_timestamp.as_ref()?.parse().ok()?;
+        end.as_millisecond().try_into().ok()
     }
 
     fn requests(&self) -> HashMap<String, u32> {
@@ -206,6 +220,7 @@ impl Object for Pod {
         let mirrored = self.metadata.annotations.remove(MIRRORED_UID);
         Report::Pod(PodFact {
             owner: self.owner(),
+            owner_group: self.owner_group().unwrap_or_default(),
             no_address: self.needs_no_address(),
             addresses: Some(self.addresses()),
             requests: self.requests(),

@@ -309,3 +309,30 @@ fn a_cron_job_reports_its_pod_template() {
     assert_eq!(fact.pod_labels["app"], "etl");
     assert_eq!(fact.replicas, u32::MAX);
 }
+
+/// Promise: a custom resource's pod names its owner's API group, and a pod of Kubernetes' own kinds names none.
+#[test]
+fn an_owner_keeps_its_group() {
+    for (version, group) in [
+        ("apps.pingcap.com/v1", "apps.pingcap.com"),
+        ("apps/v1", ""),
+        ("v1", ""),
+    ] {
+        let mut owner = controller("StatefulSet", "web");
+        owner["apiVersion"] = version.into();
+        let fact = pod(owner, false, "Running");
+        assert_eq!(fact.owner, "StatefulSet/web");
+        assert_eq!(fact.owner_group, group);
+    }
+}
+
+/// Promise: a workload's fact has only those annotations of its pod template that Berth reads.
+#[test]
+fn a_pod_template_names_its_claim() {
+    let annotations = json!({"berth.io/claim": "bank", "example.org/secret": "..."});
+    let object = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+    let Report::Workload(fact) = told::<StatefulSet>(object) else {
+        panic!("a workload");
+    };
+    assert_eq!(Vec::from_iter(fact.pod_annotations.into_values()), ["bank"]);
+}

@@ -14,6 +14,7 @@ struct Spec {
     replicas: Option<u32>,
     /// Only a StatefulSet has them.
     ordinals: Option<Ordinals>,
+    strategy: Option<Strategy>,
     template: Option<PodTemplate>,
     /// Only a CronJob has one.
     job_template: Option<Box<Workload>>,
@@ -23,6 +24,13 @@ struct Spec {
 #[serde(default)]
 struct Ordinals {
     start: u32,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Strategy {
+    /// Only a Deployment's strategy has a type.
+    r#type: String,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -94,7 +102,7 @@ impl Workload {
         let mut owners = self.metadata.owner_references.iter();
         let owner = owners.find(|owner| owner.kind == CronJob::TYPE.1);
         let job = self.spec.job_template.unwrap_or_default();
-        let pod = self
+        let mut pod = self
             .spec
             .template
             .or(job.spec.template)
@@ -113,10 +121,12 @@ impl Workload {
         WorkloadFact {
             replicas: self.spec.replicas.unwrap_or(default_replicas),
             first_ordinal: self.spec.ordinals.unwrap_or_default().start,
+            recreates: self.spec.strategy.unwrap_or_default().r#type == "Recreate",
             owner: owner.map_or_else(String::new, |owner| {
                 format!("{}/{}", owner.kind, owner.name)
             }),
             misplaced_annotations: misplaced,
+            pod_annotations: pod.annotations_of_berth(),
             pod_labels: pod.labels,
             ..named
         }

@@ -10,7 +10,7 @@ use crate::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Namespace};
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate};
-use berth_domain::workload::split;
+use berth_domain::workload::{canonical, is_same, split};
 use berth_proto::v1::WorkloadFact;
 use berthd_facts::{Facts, NamedPod, annotations};
 use std::cell::OnceCell;
@@ -26,6 +26,8 @@ pub struct Workloads<'a> {
     ledger_ms: u64,
     /// All pods that need an address, read only if something is in doubt.
     pods: OnceCell<HashMap<(ClusterName, Namespace), Vec<NamedPod>>>,
+    /// The workloads whose pod templates have annotations, read in the same way.
+    annotated: OnceCell<HashMap<ClusterName, Vec<WorkloadFact>>>,
 }
 
 impl<'a> Workloads<'a> {
@@ -37,6 +39,7 @@ impl<'a> Workloads<'a> {
             facts,
             ledger_ms: ledger.ledger_time_ms() + idle_ms,
             pods: OnceCell::new(),
+            annotated: OnceCell::new(),
         }
     }
 
@@ -64,6 +67,28 @@ impl<'a> Workloads<'a> {
         });
         all.get(&(cluster.clone(), namespace.clone()))
             .map_or(&[], Vec::as_slice)
+    }
+
+    fn annotated(&self, cluster: &ClusterName) -> &[WorkloadFact] {
+        let all = self.annotated.get_or_init(|| {
+            let mut all = HashMap::new();
+            for cluster in self.facts.clusters_with_source() {
+                let found = self
+                    .facts
+                    .workloads(&cluster, |one| !one.pod_annotations.is_empty());
+                all.insert(cluster, found);
+            }
+            all
+        });
+        all.get(cluster).map_or(&[], Vec::as_slice)
+    }
+
+    /// A template's workload. It matches a kind in any API group, so only its last pods show that it is a custom resource.
+    fn workload_of(&self, row: &ClaimTemplate) -> String {
+        let named = canonical(row.workload.as_str());
+        let mut last_owners = self.slots(row).filter_map(Claim::owners);
+        let custom = last_owners.find(|one| one.has_group() && is_same(one.workload(), &named));
+        custom.map_or(named, |one| one.workload().to_owned())
     }
 
     /// Whether the claim has no holder, and the facts are newer than that. During a recovery any claim may have one.

@@ -13,6 +13,7 @@ pub mod place;
 pub mod policies;
 pub mod scheduling;
 pub mod services;
+mod stranded;
 mod unreachable;
 pub mod vms;
 pub mod waiting;
@@ -58,6 +59,8 @@ pub struct PodFact {
     pub annotations: BTreeMap<String, String>,
     /// "StatefulSet/web"; empty for a bare pod.
     pub owner: String,
+    /// The owner's API group; empty for Kubernetes' own kinds.
+    pub owner_group: String,
     /// The owner of that owner: "CronJob/export" or "Rollout/pay"; empty = it has none.
     pub parent: String,
     /// It needs no address: it is on its host's network, or has ended.
@@ -78,6 +81,8 @@ pub struct PodFact {
     pub is_terways: bool,
     /// Its status may show addresses that it has given back.
     pub is_terminating: bool,
+    /// When a terminating pod's grace period ends, by the API server's clock.
+    pub grace_ends_wall_ms: Option<u64>,
 }
 
 /// What is known of a pod.

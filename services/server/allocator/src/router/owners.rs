@@ -10,11 +10,12 @@ pub(super) const NOTES_PER_LOOK: usize = 128;
 
 /// A note costs a log entry, so a dynamic pod whose name tells its owners gets none.
 pub(super) fn late_note(row: &Allocation, facts: &Facts) -> Option<NoteOwners> {
-    // A Job's CronJob may be reported after its pod.
-    if row
-        .owners
-        .as_ref()
-        .is_some_and(|known| !known.as_str().starts_with("Job/"))
+    // A Job's CronJob may be reported after its pod. A static pod may have been bound by a release that dropped the API group.
+    if row.claim.is_none()
+        && row
+            .owners
+            .as_ref()
+            .is_some_and(|known| !known.as_str().starts_with("Job/"))
     {
         return None;
     }

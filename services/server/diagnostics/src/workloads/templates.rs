@@ -6,7 +6,7 @@ use crate::reason::Reason;
 use berth_domain::capacity::near::changes;
 use berth_domain::pod_networking::Labels;
 use berth_domain::row::{Claim, ClaimTemplate};
-use berth_domain::workload::{canonical, is_same, split};
+use berth_domain::workload::{is_same, split};
 use berth_proto::v1::WorkloadFact;
 
 /// Names that differ by more letters are no typing mistake.
@@ -15,7 +15,7 @@ const TYPOS_MAX: usize = 2;
 impl Workloads<'_> {
     pub(super) fn unmatched(&self, row: &ClaimTemplate) -> Option<Finding> {
         let name = &row.name;
-        let workload = canonical(row.workload.as_str());
+        let workload = self.workload_of(row);
         let missing = self
             .facts
             .missing_owner(&name.cluster, &name.namespace, &workload);

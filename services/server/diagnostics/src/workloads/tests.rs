@@ -1,6 +1,6 @@
 use super::*;
 use berth_domain::command::{
-    Bind, BindClaim, Command, Header, NoteOwners, Proof, Release, SetClusterVersion,
+    Bind, BindClaim, Command, CreateClaim, Header, NoteOwners, Proof, Release, SetClusterVersion,
 };
 use berth_domain::id::*;
 use berth_domain::row::{LabelSelector, Overflow, Policy};
@@ -9,7 +9,9 @@ use berth_proto::v1::{self, facts_report::Report};
 use berthd_facts::{FENCED, Session};
 use berthd_replica::samples::{self, add_pod, create_vswitch, ip, proposal, register_node};
 
-/// A ledger whose commands were all applied at time 0, and an operator that has listed one namespace.
+const WALL_MS: u64 = 1_000;
+
+/// A ledger whose commands were all applied at ledger time 0, and an operator that has listed one namespace.
 struct World {
     ledger: Ledger,
     facts: Facts,
@@ -43,10 +45,21 @@ impl World {
         world
     }
 
+    /// The claim is that of the key "bank", and the operator reads CronJobs.
+    fn with_key() -> Self {
+        let mut world = Self::new();
+        world.claim.identity = ClaimIdentity::Key(ClaimKey::new("bank").expect("a key"));
+        world.say(Report::Workload(WorkloadFact {
+            name: "CronJob/".into(),
+            ..Default::default()
+        }));
+        world
+    }
+
     fn apply(&mut self, command: Command) {
         let header = Header {
             ledger_time_ms: 0,
-            wall_time_ms: 0,
+            wall_time_ms: WALL_MS,
         };
         let answers = self.ledger.apply(&header, vec![proposal(command)]).answers;
         assert!(answers[0].result.is_ok(), "{answers:?}");
@@ -110,13 +123,20 @@ impl World {
             vswitch,
             eni: None,
             addresses: vec![ip("10.0.0.9")],
-            claim: BindClaim::New {
-                name: self.claim.clone(),
-                policy: Policy::Never,
+            claim: match self.claim.identity.clone() {
+                ClaimIdentity::Key(key) => BindClaim::Key {
+                    key,
+                    policy: Policy::Never,
+                },
+                _ => BindClaim::New {
+                    name: self.claim.clone(),
+                    policy: Policy::Never,
+                },
             },
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         }));
         let bound = self.ledger.revision().0;
         for (generation, owner) in [(bound, owner), (bound - 1, "Deployment/of-an-earlier-bind")] {
@@ -139,7 +159,7 @@ impl World {
 
     fn orphaned_by(&self, now_ms: u64) -> Option<String> {
         let claim = self.ledger.claim_named(&self.claim).expect("kept");
-        Workloads::new(&self.ledger, &self.facts, now_ms).orphaned_by(claim)
+        Workloads::new(&self.ledger, &self.facts, WALL_MS + now_ms).orphaned_by(claim)
     }
 
     /// The finding about such a template; empty = it has none.
@@ -269,4 +289,73 @@ fn a_misplaced_annotation_gets_its_patch() {
         r#"'{"spec":{"template":{"metadata":{"annotations":{"berth.io/claim": "it\u0027s"}}}}}'"#;
     assert!(found.message.contains(patch), "{}", found.message);
     assert_eq!(misplaced(&cluster, &annotated("berth.io/checksum")), None);
+}
+
+/// Promise: a custom resource is not taken for a deleted StatefulSet. Control: without a group, only its other pods keep the claim.
+#[test]
+fn a_namesake_kind_is_not_gone() {
+    for group in ["apps.kruise.io", ""] {
+        let mut world = World::new();
+        let add = add_pod("c1", "n1", "db-0");
+        world.say(Report::Pod(v1::PodFact {
+            namespace: add.pod.namespace.to_string(),
+            name: "db-0".into(),
+            uid: add.pod.uid.to_string(),
+            owner: "StatefulSet/db".into(),
+            owner_group: group.into(),
+            ..Default::default()
+        }));
+        let owners = world.facts.owners(&add.key.cluster, &add.pod);
+        world.run_pod(owners.expect("reported").as_str());
+        world.pod("db-0", "", true);
+        assert_eq!(
+            world.orphaned_by(SETTLED_AFTER_MS).is_some(),
+            group.is_empty()
+        );
+        world.pod("db-1", "StatefulSet/db", false);
+        assert_eq!(world.orphaned_by(SETTLED_AFTER_MS), None);
+    }
+}
+
+/// Promise: a key outlives its last workload while a pod template names it or its address. Controls: another key, another address.
+#[test]
+fn a_pod_template_keeps_a_key() {
+    let mut world = World::with_key();
+    world.run_pod("Deployment/backfill");
+    for (name, value, is_kept) in [
+        ("berth.io/claim.net1", " Bank", true),
+        ("berth.io/address", "10.0.0.7-9", true),
+        ("berth.io/claim", "other", false),
+        ("berth.io/address", "10.0.0.7", false),
+    ] {
+        world.say(Report::Workload(WorkloadFact {
+            namespace: world.claim.namespace.to_string(),
+            name: "CronJob/export".into(),
+            pod_annotations: [(name.into(), value.into())].into(),
+            ..Default::default()
+        }));
+        assert_eq!(
+            world.orphaned_by(SETTLED_AFTER_MS).is_none(),
+            is_kept,
+            "{value}"
+        );
+    }
+}
+
+/// Promise: a key that a person has made is an orphan only once its namespace is gone.
+#[test]
+fn a_persons_key_outlives_its_workloads() {
+    let mut world = World::with_key();
+    let vswitch = world.ledger.vswitches().next().expect("one").id;
+    world.apply(Command::CreateClaim(CreateClaim {
+        name: world.claim.clone(),
+        vswitch,
+        addresses: vec![ip("10.0.0.9")],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    }));
+    world.run_pod("Deployment/backfill");
+    assert_eq!(world.orphaned_by(SETTLED_AFTER_MS), None);
+    world.namespace(true);
+    assert!(world.orphaned_by(SETTLED_AFTER_MS).is_some());
 }

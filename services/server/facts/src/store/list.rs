@@ -265,11 +265,13 @@ impl List {
                 .filter_map(|text| text.parse().ok())
                 .collect(),
             is_terminating: shown.is_terminating,
+            grace_ends_wall_ms: shown.grace_ends_wall_ms,
             uid: pod.uid,
             node: said(&pod.node),
             labels: Arc::new(pod.labels.into_iter().collect()),
             annotations: annotations::read(pod.annotations),
             owner: pod.owner,
+            owner_group: pod.owner_group,
             parent: String::new(),
             no_address: pod.no_address,
             ports: pod.ports,

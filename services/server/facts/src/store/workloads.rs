@@ -24,6 +24,14 @@ impl PodFact {
         }
     }
 
+    /// The owner with a custom resource's API group, as kubectl writes it: "StatefulSet.apps.kruise.io/db".
+    pub fn qualified_owner(&self) -> String {
+        match self.owner_group.as_str() {
+            "" => self.owner.clone(),
+            group => self.owner.replacen('/', &format!(".{group}/"), 1),
+        }
+    }
+
     /// Whether a claim template of the pod's namespace is for it.
     pub fn is_selected_by(&self, selection: Selection<'_>) -> bool {
         selection.selects(&[&self.owner, &self.parent], &self.labels)
@@ -157,8 +165,8 @@ impl Facts {
         let fact = self.last_of(cluster, pod)?;
         if fact.owner.is_empty() || fact.owner.starts_with("Node/") {
             None
-        } else if fact.parent.is_empty() {
-            Owners::new(&fact.owner).ok()
+        } else if fact.parent.is_empty() || !fact.owner_group.is_empty() {
+            Owners::new(&fact.qualified_owner()).ok()
         } else {
             Owners::new(&format!("{},{}", fact.parent, fact.owner)).ok()
         }
@@ -192,15 +200,15 @@ impl Facts {
         name: &str,
     ) -> Option<String> {
         self.current_age_ms(cluster)?;
-        let name = workload::canonical(name);
         let namespace = namespace.as_str();
         self.read_list(cluster, |list| {
-            if list.workload(namespace, &name).is_some() {
+            if list.workload(namespace, name).is_some() {
                 None
             } else if list.epoch >= FENCED && !list.namespaces.contains_key(namespace) {
                 Some(format!("namespace {namespace}"))
             } else {
-                list.has_all(workload::split(&name).0).then_some(name)
+                list.has_all(workload::split(name).0)
+                    .then(|| name.to_owned())
             }
         })
     }
