@@ -1,6 +1,6 @@
 names: {kind: IPClaimTemplate, plural: ipclaimtemplates, singular: ipclaimtemplate, shortNames: [ipct]}
 scope: Namespaced
-description: A set of static addresses, called slots, for the pods of one workload. Pods of a StatefulSet go by ordinal, and others get the lowest free slot.
+description: A set of static addresses, called slots, for the pods of one workload. A pod gets the slot that its name last had, else that of its ordinal in a StatefulSet, else a free one.
 columns:
   - {name: Workload, type: string, jsonPath: .spec.workload.name}
   - {name: Slots, type: integer, jsonPath: .spec.slots}

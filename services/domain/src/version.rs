@@ -45,7 +45,7 @@ pub const LIFE_CYCLE: ClusterVersion = ClusterVersion(8);
 /// Unused vSwitches that move to another CIDR.
 pub const OWNERS: ClusterVersion = ClusterVersion(9);
 /// Guards and repairs for rows' references. A recovered ledger's right to change the cloud. ENIs that outlive their node, and
-/// jobs that assign several claims' addresses.
+/// jobs that assign several claims' addresses. Binds that name their machine. Slots and keys that remember their pod.
 pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
 /// A version that no release has. A program applies it when an upgrade is rehearsed.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(11);

@@ -212,7 +212,7 @@ pub(super) fn vacated(context: &Context, claim: &Arc<Claim>, state: ClaimState) 
         let life_cycle = after.life_cycle_mut();
         life_cycle.had_holder = true;
         life_cycle.bound_at_ms = holder.map_or(context.now_ms, |row| row.bound_at_ms);
-        life_cycle.owners = holder.and_then(|row| row.owners.clone());
+        after.remember(holder, context.ledger.version());
     }
     changed(claim, after)
 }

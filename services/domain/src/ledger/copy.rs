@@ -133,9 +133,7 @@ impl Ledger {
         let release_at_ms = match &claim.state {
             ClaimState::Held { release_at_ms, .. } => *release_at_ms,
             ClaimState::Bound { key, .. } => {
-                row.life_cycle_mut().owners = self
-                    .allocation(key)
-                    .and_then(|holder| holder.owners.clone());
+                row.remember(self.allocation(key), self.version());
                 None
             }
         };

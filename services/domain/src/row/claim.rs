@@ -1,9 +1,12 @@
 //! A claim: a durable right to addresses.
 
+use super::Allocation;
 use crate::event::Writer;
 use crate::id::*;
 use crate::planted::{self, Planted};
 use crate::stored::{Error, Input, Message, Output, stored};
+use crate::version::{ClusterVersion, INTEGRITY};
+use crate::workload::renames_pods;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -112,7 +115,13 @@ stored! {
         pub had_former_owner: bool = 5,
         /// The owners of its last former holder, if facts have named them.
         pub owners: Option<Owners> = 660 => late,
+        /// The last former holder of a slot or key, if a later pod may have the same name. Recorded from cluster version 10 on.
+        pub last_pod: Option<PodName> = 835 => (hash_last_pod),
     }
+}
+
+fn hash_last_pod(row: &LifeCycle, to: &mut Writer<'_>) {
+    to.marked(83, &row.last_pod);
 }
 
 fn hash_life_cycle(row: &Claim, to: &mut Writer<'_>) {
@@ -245,6 +254,24 @@ impl Claim {
     /// See [`LifeCycle::owners`].
     pub fn owners(&self) -> Option<&Owners> {
         self.life_cycle.as_ref()?.owners.as_ref()
+    }
+
+    /// Records who had the claim. Generated names are left out, or each restart would change the copy in Kubernetes.
+    pub(crate) fn remember(&mut self, holder: Option<&Arc<Allocation>>, version: ClusterVersion) {
+        let is_shared = matches!(
+            self.name.identity,
+            ClaimIdentity::Slot { .. } | ClaimIdentity::Key(_)
+        );
+        let life_cycle = self.life_cycle_mut();
+        life_cycle.owners = holder.and_then(|row| row.owners.clone());
+        if let Some(holder) = holder.filter(|_| is_shared && version >= INTEGRITY) {
+            let is_generated = holder
+                .owners
+                .iter()
+                .flat_map(Owners::iter)
+                .any(renames_pods);
+            life_cycle.last_pod = (!is_generated).then(|| holder.pod.name.clone());
+        }
     }
 
     /// Only from cluster version 8 on.

@@ -2,12 +2,10 @@
 
 mod expiry;
 mod notes;
-mod slots;
 mod waiting;
 mod warnings;
 
 pub use notes::note_from_history;
-pub use slots::ordinal_slot;
 pub use warnings::{Kind, Warning, warnings};
 
 use crate::term::LedgerView;

@@ -4,7 +4,9 @@
 
 mod asked;
 mod inputs;
+mod listed;
 mod part;
+pub mod slots;
 mod young_claim;
 
 pub use asked::Asked;

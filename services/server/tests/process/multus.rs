@@ -42,7 +42,7 @@ pub async fn pod(
 }
 
 /// The ADD of eth0 in pods, net1 in storage, or net2 in backup.
-fn on(interface: &str, (container, name): (&str, &str)) -> v1::AllocateRequest {
+pub fn on(interface: &str, (container, name): (&str, &str)) -> v1::AllocateRequest {
     let (network, cidr) = match interface {
         "eth0" => ("pods", "10.0.3.0/24"),
         "net1" => ("storage", "10.0.4.0/24"),

@@ -3,6 +3,7 @@
 use crate::claims::claim;
 use crate::facts::Source;
 use crate::harness::*;
+use crate::multus;
 use berth_proto::v1::claims_client::ClaimsClient;
 use berth_proto::v1::{self, facts_report::Report};
 use std::path::Path;
@@ -174,4 +175,34 @@ async fn slots_go_by_ordinal() {
         grown.expect("changed").get_ref().slots[2].holder_pod,
         "web-2"
     );
+}
+
+/// Promise: when the first ordinal rises, a pod keeps its listed address, and a new pod gets the retired one's. A pod's own claim counts too.
+#[tokio::test]
+async fn a_name_keeps_its_listed_address() {
+    for policy in ["keep", "scale-down"] {
+        let (mut site, mut source) = multus::site().await;
+        let annotations = [
+            ("berth.io/address", "10.0.3.20-22"),
+            ("berth.io/static-address", policy),
+        ];
+        for (first_ordinal, sandbox, address) in [
+            (0, ("a", "db-2"), "10.0.3.22"),
+            (1, ("b", "db-3"), "10.0.3.20"),
+            (1, ("c", "db-2"), "10.0.3.22"),
+        ] {
+            let set = v1::WorkloadFact {
+                namespace: "web".into(),
+                name: "StatefulSet/db".into(),
+                replicas: 3,
+                first_ordinal,
+                ..Default::default()
+            };
+            source.say(Report::Workload(set)).await.expect("taken");
+            multus::pod(&mut source, sandbox, "StatefulSet/db", &annotations).await;
+            let request = multus::on("eth0", sandbox);
+            assert_eq!(site.given(request.clone()).await, address, "{policy}");
+            site.end(&request).await;
+        }
+    }
 }

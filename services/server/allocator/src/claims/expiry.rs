@@ -2,9 +2,11 @@
 
 use super::waiting::WaitingPods;
 use super::{Due, Inputs};
+use crate::request::slots::pod_of_slot;
 use berth_domain::command::{Command, DeleteClaim, ExtendClaim, FactsVersion};
-use berth_domain::id::{ClaimId, ClaimIdentity, Generation};
+use berth_domain::id::{ClaimId, ClaimIdentity, Generation, Owners};
 use berth_domain::row::{Claim, ClaimState, Policy};
+use berth_domain::workload::stateful_set_of;
 use berthd_facts::Lookup;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,20 +122,30 @@ fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
 fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let Inputs { view, facts, .. } = inputs;
     let name = &claim.name;
+    // The facts lack custom resources, and a namesake among Kubernetes' own kinds says nothing about one.
+    if claim.owners().is_some_and(Owners::has_group) {
+        return None;
+    }
     let (has_place, version) = match &name.identity {
         ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
             owner_deleted(claim, inputs)?;
-            let (set, ordinal) = name.pod()?.as_str().rsplit_once('-')?;
-            let ordinal: u32 = ordinal.parse().ok()?;
-            let set = format!("StatefulSet/{set}");
+            let (set, ordinal) = stateful_set_of(name.pod()?)?;
             let (ordinals, version) = facts.ordinals(&name.cluster, &name.namespace, &set)?;
             (ordinals.contains(&ordinal), version)
         }
         ClaimIdentity::Slot { number, .. } => {
             let template = view.claim_template(&name.template()?)?;
             let workload = template.workload.as_str();
-            let (replicas, version) = facts.replicas(&name.cluster, &name.namespace, workload)?;
-            (*number < replicas, version)
+            let (ordinals, version) = facts.ordinals(&name.cluster, &name.namespace, workload)?;
+            let replicas = ordinals.len();
+            let has_replica = |number: &u32| {
+                let pod = pod_of_slot(template, *number, *view).and_then(stateful_set_of);
+                pod.is_some_and(|(_, ordinal)| ordinals.contains(&ordinal))
+            };
+            // The lowest slots also stay while a replica has none of its own.
+            let is_needed = (*number as usize) < replicas
+                && (0..template.slots).filter(has_replica).count() < replicas;
+            (has_replica(number) || is_needed, version)
         }
         ClaimIdentity::Key(_) | ClaimIdentity::Vm(_) | ClaimIdentity::IpamClaim(_) => return None,
     };

@@ -7,26 +7,14 @@ use berth_domain::command::{ClaimNote, Command, NoteClaim};
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimIdentity, WorkloadName};
 use berth_domain::row::{Allocation, Change, Claim, ClaimState, Policy};
+use berth_domain::workload::renames_pods;
 use berthd_facts::annotations::Link;
 use berthd_facts::{Lookup, PodFact};
 use std::sync::Arc;
 
-/// Kubernetes' controllers that give every pod a new name. Others, such as a database's operator, may keep names.
-const RENAMING_KINDS: [&str; 6] = [
-    "CronJob",
-    "DaemonSet",
-    "Deployment",
-    "Job",
-    "ReplicaSet",
-    "ReplicationController",
-];
-
 /// The pod's owner, if that gives every pod a new name.
 pub(super) fn renaming_workload(fact: &PodFact) -> Option<WorkloadName> {
-    let (kind, _) = fact.owner.split_once('/')?;
-    RENAMING_KINDS
-        .contains(&kind)
-        .then(|| WorkloadName::new(&fact.owner).ok())?
+    renames_pods(&fact.qualified_owner()).then(|| WorkloadName::new(&fact.owner).ok())?
 }
 
 /// Whether the claim is for one pod's name, and is meant for a later pod of that name.

@@ -1,6 +1,7 @@
 //! Finds out whether a pod exists that would get a claim. Keys, slots and machines have no pod's name to look up.
 
-use super::{Inputs, ordinal_slot};
+use super::Inputs;
+use crate::request::slots::own_slot;
 use crate::request::{AddressRequest, Interface, Pod};
 use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace};
 use berth_domain::row::{ClaimState, ClaimTemplate, Overflow};
@@ -98,7 +99,7 @@ fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
     claims.chain(vm.map(|vm| Want::Vm(vm.to_owned()))).collect()
 }
 
-/// One slot for each of the template's pods that has none: that of its ordinal, or else the lowest free one.
+/// One slot for each of the template's pods that has none: its own, or else the lowest free one.
 fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();
@@ -119,11 +120,12 @@ fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) 
             && !holders.contains(&pod.name)
     });
     let mut free = free.into_iter();
-    let slot = |pod: &NamedPod| match ordinal_slot(
-        inputs.facts,
-        &template.name,
+    let slot = |pod: &NamedPod| match own_slot(
+        template,
         &pod.name,
         &pod.fact.owner,
+        inputs.view,
+        inputs.facts,
     ) {
         Some(number) => Some(Want::Claim(template.name.slot(number).identity)),
         None => free.next(),

@@ -1,6 +1,7 @@
 //! Reads what a pod asks for on one interface, whether or not it has a claim of its own.
 
-use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, no_statics};
+use super::slots::last_slot;
+use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, no_statics};
 use crate::release_policy;
 use berth_domain::id::{ClaimIdentity, ClaimKey, VSwitchId};
 use berth_domain::outcome::Refusal;
@@ -201,9 +202,7 @@ impl<R: Rows> Reader<'_, R> {
 
     /// The key under which the pod's namespace has reserved one of these addresses, else a key made of the first.
     fn key_of(&self, addresses: &[IpAddr]) -> Option<ClaimKey> {
-        let mut claims = addresses
-            .iter()
-            .filter_map(|at| self.rows.shared_claim_with(*at));
+        let mut claims = addresses.iter().filter_map(|at| self.rows.claim_with(*at));
         let reserved = claims.find_map(|claim| match &claim.name.identity {
             identity @ ClaimIdentity::Key(key)
                 if claim.name == self.pod.claim_name(identity.clone()) =>
@@ -219,7 +218,9 @@ impl<R: Rows> Reader<'_, R> {
         let Some(said) = self.said(ADDRESS_ANNOTATION) else {
             return Part::Open;
         };
-        let addresses = match AddressList::parse(&said.value).and_then(|list| self.pick(&list)) {
+        let addresses = match AddressList::parse(&said.value)
+            .and_then(|list| listed::pick(&list, self.pod, self.rows))
+        {
             Ok(addresses) => addresses,
             Err(reason) if said.name == ADDRESS_ANNOTATION => {
                 return Part::invalid(ADDRESS_ANNOTATION, reason);
@@ -236,41 +237,32 @@ impl<R: Rows> Reader<'_, R> {
         Part::Set(addresses, Source::Annotation(said))
     }
 
-    /// A StatefulSet's pods take a list's addresses by ordinal.
-    fn pick(&self, list: &AddressList) -> Result<Addresses, String> {
-        let count = list.pods();
-        let place = match (self.pod.stateful_set(), self.pod.first_ordinal) {
-            _ if count == 1 => Some(0),
-            (Some((_, number)), Some(first)) => number.checked_sub(first),
-            (Some(_), None) => return Ok(Addresses::Within(list.ranges())),
-            (None, _) => {
-                return Err("a list of addresses works only for pods of a StatefulSet; give one address, or create a claim template \
-                    with these addresses".into());
-            }
-        };
-        let pod = &self.pod.named.name;
-        let own = place.and_then(|place| list.nth(place));
-        own.map(Addresses::Exactly).ok_or_else(|| {
-            format!("lists addresses for {count} pods, so there is none for pod {pod}; add more")
-        })
-    }
-
     fn template(&self) -> Option<Arc<ClaimTemplate>> {
         let pod = &self.pod.named;
         // Unknown labels would pass a selector that only excludes.
         if !self.pod.has_labels && pod.fact.owner.is_empty() && pod.fact.labels.is_empty() {
             return None;
         }
-        let near = self
-            .rows
-            .templates()
-            .filter(|row| row.name.namespace == pod.namespace && row.name.cluster == pod.cluster);
-        let fits = pod.fact.templates(near).into_iter().map(|row| {
+        let near = || {
+            self.rows.templates().filter(|row| {
+                row.name.namespace == pod.namespace && row.name.cluster == pod.cluster
+            })
+        };
+        let mut selecting = pod.fact.templates(near());
+        // Velero restores pods without their owner, which adopts them only later.
+        if selecting.is_empty() && pod.fact.owner.is_empty() {
+            selecting.extend(near().filter(|row| {
+                row.selection()
+                    .selects(&[row.workload.as_str()], &pod.fact.labels)
+                    && last_slot(row, &pod.name, self.rows).is_some()
+            }));
+        }
+        let fits = selecting.into_iter().map(|row| {
             let has_slot = |other: &Allocation| {
                 let claim = other
                     .addresses
                     .first()
-                    .and_then(|at| self.rows.shared_claim_with(*at));
+                    .and_then(|at| self.rows.claim_with(*at));
                 claim.is_some_and(|claim| claim.name.template().as_ref() == Some(&row.name))
             };
             (self.fit(Some(row.vswitch), &has_slot), row)

@@ -2,9 +2,10 @@
 
 use crate::term::LedgerView;
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName, Namespace, PodName};
+use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, ClusterName, Namespace, PodName};
 use berth_domain::pod_networking::resolve;
-use berth_domain::row::{Allocation, Claim, ClaimTemplate, PodNetworking, VSwitch};
+use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, PodNetworking, VSwitch};
+use berth_domain::workload::stateful_set_of;
 use berthd_facts::annotations::{self, Link, Said, peers};
 use berthd_facts::{Facts, NamedPod, PodFact};
 use std::net::IpAddr;
@@ -59,10 +60,23 @@ pub trait Rows {
     fn rules(&self) -> impl Iterator<Item = &Arc<PodNetworking>>;
     fn templates(&self) -> impl Iterator<Item = &Arc<ClaimTemplate>>;
     fn claim_row(&self, name: &ClaimName) -> Option<&Arc<Claim>>;
-    /// The claim that has an address. It may be left out if it is for no key and no slot.
-    fn shared_claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>>;
+    /// The claim that has an address.
+    fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>>;
     /// The keys of the namespace's claims: at least those that differ from this name's only in letter case.
     fn keys_near(&self, name: &ClaimName) -> impl Iterator<Item = &str>;
+    /// The allocation of a claim's holder.
+    fn holder_row(&self, key: &AttachmentKey) -> Option<&Allocation>;
+
+    /// The pod that has a claim, or else the one that it is named after or remembers.
+    fn last_pod<'a>(&'a self, claim: &'a Claim) -> Option<&'a PodName> {
+        match &claim.state {
+            ClaimState::Bound { key, .. } => Some(&self.holder_row(key)?.pod.name),
+            ClaimState::Held { .. } => claim
+                .name
+                .pod()
+                .or_else(|| claim.life_cycle.as_ref()?.last_pod.as_ref()),
+        }
+    }
 }
 
 impl Pod {
@@ -110,10 +124,8 @@ impl Pod {
     /// The pod's StatefulSet and its number there, if it can have one.
     pub(crate) fn stateful_set(&self) -> Option<(String, u32)> {
         let owner = &self.named.fact.owner;
-        let (set, number) = self.named.name.as_str().rsplit_once('-')?;
-        let number = number.parse().ok()?;
-        (owner.is_empty() || owner.starts_with("StatefulSet/"))
-            .then(|| (format!("StatefulSet/{set}"), number))
+        stateful_set_of(&self.named.name)
+            .filter(|_| owner.is_empty() || owner.starts_with("StatefulSet/"))
     }
 
     /// The PodNetworking that applies.
@@ -196,8 +208,12 @@ impl Rows for Ledger {
         self.claim_named(name)
     }
 
-    fn shared_claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
+    fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
         self.claim_with(address)
+    }
+
+    fn holder_row(&self, key: &AttachmentKey) -> Option<&Allocation> {
+        self.allocation(key).map(|row| &**row)
     }
 
     fn keys_near(&self, name: &ClaimName) -> impl Iterator<Item = &str> {
@@ -227,8 +243,12 @@ impl Rows for LedgerView {
         self.claim(name)
     }
 
-    fn shared_claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
-        self.shared_claim_of(address)
+    fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
+        self.claim_with(address)
+    }
+
+    fn holder_row(&self, key: &AttachmentKey) -> Option<&Allocation> {
+        self.static_sandbox(key)
     }
 
     fn keys_near(&self, name: &ClaimName) -> impl Iterator<Item = &str> {

@@ -62,8 +62,7 @@ pub struct LedgerView {
     secondary_claims: BTreeSet<(ClaimName, ClaimId)>,
     /// The claims of keys, each after its name with the key in lower case.
     key_claims: BTreeSet<(ClaimName, ClaimId)>,
-    /// The claims of keys and slots, by their addresses.
-    shared_claims: BTreeSet<(IpAddr, ClaimId)>,
+    claim_addresses: BTreeSet<(IpAddr, ClaimId)>,
     /// Claims that have two sandboxes.
     migrating: BTreeSet<ClaimId>,
     places: Places,
@@ -244,10 +243,10 @@ impl LedgerView {
         alike.filter_map(|(_, id)| annotations::claim_key(&self.claims.get(id)?.name))
     }
 
-    /// The claim that has an address, unless it has a pod's name.
-    pub(crate) fn shared_claim_of(&self, address: IpAddr) -> Option<&Arc<Claim>> {
+    /// The claim that has an address.
+    pub(crate) fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
         let span = (address, ClaimId(0))..=(address, ClaimId(u64::MAX));
-        self.claims.get(&self.shared_claims.range(span).next()?.1)
+        self.claims.get(&self.claim_addresses.range(span).next()?.1)
     }
 
     /// The name of the vSwitch that an annotation means.
@@ -492,7 +491,7 @@ impl LedgerView {
                 self.secondary_claims.remove(&entry);
             }
             for address in &before.addresses {
-                self.shared_claims.remove(&(*address, id));
+                self.claim_addresses.remove(&(*address, id));
             }
             self.expiring.remove(&id);
             self.bound.remove(&id);
@@ -506,10 +505,8 @@ impl LedgerView {
             self.claims.insert(id, Arc::clone(after));
             self.key_claims
                 .extend(lower_key(&after.name).map(|name| (name, id)));
-            if after.name.pod().is_none() {
-                self.shared_claims
-                    .extend(after.addresses.iter().map(|at| (*at, id)));
-            }
+            self.claim_addresses
+                .extend(after.addresses.iter().map(|at| (*at, id)));
             self.secondary_claims.extend(secondary(after));
             self.migrating.extend(after.standby().map(|_| id));
             if matches!(after.state, ClaimState::Bound { .. }) {

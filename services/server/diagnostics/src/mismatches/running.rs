@@ -3,7 +3,7 @@
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, ClaimTemplateName};
 use berth_domain::row::{Allocation, Claim, ClaimState, ClaimTemplate, VSwitch};
-use berthd_allocator::claims::ordinal_slot;
+use berthd_allocator::request::slots::{last_slot, own_slot, reserved_for};
 use berthd_allocator::request::{AddressRequest, Fit, Interface, Placement, Pod};
 use berthd_facts::annotations::{Link, secondary_networks};
 use berthd_facts::{FENCED, Facts, Lookup, NamedPod};
@@ -130,7 +130,10 @@ impl<'a> FreeSlots<'a> {
     pub fn of(ledger: &'a Ledger, facts: &'a Facts, pods: &[NamedPod]) -> Self {
         let mut counts = BTreeMap::new();
         for template in ledger.claim_templates() {
-            let free = (0..template.slots).filter(|number| is_free(ledger, template, *number));
+            let free = (0..template.slots).filter(|number| {
+                is_free(ledger, template, *number)
+                    && reserved_for(template, *number, ledger, facts).is_none()
+            });
             counts.insert(template.name.clone(), free.count());
         }
         for named in pods
@@ -140,6 +143,7 @@ impl<'a> FreeSlots<'a> {
             if rows(ledger, named).is_empty()
                 && let Some(template) =
                     AddressRequest::of_pod(&Pod::reported(named.clone(), facts), ledger).template()
+                && last_slot(template, &named.name, ledger).is_none()
                 && let Some(count) = counts.get_mut(&template.name)
             {
                 *count = count.saturating_sub(1);
@@ -154,7 +158,13 @@ impl<'a> FreeSlots<'a> {
 
     /// Whether this pod's replacement would get a slot.
     pub fn has_one_for(&self, template: &ClaimTemplate, pod: &NamedPod) -> bool {
-        match ordinal_slot(self.facts, &template.name, &pod.name, &pod.fact.owner) {
+        match own_slot(
+            template,
+            &pod.name,
+            &pod.fact.owner,
+            self.ledger,
+            self.facts,
+        ) {
             Some(number) => number < template.slots && is_free(self.ledger, template, number),
             None => self
                 .counts

@@ -3,13 +3,13 @@
 use super::Decision;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
+use crate::hand_over::no_surge_command;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{Allocation, ClaimState};
+use berthd_facts::annotations::addresses::AddressList;
 use berthd_facts::{Kubelet, Lookup, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
-
-const RECREATE: &str = r#"{"spec":{"strategy":{"type":"Recreate","rollingUpdate":null}}}"#;
 
 /// Changes only what the pod is told.
 pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> Decision {
@@ -26,7 +26,7 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
                     "the running pod {}/{} ({holder})",
                     row.pod.namespace, row.pod.name
                 );
-                let advice = deadlock(add, &fact, 1, world);
+                let advice = deadlock(add, &fact, listed_count(add).unwrap_or(1), world);
                 let advice = advice
                     .as_deref()
                     .unwrap_or("Give one of them another address, or delete one");
@@ -56,6 +56,13 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
         _ => {}
     }
     decision
+}
+
+/// For how many pods the waiting pod's annotation has addresses.
+fn listed_count(add: &Add) -> Option<u32> {
+    let said = add.wishes.request.asked.addresses.annotation()?;
+    let count = AddressList::parse(&said.value).ok()?.pods();
+    Some(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 /// The claim's holder, if it is another pod that nobody has deleted, and nothing says that its node is down.
@@ -107,7 +114,8 @@ fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> O
     }
     let remedy = match kind {
         "Deployment" => format!(
-            "set maxSurge: 0 with maxUnavailable: 1, or the strategy Recreate: `kubectl patch deployment {name} -n {namespace} -p '{RECREATE}'`"
+            "set maxSurge: 0 with maxUnavailable: 1: `{}`",
+            no_surge_command(namespace.as_str(), name)
         ),
         "CronJob" => {
             return Some(format!(
@@ -115,9 +123,7 @@ fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> O
             ));
         }
         "Job" | "StatefulSet" => return None,
-        _ => {
-            "let it end old pods first, with maxSurge: 0 or a strategy such as Recreate".to_owned()
-        }
+        _ => "let it end old pods first, with maxSurge: 0".to_owned(),
     };
     Some(format!(
         "The rollout of {workload} waits for its own address, because the old pod stays until the new one is ready; {remedy}"

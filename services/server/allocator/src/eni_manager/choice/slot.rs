@@ -1,20 +1,21 @@
-//! Chooses for a pod whose workload has a claim template: the slot of its ordinal, or else the free slot with the lowest number.
+//! Chooses for a pod whose workload has a claim template: its own slot, or else a free one.
 
 use super::claim::{self, doubted, holder, judge, supersedes, verdict};
 use super::other_zone::check_zone;
 use super::{Allocations, Decision, Known, Move, Plan, await_fact, has_waited, room, shared};
-use crate::claims::ordinal_slot;
 use crate::eni_manager::pod_networking;
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::{ClaimRequirements, Requirements};
 use crate::holder::Verdict;
+use crate::request::slots::{last_slot, ordinal_slot, own_slot, pod_of_slot, reserved_for};
 use crate::term::Promised;
 use berth_domain::command::{BindClaim, CreateClaim};
 use berth_domain::id::ClaimName;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate, Node, Overflow};
 use berth_domain::version::OWNERS;
+use berth_domain::workload::{renames_pods, stateful_set_of};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
@@ -57,12 +58,20 @@ pub(super) fn decide(
         world,
     };
     let owner = known.fact.as_ref().map_or("", |fact| &fact.owner);
-    let ordinal = ordinal_slot(world.facts, &template.name, &add.request.pod.name, owner);
-    if let Some(ordinal) = ordinal.filter(|_| world.view.version() >= OWNERS) {
-        if let Some(wait) = asked.await_ordinals(owner) {
+    let pod = &add.request.pod.name;
+    let ordinal = ordinal_slot(world.facts, &template.name, pod, owner);
+    let is_renamed = known
+        .fact
+        .as_ref()
+        .is_some_and(|fact| renames_pods(&fact.qualified_owner()));
+    if !is_renamed && world.view.version() >= OWNERS {
+        if ordinal.is_some()
+            && last_slot(template, pod, world.view).is_none()
+            && let Some(wait) = asked.await_ordinals(owner)
+        {
             return Some(wait);
         }
-        match asked.own_slot(template, ordinal) {
+        match own_slot(template, pod, owner, world.view, world.facts) {
             Some(number) if number < template.slots => {
                 return Some(asked.take(template, number, known));
             }
@@ -71,19 +80,30 @@ pub(super) fn decide(
         }
     }
     let slots: Vec<Slot> = (0..template.slots)
-        .map(|number| asked.state_of(&template.name.slot(number)))
+        .map(|number| asked.state_of(template, number))
         .collect();
+    // A pod without an owner may be a StatefulSet's that was restored before it.
+    let restored = stateful_set_of(pod).filter(|_| owner.is_empty());
+    let preferred = ordinal
+        .or(restored.map(|(_, ordinal)| ordinal))
+        .filter(|_| world.view.version() >= OWNERS);
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
         // A list may have no address left for an ended slot, so the others come first.
         Slot::Free(promised, claim) => Some((
             *promised,
             claim.is_none() && !template.ranges.is_empty(),
+            // A slot's last pod may come back.
+            claim
+                .as_ref()
+                .is_some_and(|row| matches!(row.state, ClaimState::Held { .. }))
+                && pod_of_slot(template, number, world.view).is_some(),
+            preferred != Some(number),
             number,
         )),
         _ => None,
     });
     match free.min() {
-        Some((_, _, number)) => Some(asked.take(template, number, known)),
+        Some((.., number)) => Some(asked.take(template, number, known)),
         None => none_free(template, slots, world),
     }
 }
@@ -192,19 +212,6 @@ impl Asked<'_> {
             .then(|| await_fact(add, &format!("do not include {set} yet"), world))
     }
 
-    /// The slot that an earlier sandbox of this name has, or else the ordinal's. None = another pod has that one, as before cluster version 9;
-    /// waiting for it would stall a rolling update.
-    fn own_slot(&self, template: &ClaimTemplate, ordinal: u32) -> Option<u32> {
-        let view = self.world.view;
-        let pod_of = |number| match &view.claim(&template.name.slot(number))?.state {
-            ClaimState::Bound { key, .. } => Some(&view.static_sandbox(key)?.pod.name),
-            ClaimState::Held { .. } => None,
-        };
-        let held =
-            (0..template.slots).find(|number| pod_of(*number) == Some(&self.add.request.pod.name));
-        held.or_else(|| pod_of(ordinal).is_none().then_some(ordinal))
-    }
-
     fn take(&self, template: &ClaimTemplate, number: u32, known: &Known) -> Decision {
         let bind = BindClaim::Slot {
             template: template.name.name.clone(),
@@ -218,7 +225,8 @@ impl Asked<'_> {
         shared(decision, bind, known.version)
     }
 
-    fn state_of(&self, name: &ClaimName) -> Slot {
+    fn state_of(&self, template: &ClaimTemplate, number: u32) -> Slot {
+        let name = &template.name.slot(number);
         let Self {
             add,
             node,
@@ -235,6 +243,12 @@ impl Asked<'_> {
             return free(None);
         };
         match &claim.state {
+            ClaimState::Held { .. }
+                if let Some(pod) = reserved_for(template, number, world.view, world.facts)
+                    && *pod != add.request.pod.name =>
+            {
+                Slot::Taken(format!("the next pod named {pod}"))
+            }
             ClaimState::Held { .. } if let Some(doubt) = doubted(claim, node, world) => {
                 Slot::Soon(world.now_ms + doubt.look_again_in_ms())
             }

@@ -12,7 +12,7 @@ use berthd_replica::failure::Failure;
 use berthd_replica::samples::*;
 use std::net::IpAddr;
 
-fn template(slots: u32, overflow: Overflow) -> ClaimTemplate {
+pub(super) fn template(slots: u32, overflow: Overflow) -> ClaimTemplate {
     ClaimTemplate {
         name: ClaimTemplateName {
             cluster: ClusterName::new("one").expect("a name"),

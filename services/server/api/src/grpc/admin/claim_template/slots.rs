@@ -13,7 +13,7 @@ use berth_domain::id::{Generation, VSwitchName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, Allocation, ClaimTemplate};
 use berth_domain::version::OWNERS;
-use berthd_allocator::claims::ordinal_slot;
+use berthd_allocator::request::slots::ordinal_slot;
 use berthd_facts::NamedPod;
 use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
@@ -175,8 +175,9 @@ impl Wanted {
                     .zip(listed(&template.ranges, Family::of(*own)));
                 places.find_map(|(number, at)| (at == *own).then_some(number))
             });
-            let number = match ordinal {
-                Some(number) => Some(*number).filter(is_free),
+            // Two StatefulSets under one template have the same ordinals.
+            let number = match ordinal.filter(|number| !adopted.contains_key(number)) {
+                Some(number) => Some(number).filter(is_free),
                 None => place.into_iter().chain(open.iter().copied()).find(is_free),
             };
             adopted.extend(number.map(|number| (number, row)));

@@ -148,6 +148,7 @@ pub fn life_cycle(seed: u64) -> Option<Arc<LifeCycle>> {
             is_policy_assumed: seed.is_multiple_of(2),
             had_former_owner: seed.is_multiple_of(3),
             owners: Owners::new("Job/report").ok().filter(|_| seed % 2 == 1),
+            last_pod: PodName::new("db-0").ok().filter(|_| seed % 5 < 2),
         })),
     }
 }
