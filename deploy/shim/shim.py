@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import random
+import re
 import socket
 import sys
 import time
@@ -45,6 +46,16 @@ class CniError(Exception):
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
         self.code = code
+
+
+def machine_id() -> str:
+    """Tells a reboot from another machine with this node's name. Empty if no id outlasts a reboot."""
+    try:
+        text = Path("/etc/machine-id").read_text(errors="replace").strip()
+    except OSError:
+        return ""
+    is_valid = re.fullmatch("[0-9a-f]{32}", text) and text.strip("0")
+    return text if is_valid and not Path("/run/machine-id").exists() else ""
 
 
 def connect(endpoint: str, tls: Json | None) -> grpc.Channel:
@@ -122,6 +133,7 @@ def add(config: Json, ipam: Json) -> Json:
         pod=nouns.PodIdentity(namespace=namespace, name=name, uid=uid),
         node=ipam["node"],
         boot_id=BOOT_ID,
+        machine_id=machine_id(),
         invoked_at_ms=INVOKED_AT_MS,
         vswitch=ipam["vswitch"],
     )
@@ -139,7 +151,11 @@ def add(config: Json, ipam: Json) -> Json:
 
 def delete(config: Json, ipam: Json) -> None:
     request = api.ReleaseRequest(
-        attachment=attachment(config, ipam), node=ipam["node"], boot_id=BOOT_ID, invoked_at_ms=INVOKED_AT_MS
+        attachment=attachment(config, ipam),
+        node=ipam["node"],
+        boot_id=BOOT_ID,
+        machine_id=machine_id(),
+        invoked_at_ms=INVOKED_AT_MS,
     )
     call_leader(ipam, lambda stub, timeout: stub.Release(request, timeout))
 
@@ -156,13 +172,14 @@ def check(config: Json, ipam: Json) -> None:
 
 
 def collect(config: Json, ipam: Json) -> None:
-    # A missing list must stay an error, because an empty one releases everything.
-    valid = config["cni.dev/valid-attachments"]
+    # A missing list must stay an error, because an empty one releases everything. Go writes an empty one as null.
+    valid = config["cni.dev/valid-attachments"] or []
     request = api.CollectRequest(
         cluster=ipam["cluster"],
         network=config["name"],
         node=ipam["node"],
         boot_id=BOOT_ID,
+        machine_id=machine_id(),
         invoked_at_ms=INVOKED_AT_MS,
         valid=[api.ValidAttachment(container_id=one["containerID"], interface=one["ifname"]) for one in valid],
     )

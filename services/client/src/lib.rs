@@ -36,6 +36,7 @@ pub mod http2;
 pub mod annotations;
 pub mod details;
 pub mod ledger;
+pub mod machine;
 pub mod nodes;
 pub mod resources;
 pub mod terway;

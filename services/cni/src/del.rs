@@ -33,6 +33,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         attachment: Some(attachment),
         node: config.ipam.node.clone(),
         boot_id: request::boot_id()?,
+        machine_id: berth_client::machine::lasting_id(),
         invoked_at_ms: request.invoked_at_ms,
         // Key and invoked_at_ms are the shim's generation; the client sets the deadline; the session is the agent's.
         ..ReleaseRequest::default()

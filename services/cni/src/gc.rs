@@ -24,6 +24,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
         boot_id: request::boot_id()?,
         invoked_at_ms: request.invoked_at_ms,
         valid,
+        machine_id: berth_client::machine::lasting_id(),
     };
     let response = client.collect(collect).await?;
     note(&format!(

@@ -89,6 +89,7 @@ impl Pods {
             parameters: [7; 16],
             session: None,
             owners: None,
+            machine: None,
         })
     }
 }

@@ -367,6 +367,10 @@ name!(
     BootId, "boot id", 64, Shared, PLAIN, true
 );
 name!(
+    /// The content of /etc/machine-id, which outlasts a reboot.
+    MachineId, "machine id", 64, Shared, GRAPHIC, false
+);
+name!(
     /// A caller's own id of a request; empty = none.
     RequestId, "request id", 64, Text<38>, GRAPHIC, true
 );

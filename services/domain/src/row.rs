@@ -219,7 +219,13 @@ stored! {
         pub is_standby: bool = 220 => late,
         /// The pod's owners, if facts have named them.
         pub owners: Option<Owners> = 660 => (hash_owners),
+        /// The machine that `boot` is a boot of, if its shim has said so.
+        pub machine: Option<MachineId> = 830 => (hash_machine),
     }
+}
+
+fn hash_machine(row: &Allocation, to: &mut Writer<'_>) {
+    to.marked(83, &row.machine);
 }
 
 /// The owners get a mark of their own, because `is_standby` is late too.

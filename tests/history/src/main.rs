@@ -181,6 +181,7 @@ fn bind(pod: u64, node: NodeId, vswitch: VSwitchId) -> Result<Command> {
         parameters: [0; 16],
         session: None,
         owners: None,
+        machine: None,
     }))
 }
 

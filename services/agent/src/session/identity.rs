@@ -1,16 +1,11 @@
 //! What the agent tells the servers about its machine.
 
-use std::fs;
 use std::io;
-use std::path::Path;
+
+use berth_client::machine;
 
 use crate::arguments::Arguments;
 use crate::clock;
-
-/// The machine's id, for nodes that no cloud has named.
-const MACHINE_ID_FILE: &str = "/etc/machine-id";
-/// systemd has the machine's id here where it cannot keep it: the next boot has another one.
-const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
 
 /// Which node this is, in which boot.
 #[derive(Clone, Debug)]
@@ -44,16 +39,11 @@ impl Identity {
             identity.machine = given;
             return Ok(identity);
         }
-        let machine_id = read_machine_id(Path::new(MACHINE_ID_FILE));
         // Also a placeholder, with which an older agent may have registered the node.
-        identity.identities.extend(machine_id.clone());
+        identity.identities.extend(machine::raw_id());
         // A node that was registered without an identity has its name for one.
         identity.identities.push(identity.node.clone());
-        if !Path::new(PASSING_MACHINE_ID_FILE).exists() {
-            identity.machine = machine_id
-                .filter(|id| !is_placeholder(id))
-                .unwrap_or_default();
-        }
+        identity.machine = machine::lasting_id();
         Ok(identity)
     }
 }
@@ -61,36 +51,4 @@ impl Identity {
 /// An empty line of a service's environment says nothing.
 fn said(text: Option<&str>) -> Option<String> {
     Some(text?.trim().to_owned()).filter(|text| !text.is_empty())
-}
-
-/// A runtime makes a directory where it should mount a file that is missing.
-fn read_machine_id(path: &Path) -> Option<String> {
-    said(fs::read_to_string(path).ok().as_deref())
-}
-
-/// Images have these until a first boot makes an id.
-fn is_placeholder(id: &str) -> bool {
-    id == "uninitialized" || id.bytes().all(|byte| byte == b'0')
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Promise: only a real machine id ties a node, and the lack of one is no error.
-    #[test]
-    fn only_a_real_id_counts() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let file = folder.path().join("machine-id");
-        assert_eq!(read_machine_id(&file), None);
-        assert_eq!(read_machine_id(folder.path()), None);
-        let counts = |text: &str| {
-            fs::write(&file, text).expect("it is ours");
-            read_machine_id(&file).is_some_and(|id| !is_placeholder(&id))
-        };
-        for text in ["", "\n", "uninitialized\n", &"0".repeat(32)] {
-            assert!(!counts(text), "{text:?}");
-        }
-        assert!(counts("0123456789abcdef0123456789abcdef\n"));
-    }
 }

@@ -149,6 +149,7 @@ fn allocation(context: &Context, command: &Adopt, node: &Node, vswitch: &VSwitch
         bound_wall_ms: context.wall_ms,
         is_standby: false,
         owners: None,
+        machine: None,
     }
 }
 

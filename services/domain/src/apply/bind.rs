@@ -190,6 +190,7 @@ fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation 
         bound_wall_ms: context.wall_ms,
         is_standby: matches!(wanted, Wanted::Standby(..)),
         owners: command.owners.clone(),
+        machine: command.machine.clone(),
     }
 }
 

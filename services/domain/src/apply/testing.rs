@@ -224,6 +224,7 @@ impl World {
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         }
     }
 

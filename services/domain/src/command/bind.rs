@@ -1,5 +1,6 @@
 //! One interface of one sandbox gets its addresses.
 
+use crate::event::Writer;
 use crate::id::*;
 use crate::row::Policy;
 use crate::stored::stored;
@@ -34,7 +35,13 @@ stored! {
         pub session: Option<SessionEpoch> = 12 => bare,
         /// The pod's owners, if the facts at decision name them.
         pub owners: Option<Owners> = 660 => late,
+        /// The machine that `boot` is a boot of, if its shim has said so.
+        pub machine: Option<MachineId> = 830 => (hash_machine),
     }
+}
+
+fn hash_machine(bind: &Bind, to: &mut Writer<'_>) {
+    to.marked(83, &bind.machine);
 }
 
 stored! {

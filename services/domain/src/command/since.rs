@@ -46,6 +46,9 @@ impl Command {
         match self {
             Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => INTEGRITY,
             Self::NoteCloud(super::NoteCloud::TakeOver) => INTEGRITY,
+            Self::Bind(bind) if bind.machine.is_some() => INTEGRITY,
+            Self::BindLent(lent) if lent.bind.machine.is_some() => INTEGRITY,
+            Self::BindAll(all) if all.binds.iter().any(|bind| bind.machine.is_some()) => INTEGRITY,
             Self::NoteOwners(_) | Self::CreateClaimForAdd(_) => OWNERS,
             Self::Bind(bind) if bind.owners.is_some() => OWNERS,
             Self::BindLent(lent) if lent.bind.owners.is_some() => OWNERS,

@@ -174,6 +174,7 @@ impl Stray {
             bound_wall_ms: 0,
             is_standby: false,
             owners: None,
+            machine: None,
         }
     }
 }

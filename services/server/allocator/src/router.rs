@@ -338,7 +338,7 @@ impl Router {
         };
         let known = name.and_then(|name| leading.term.view.borrow().node(name).map(|node| node.id));
         if let Some(node) = known {
-            leading.term.sessions.record_boot(node, request.boot());
+            leading.term.sessions.hear_runtime(node);
         }
         match (known, &request) {
             (Some(node), _) => self.send(node, request),

@@ -8,6 +8,7 @@ mod boots;
 mod bridges;
 mod difference;
 mod fences;
+mod machines;
 mod missing;
 mod missing_enis;
 mod network_problems;
@@ -20,6 +21,7 @@ mod tests;
 mod unconfirmed;
 mod unshaped;
 
+pub(crate) use boots::Call;
 pub use difference::Difference;
 pub use fences::FenceReport;
 pub(crate) use missing::Gone;
@@ -176,22 +178,22 @@ impl Sessions {
         self.state().misses(session, generation)
     }
 
-    /// A runtime on this node has asked for something, in this boot, so long after its kernel's start.
-    pub(crate) fn record_boot(&self, node: NodeId, boot: (&BootId, u64)) {
+    /// Records that a runtime has called under this node's name, from whichever machine.
+    pub(crate) fn hear_runtime(&self, node: NodeId) {
         let now_ms = self.clock.now_ms();
-        self.state().record_boot(node, boot, now_ms);
+        self.state().runtime_heard_at_ms.insert(node, now_ms);
     }
 
     /// For how long runtimes of the node have asked in a later boot only; none = it may be in this one.
     pub(crate) fn over_for(&self, node: NodeId, boot: &BootId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
-        self.state().over_for(node, boot, now_ms)
+        self.state().boots.over_for(node, boot, now_ms)
     }
 
     /// How long ago a runtime of the node asked for something; none = this leader has not heard of one.
     pub(crate) fn runtime_heard_ms_ago(&self, node: NodeId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
-        self.state().runtime_heard_ms_ago(node, now_ms)
+        Some(now_ms.saturating_sub(*self.state().runtime_heard_at_ms.get(&node)?))
     }
 
     /// Monotonic, without the time in which this leader was stopped; none = it does not lead.

@@ -115,6 +115,9 @@ impl Registration {
             None => self.join_unknown(opening).await?,
         };
         self.check_boot(&known, opening)?;
+        if known.last.is_none() {
+            self.check_first_agent(&known.node, opening).await?;
+        }
         if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {
             let is_reimaged = self.is_reimaged(&known.node, opening).await;
             if is_reimaged.map_err(|failure| self.or_locked_out(&known.node, failure))? {

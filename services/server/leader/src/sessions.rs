@@ -275,6 +275,11 @@ impl NodeSessions {
         self.sessions.rivals(speaks)
     }
 
+    /// The finding's text, if a second machine has lately used the node's name.
+    pub fn namesake(&self, node: NodeId) -> Option<String> {
+        self.sessions.namesake(node)
+    }
+
     /// How long sessions live.
     pub fn times(&self) -> Times {
         self.sessions.times()

@@ -73,6 +73,7 @@ pub struct Allocate {
     /// The node's registered name.
     pub node: NodeName,
     pub boot: BootId,
+    pub machine: Option<MachineId>,
     /// When the shim started, boot-time clock, ms.
     pub invoked_at_ms: u64,
     /// From which vSwitch; none = one of the node's zone.
@@ -135,6 +136,7 @@ pub struct Release {
     /// Also look on other nodes, in case this one was renamed. Not set for a caller that is a node itself.
     pub anywhere: bool,
     pub boot: BootId,
+    pub machine: Option<MachineId>,
     /// When the shim started, boot-time clock, ms.
     pub invoked_at_ms: u64,
     /// Only this bind; none = key and `invoked_at_ms` decide.
@@ -173,6 +175,7 @@ pub struct Collect {
     pub network: NetworkName,
     pub node: NodeName,
     pub boot: BootId,
+    pub machine: Option<MachineId>,
     /// When the shim started; what was bound by a later ADD of the same boot stays.
     pub invoked_at_ms: u64,
     /// These stay.
@@ -237,17 +240,6 @@ impl Allocate {
 // === impl Request ===
 
 impl Request {
-    /// The request's boot, and the ms since the kernel's start. The boot may be empty.
-    pub fn boot(&self) -> (&BootId, u64) {
-        match self {
-            Self::Add { request, .. } => (&request.boot, request.invoked_at_ms),
-            // There is at least one, and all are of one boot.
-            Self::AddAll { requests, .. } => (&requests[0].boot, requests[0].invoked_at_ms),
-            Self::Del { request, .. } => (&request.boot, request.invoked_at_ms),
-            Self::Gc { request, .. } => (&request.boot, request.invoked_at_ms),
-        }
-    }
-
     pub fn refuse(self, failure: Failure) {
         match self {
             Self::Add { caller, .. } => caller.reply.answer(Err(failure)),

@@ -46,6 +46,7 @@ pub fn add(container: &str, node: &str) -> Allocate {
         annotations: None,
         plugin: None,
         definition: None,
+        machine: None,
     }
 }
 
@@ -69,6 +70,7 @@ pub fn del(container: &str, node: &str) -> Release {
         deadline_ms: 10_000,
         link_gone: None,
         stranger: None,
+        machine: None,
     }
 }
 

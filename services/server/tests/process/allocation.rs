@@ -183,6 +183,7 @@ async fn a_collection_keeps_what_is_valid() {
         boot_id: "boot-1".into(),
         invoked_at_ms: 5_000,
         valid: vec![valid],
+        machine_id: String::new(),
     };
     let collected = allocator
         .collect(request)

@@ -159,4 +159,7 @@ async fn it_survives_the_leaders_death() {
     run("GC", "", &config).expect("collected");
     run("CHECK", "kept", &config).expect("still its own");
     assert_eq!(allocations(&client).await, 1);
+    config["cni.dev/valid-attachments"] = Value::Null;
+    run("GC", "", &config).expect("null is an empty list");
+    assert_eq!(allocations(&client).await, 0);
 }

@@ -64,6 +64,7 @@ fn gc(invoked_at_ms: u64) -> v1::CollectRequest {
         boot_id: "boot-1".into(),
         invoked_at_ms,
         valid: Vec::new(),
+        machine_id: String::new(),
     }
 }
 
@@ -108,6 +109,17 @@ async fn a_del_frees_or_names_the_field() {
             assert_eq!(late.code(), RefusalCode::Tombstone, "without {omitted}");
         }
     }
+}
+
+/// Promise: an ADD with the wall clock's time is refused, because no correct DEL would free its address.
+#[tokio::test]
+async fn an_uptime_of_decades_is_refused() {
+    let (_berthd, _folder, client) = start().await;
+    let request = v1::AllocateRequest {
+        invoked_at_ms: 1_700_000_000_000,
+        ..add("c1")
+    };
+    assert_eq!(named(client.allocate(request).await), "invoked_at_ms");
 }
 
 /// Promise: whatever a GC leaves out, it frees the address or names a missing field.

@@ -197,6 +197,7 @@ async fn an_empty_gc_needs_a_quorum() {
         boot_id: "boot-1".into(),
         invoked_at_ms: 1,
         valid: Vec::new(),
+        machine_id: String::new(),
     };
     allocator.collect(request.clone()).await.expect("a quorum");
     for step in [1, 2] {

@@ -328,6 +328,7 @@ fn bind(rows: &mut Rows) -> Option<Bind> {
         parameters: [1; 16],
         session: ledger.open_session(node).map(|row| row.epoch),
         owners: None,
+        machine: None,
     })
 }
 

@@ -50,6 +50,7 @@ impl Fleet {
             invoked_at_ms,
             valid,
             deadline_ms: 0,
+            machine: None,
         };
         Wish {
             body: Body::Collect(Box::new(collect)),

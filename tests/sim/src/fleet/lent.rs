@@ -172,6 +172,7 @@ impl Fleet {
             annotations: None,
             plugin: None,
             definition: None,
+            machine: None,
         };
         let given = GivenBind {
             request,

@@ -173,6 +173,7 @@ impl Fleet {
                 .then(|| self.annotations(sandbox.pod)),
             plugin: None,
             definition: None,
+            machine: None,
         };
         let ms = random.between(1_200, 12_000).max(self.plan.add_patience_ms);
         let moments = (ms / self.moment_ms).max(random.between(60, 400));
@@ -261,6 +262,7 @@ impl Fleet {
             deadline_ms: 0,
             link_gone: session.filter(|_| is_gone),
             stranger: None,
+            machine: None,
         };
         wishes.push(Wish {
             body: Body::Del(Box::new(release)),

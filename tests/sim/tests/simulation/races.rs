@@ -274,6 +274,7 @@ fn r9_half_a_pair() {
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         }));
         script.wait(50)
     });

@@ -109,6 +109,7 @@ impl Work<'_, '_> {
             bound_wall_ms: self.context.wall_ms,
             is_standby: false,
             owners: None,
+            machine: None,
         }
     }
 

@@ -318,6 +318,7 @@ impl Generator {
             parameters: [if e % 16 == 0 { 1 } else { 0 }; 16],
             session: session(node, f, model),
             owners: None,
+            machine: None,
         };
         let own = Model::own_name(&bind);
         let existing = model.claims.iter().find(|(_, claim)| claim.name == own);

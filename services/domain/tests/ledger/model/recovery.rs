@@ -267,6 +267,7 @@ impl Model {
             parameters: UNKNOWN_PARAMETERS,
             session: None,
             owners: None,
+            machine: None,
         };
         self.sandboxes.insert(
             live.key.clone(),

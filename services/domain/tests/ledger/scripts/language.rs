@@ -296,6 +296,7 @@ fn bind(words: &Words, now_ms: u64, ledger: &Ledger) -> Bind {
             .get("session")
             .map(|epoch| SessionEpoch(epoch.parse().expect("an epoch"))),
         owners: None,
+        machine: None,
     }
 }
 

@@ -5,7 +5,6 @@
 mod advance;
 mod answers;
 mod bind_group;
-mod boots;
 mod callers;
 mod dels;
 mod drift;
@@ -35,9 +34,7 @@ use berthd_facts::Facts;
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
 use berthd_replica::journal::LedgerClock;
-use berthd_replica::planted::{self, Planted};
 use bind_group::GroupState;
-use boots::Boots;
 use foldhash::fast::RandomState;
 use lending::Lending;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -222,7 +219,6 @@ pub struct EniManagerState {
     jobs: BTreeMap<u64, Job>,
     warm: Warm,
     supply: Supply,
-    boots: Boots,
     lending: Lending,
     /// Numbers proposals, asks and jobs.
     number: u64,
@@ -296,10 +292,6 @@ impl NodeSnapshot {
 impl EniManagerState {
     /// As the ledger has it.
     pub fn new(snapshot: NodeSnapshot) -> Self {
-        let boots = match planted::has(Planted::OldBootsHeard) {
-            true => Boots::default(),
-            false => Boots::of(&snapshot.allocations),
-        };
         Self {
             warm: Warm::new(snapshot.stock),
             supply: Supply::new(snapshot.enis, snapshot.jobs),
@@ -311,7 +303,6 @@ impl EniManagerState {
             wanted: BTreeMap::new(),
             asked: BTreeMap::new(),
             jobs: BTreeMap::new(),
-            boots,
             lending: Lending::default(),
             number: 0,
         }

@@ -5,7 +5,7 @@ mod bind_group;
 use super::choice::{Choice, Plan, Wishes};
 use berth_actors::Reply;
 use berth_domain::command::Bind;
-use berth_domain::id::{AttachmentKey, NodeId, Owners, Revision};
+use berth_domain::id::{AttachmentKey, MachineId, NodeId, Owners, Revision};
 use berth_domain::row::Provenance;
 use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
@@ -35,6 +35,8 @@ pub(super) enum Work {
 pub(super) struct Add {
     /// The pod's owners, by the facts of the last decision.
     pub owners: Option<Owners>,
+    /// The request's machine, if the cluster version can store it.
+    pub machine: Option<MachineId>,
     pub request: Arc<Allocate>,
     pub key: Arc<AttachmentKey>,
     /// Digest of what was asked for.
@@ -168,6 +170,7 @@ impl Add {
             },
             session: request.session,
             owners: self.owners.clone(),
+            machine: self.machine.clone(),
         }
     }
 

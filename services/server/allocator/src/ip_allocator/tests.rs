@@ -215,6 +215,7 @@ fn bind(node: NodeId, container: &str, address: IpAddr) -> Command {
         claim: BindClaim::None,
         session: None,
         owners: None,
+        machine: None,
     })
 }
 

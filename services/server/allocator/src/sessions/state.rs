@@ -2,7 +2,8 @@
 
 use super::boots::Boots;
 use super::difference::Difference;
-use super::fences::FenceReport;
+use super::fences::LastReport;
+use super::machines::Namesake;
 use super::missing::{Gone, Missed, Missing};
 use super::network_problems::Reported;
 use super::outside::OutsideStatus;
@@ -57,7 +58,9 @@ pub struct SessionsState {
     differences: BTreeMap<SessionEpoch, Vec<Difference>>,
     /// The binds whose sandboxes an agent sees, and up to which revision it has said so.
     living: BTreeMap<SessionEpoch, (BTreeSet<Generation>, Revision)>,
-    boots: Boots,
+    pub(super) boots: Boots,
+    pub(super) namesakes: BTreeMap<NodeId, Namesake>,
+    pub(super) runtime_heard_at_ms: BTreeMap<NodeId, u64>,
     rivals: Rivals,
     /// Nodes whose certificates the servers refuse, with their open sessions.
     pub(super) locked_out: BTreeMap<NodeId, Option<SessionEpoch>>,
@@ -66,7 +69,7 @@ pub struct SessionsState {
     pub(super) network_problems: BTreeMap<SessionEpoch, Reported>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
     pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
-    pub(super) fences: BTreeMap<SessionEpoch, Arc<FenceReport>>,
+    pub(super) fences: BTreeMap<SessionEpoch, LastReport>,
     /// The nodes that agents are to probe.
     pub(super) silent_nodes: Vec<NodeName>,
     /// By this monotonic time, all living agents have a session again after a recovery.
@@ -441,20 +444,6 @@ impl SessionsState {
     /// Time in which this leader served.
     pub fn served_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.clock?.at(now_ms))
-    }
-
-    pub(crate) fn record_boot(&mut self, node: NodeId, boot: (&BootId, u64), now_ms: u64) {
-        if self.clock.is_some() {
-            self.boots.hear(node, boot, now_ms);
-        }
-    }
-
-    pub(crate) fn over_for(&self, node: NodeId, boot: &BootId, now_ms: u64) -> Option<u64> {
-        self.boots.over_for(node, boot, now_ms)
-    }
-
-    pub(crate) fn runtime_heard_ms_ago(&self, node: NodeId, now_ms: u64) -> Option<u64> {
-        self.boots.heard_ms_ago(node, now_ms)
     }
 
     pub fn misses(&self, session: SessionEpoch, generation: Generation) -> bool {

@@ -95,6 +95,7 @@ fn bound(container: &str, is_static: bool) -> Arc<Allocation> {
         bound_wall_ms: 0,
         is_standby: false,
         owners: None,
+        machine: None,
     })
 }
 

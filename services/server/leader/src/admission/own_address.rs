@@ -156,6 +156,7 @@ impl AdmissionGate {
             deadline_ms: request.deadline_ms,
             link_gone: None,
             stranger: None,
+            machine: request.machine.clone(),
         });
         if let Err(failure) = released.await {
             tracing::info!(%address, %failure, "cannot release the address of the pod's previous sandbox yet; no action is needed");

@@ -4,7 +4,7 @@
 use super::{Known, Opening, Registration, contest, not_it};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeIdentity};
-use berth_domain::id::NodeIdentity;
+use berth_domain::id::{MachineId, NodeIdentity};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Node, Session};
 use berth_domain::version::LIFE_CYCLE;
@@ -56,6 +56,24 @@ impl Registration {
             }
             _ => Ok(()),
         }
+    }
+
+    /// A session ends all binds of other boots, so a node's first agent must be on the machine whose shim has made them.
+    pub(super) async fn check_first_agent(
+        &self,
+        node: &Node,
+        opening: &Opening,
+    ) -> Result<(), Failure> {
+        let machine = opening.machine.as_ref().filter(|id| is_machine_id(id));
+        let Some(machine) = machine.and_then(|id| MachineId::new(id.as_str()).ok()) else {
+            return Ok(());
+        };
+        let id = node.id;
+        let read = move |ledger: &Ledger| Vec::from_iter(ledger.node_allocations(id).cloned());
+        let rows = self.reads.read(read).await?;
+        let holders = rows.iter().map(|row| (&row.boot, &row.machine));
+        self.sessions
+            .check_machine(node, &opening.boot, Some(&machine), holders)
     }
 
     /// Gives the node the machine's id, which is not its own, or refuses the machine. The API has checked the certificate.

@@ -150,6 +150,7 @@ impl NodeSessions {
             parameters,
             session,
             owners: None,
+            machine: None,
         };
         let lent = BindLent {
             bind,

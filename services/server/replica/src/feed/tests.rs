@@ -87,6 +87,7 @@ fn a_move_is_heard_by_both() {
         },
         session: None,
         owners: None,
+        machine: None,
     });
     let mut groups = apply(&mut ledger, bind);
     for change in &mut groups[0].changes {

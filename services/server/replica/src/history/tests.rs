@@ -110,6 +110,7 @@ fn bind(container: &str, number: u32) -> Command {
         claim: berth_domain::command::BindClaim::None,
         session: None,
         owners: None,
+        machine: None,
     })
 }
 

@@ -244,6 +244,7 @@ fn collect<'a>(
         boot_id: super::super::pods::BOOT.to_owned(),
         invoked_at_ms,
         valid: valid.collect(),
+        machine_id: String::new(),
     }
 }
 

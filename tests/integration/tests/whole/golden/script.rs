@@ -132,6 +132,7 @@ fn bind(container: &str, node: NodeId, addresses: &[&str], claim: BindClaim) -> 
         parameters: [7; 16],
         session: None,
         owners: None,
+        machine: None,
     }
 }
 

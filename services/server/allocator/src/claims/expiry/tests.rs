@@ -83,6 +83,7 @@ impl World {
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         }));
         world.apply(Command::Release(Release {
             key,

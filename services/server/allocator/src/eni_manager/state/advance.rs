@@ -1,6 +1,5 @@
 //! Moves one attachment forward: decides, requests addresses, and proposes.
 
-use super::callers::rebooted;
 use super::{Effect, EniManagerState, Tag, World, chosen, lane_full};
 use crate::claims::Inputs;
 use crate::eni_manager::choice::{self, Choice, Decision, Found, Plan};
@@ -69,10 +68,8 @@ impl EniManagerState {
             return Some(add);
         }
         // One that was in the journal when the boot was heard of, and was refused there.
-        if let Some(boot) = self.boots.now().filter(|boot| **boot != add.request.boot)
-            && !add.request.boot.as_str().is_empty()
+        if let Err(failure) = self.check_order(&add.request.boot, add.request.invoked_at_ms, world)
         {
-            let failure = rebooted(&self.node.name, boot);
             add.answer(Err(failure));
             return None;
         }

@@ -45,7 +45,7 @@ impl EniManagerState {
         if let Err(refusal) = check_interfaces(&interfaces) {
             return caller.reply.answer(Err(Failure::Refused(refusal)));
         }
-        if let Err(failure) = self.hear_request(&requests[0].boot, world, out) {
+        if let Err(failure) = self.hear_request(&requests[0], world, out) {
             return caller.reply.answer(Err(failure));
         }
         let replies = gathered(requests.len(), caller.reply);

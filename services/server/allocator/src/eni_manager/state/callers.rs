@@ -5,8 +5,10 @@ use super::{
     lane_full,
 };
 use crate::eni_manager::work::*;
-use berth_domain::id::{AttachmentKey, BootId, NodeName};
+use crate::sessions::Call;
+use berth_domain::id::{AttachmentKey, BootId, MachineId, NodeName};
 use berth_domain::row::Provenance;
+use berth_domain::version::INTEGRITY;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
 use berthd_replica::request::{Allocate, Allocating, Caller};
@@ -25,7 +27,7 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        if let Err(failure) = self.hear_request(&request.boot, world, out) {
+        if let Err(failure) = self.hear_request(&request, world, out) {
             return caller.reply.answer(Err(failure));
         }
         let parameters = request.parameters();
@@ -34,26 +36,66 @@ impl EniManagerState {
         self.enqueue_add(Box::new(Add { callers, ..add }), world, out);
     }
 
-    /// In which boot its node is now; an error if this one is over.
+    /// Refuses an ADD that is another machine's, or from before a reboot.
     pub(super) fn hear_request(
         &mut self,
-        boot: &BootId,
+        request: &Allocate,
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) -> Result<(), Failure> {
-        if let Some(now) = self.boots.now()
-            && self.boots.is_ended(boot)
-            && !planted::has(Planted::OldBootsHeard)
-        {
-            return Err(rebooted(&self.node.name, now));
+        let boot = &request.boot;
+        self.check_agent(boot, world)?;
+        self.hear(boot, request.invoked_at_ms, request.machine.as_ref(), world)?;
+        self.check_order(boot, request.invoked_at_ms, world)?;
+        if world.sessions.record_add(self.node.id, boot) && !planted::has(Planted::OldBootsHeard) {
+            self.end_other_boots(boot, world, out);
         }
-        self.check_machine(boot, world)?;
-        self.record_boot(boot, world, out);
         Ok(())
     }
 
+    /// Records a call's boot, unless it is another machine's, which must never pass for a reboot.
+    pub(super) fn hear(
+        &self,
+        boot: &BootId,
+        uptime_ms: u64,
+        machine: Option<&MachineId>,
+        world: World<'_>,
+    ) -> Result<(), Failure> {
+        let sessions = world.sessions;
+        let rows = self.allocations.values().map(Arc::as_ref);
+        let bound = rows.clone().map(|row| (&row.boot, &row.machine));
+        let waiting = self.lanes.values().flatten().filter_map(|work| match work {
+            Work::Add(add) => Some((&add.request.boot, &add.request.machine)),
+            Work::Del(_) => None,
+        });
+        sessions.check_machine(&self.node, boot, machine, bound.chain(waiting))?;
+        // An agent still delivers the DELs of its earlier boots.
+        let session = world.view.session(self.node.id);
+        if !session.is_some_and(|row| row.has_ended(boot)) {
+            let call = Call { boot, uptime_ms };
+            sessions.record_boot(&self.node, call, rows, world.ledger_ms());
+        }
+        Ok(())
+    }
+
+    /// Refuses a call from before a reboot, because it would end the new boot's sandboxes.
+    pub(super) fn check_order(
+        &self,
+        boot: &BootId,
+        uptime_ms: u64,
+        world: World<'_>,
+    ) -> Result<(), Failure> {
+        let call = Call { boot, uptime_ms };
+        match world.sessions.overtaken_by(self.node.id, call) {
+            Some(now) if !planted::has(Planted::OldBootsHeard) => {
+                Err(rebooted(&self.node.name, &now))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// While the node's agent speaks in one boot, a shim in another one is another machine's: its words would end what lives.
-    pub(super) fn check_machine(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
+    pub(super) fn check_agent(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
         // A caller that names no boot is believed.
         let session = world.view.session(self.node.id);
         let session = session.filter(|_| !boot.as_bytes().is_empty());
@@ -90,6 +132,10 @@ impl EniManagerState {
             until_ms: until_ms(request.deadline_ms, world),
             came_at_ms: world.now_ms,
             key: self.shared_key(&request.key),
+            machine: request
+                .machine
+                .clone()
+                .filter(|_| world.view.version() >= INTEGRITY),
             request,
             span: spans::add(span, &self.node.name),
             callers: Vec::new(),
@@ -123,10 +169,7 @@ impl EniManagerState {
 
     /// What still waits of another boot is over: its sandbox is gone. Bound after this boot's sandbox of the same pod it
     /// would pass for the newer one, and end one that lives.
-    fn record_boot(&mut self, boot: &BootId, world: World<'_>, out: &mut Vec<Effect>) {
-        if planted::has(Planted::OldBootsHeard) || !self.boots.hear(boot) {
-            return;
-        }
+    fn end_other_boots(&mut self, boot: &BootId, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = |lane: &VecDeque<Work>| lane.iter().any(|work| is_over(work, boot));
         let over = self.lanes.iter().filter(|(_, lane)| waits(lane));
         let mut over: Vec<Arc<AttachmentKey>> = over.map(|(key, _)| Arc::clone(key)).collect();
@@ -163,7 +206,7 @@ fn is_over(work: &Work, boot: &BootId) -> bool {
     }
 }
 
-pub(super) fn rebooted(node: &NodeName, boot: &BootId) -> Failure {
+fn rebooted(node: &NodeName, boot: &BootId) -> Failure {
     Failure::Unavailable {
         reason: format!(
             "this request is from an earlier boot of node {node}, whose boot ID is now {boot}; if the node has not rebooted, two machines \

@@ -24,6 +24,20 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
+        // A DEL that was found by its attachment says nothing about this node's boots.
+        let is_named = request
+            .node
+            .iter()
+            .any(|name| self.node.name.is_said(name.as_str()));
+        let machine = request.machine.as_ref();
+        // A clone's runtime deletes the sandboxes on its copied disk, which still run on the original.
+        if is_named
+            && self
+                .hear(&request.boot, request.invoked_at_ms, machine, world)
+                .is_err()
+        {
+            return caller.reply.answer(Ok(nothing(world.view.revision())));
+        }
         let keys = self.meant(&request.named);
         let replies = match keys.len() {
             0 => return caller.reply.answer(Ok(nothing(world.view.revision()))),
@@ -71,7 +85,12 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        if let Err(failure) = self.check_machine(&request.boot, world) {
+        let boot = &request.boot;
+        let checked = self
+            .check_agent(boot, world)
+            .and_then(|()| self.hear(boot, request.invoked_at_ms, request.machine.as_ref(), world))
+            .and_then(|()| self.check_order(boot, request.invoked_at_ms, world));
+        if let Err(failure) = checked {
             return caller.reply.answer(Err(failure));
         }
         let held = self.allocations.values();
@@ -193,5 +212,6 @@ fn release_of(row: &Allocation, request: &Collect) -> Release {
         deadline_ms: request.deadline_ms,
         link_gone: None,
         stranger: None,
+        machine: request.machine.clone(),
     }
 }

@@ -209,6 +209,7 @@ fn the_end_of_a_session_is_waited_for() {
         parameters: request.parameters(),
         session: Some(session),
         owners: None,
+        machine: None,
     };
     assert!(play.apply(Command::Bind(bind)).result.is_ok());
     play.sessions.extend(session).expect("it leads");
@@ -637,8 +638,8 @@ fn a_reboot_ends_what_waited() {
     assert!(told(&mut after).expect("told").is_ok());
 }
 
-/// Promise (A1): an ADD of a boot that has ended comes too late, however long it was under way: bound after the new boot's
-/// sandbox of the same pod it would take the address of one that lives. So it is for an actor that starts after that.
+/// Promise (A1): an ADD of a boot that has ended comes too late: bound after the new boot's
+/// sandbox of the same pod it would take the address of one that lives.
 #[test]
 fn an_ended_boot_is_not_heard() {
     let mut play = Play::new();

@@ -256,5 +256,6 @@ fn collect(network: &str) -> Collect {
         )]
         .into(),
         deadline_ms: 10_000,
+        machine: None,
     }
 }

@@ -267,6 +267,7 @@ fn bound_on_n2(play: &mut Play, pod: PodIdentity) {
         parameters: [0; 16],
         session: None,
         owners: None,
+        machine: None,
     };
     apply(play, Command::Bind(bind));
 }

@@ -96,6 +96,7 @@ impl World {
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         }));
         for report in [node(false, true, ""), pod("uid-c1", false)] {
             world.say(report);
@@ -129,7 +130,13 @@ impl World {
     /// A runtime asks, just after its machine has started.
     fn hears(&self, boot_id: &str) {
         let sessions = &self.evidence.sessions;
-        sessions.record_boot(self.node(), (&boot(boot_id), 1));
+        let node = self.ledger.nodes().next().expect("one");
+        let call = crate::sessions::Call {
+            boot: &boot(boot_id),
+            uptime_ms: 1,
+        };
+        sessions.hear_runtime(node.id);
+        sessions.record_boot(node, call, std::iter::empty(), 0);
     }
 
     /// Looks each second; after how many the pod's address is free, up to five minutes.

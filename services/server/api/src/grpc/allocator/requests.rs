@@ -13,10 +13,17 @@ use std::collections::BTreeSet;
 
 use super::{definition, omitted};
 
+/// An ADD with the wall clock's time would be later than every correct DEL and GC, which would then free nothing.
+const UPTIME_MS_MAX: u64 = 30 * 365 * 86_400_000;
+
 pub(in crate::grpc) fn allocate(
     caller: &Caller,
     request: AllocateRequest,
 ) -> Decoded<request::Allocate> {
+    if request.invoked_at_ms > UPTIME_MS_MAX {
+        let why = "is more than 30 years; send the ms of CLOCK_BOOTTIME, not of the wall clock";
+        return Err(decode::invalid("invoked_at_ms", why));
+    }
     Ok(request::Allocate {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
@@ -37,6 +44,7 @@ pub(in crate::grpc) fn allocate(
             .as_deref()
             .map(definition::decode)
             .transpose()?,
+        machine: machine(&request.machine_id, &request.boot_id)?,
     })
 }
 
@@ -95,7 +103,14 @@ pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<reque
         deadline_ms,
         link_gone: session(request.session_epoch).filter(|_| request.link_gone),
         stranger: session(request.session_epoch).zip(stranger),
+        machine: machine(&request.machine_id, &request.boot_id)?,
     })
+}
+
+/// A machine id only says whose boot it is, so it means nothing without one.
+fn machine(machine_id: &str, boot_id: &str) -> Decoded<Option<MachineId>> {
+    let machine = optional_name("machine_id", machine_id, MachineId::new)?;
+    Ok(machine.filter(|_| !boot_id.is_empty()))
 }
 
 /// 0 = none.
@@ -133,5 +148,6 @@ pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<reque
         invoked_at_ms: request.invoked_at_ms,
         valid,
         deadline_ms: limits::RELEASE_DEADLINE_MS,
+        machine: machine(&request.machine_id, &request.boot_id)?,
     })
 }

@@ -304,6 +304,7 @@ fn bind() -> impl Strategy<Value = Bind> {
         parameters: row.parameters,
         session,
         owners: row.owners,
+        machine: row.machine,
     })
 }
 
@@ -386,6 +387,7 @@ fn allocation() -> impl Strategy<Value = Allocation> {
             bound_at_ms: bound[0],
             bound_wall_ms: bound[1],
             is_standby: numbers[0] % 2 == 1,
+            machine: MachineId::new("m1").ok().filter(|_| numbers[2] % 2 == 1),
             owners: Owners::new("Job/report")
                 .ok()
                 .filter(|_| numbers[1] % 2 == 1),
@@ -729,6 +731,7 @@ pub fn ledger(binds: u32) -> Ledger {
             parameters: request.parameters(),
             session: None,
             owners: None,
+            machine: None,
         };
         let mut commands = vec![Command::Bind(bind)];
         if number % 3 == 0 {

@@ -55,6 +55,7 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
         claim: BindClaim::None,
         session: None,
         owners: None,
+        machine: None,
     };
     if let Some(recovery) = ledger.recovery().filter(|_| ledger.is_recovering()) {
         let live = Live {

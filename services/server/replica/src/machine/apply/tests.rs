@@ -134,6 +134,7 @@ fn clusters_with_facts_are_remembered() {
             claim: BindClaim::None,
             session: None,
             owners: None,
+            machine: None,
         };
         crate::request::proposal(&request.principal, None, facts, Command::Bind(bind))
     };

@@ -308,6 +308,7 @@ impl World {
             parameters: [1; 16],
             session: None,
             owners: None,
+            machine: None,
         }
     }
 
