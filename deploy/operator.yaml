@@ -14,7 +14,7 @@ metadata:
   name: berth-operator
   namespace: kube-system
 ---
-# It reads, and writes events on what it reads. A test compares these rights with what the operator asks for.
+# It reads, writes events, and removes moved addresses from old pods. A test compares these rights with what the operator asks for.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -23,6 +23,9 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
     verbs: [list, watch]
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [get, patch]
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
@@ -51,6 +54,35 @@ subjects:
   - kind: ServiceAccount
     name: berth-operator
     namespace: kube-system
+---
+# The operator's right to patch pods/status would also cover a pod's phase, conditions and labels. This leaves only the removal of its addresses.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-operator-pod-status
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [pods/status]}
+  matchConditions:
+    - name: by-the-operator
+      expression: request.userInfo.username == 'system:serviceaccount:kube-system:berth-operator'
+  validations:
+    - expression: >-
+        !has(object.status.podIP) && !has(object.status.podIPs) &&
+        ['metadata', 'status'].all(part, [dyn(object)[part], dyn(oldObject)[part]].all(fields, fields.all(key,
+        key in ['podIP', 'podIPs', 'managedFields'] ||
+        key in dyn(object)[part] && key in dyn(oldObject)[part] && dyn(object)[part][key] == dyn(oldObject)[part][key])))
+      message: berth-operator may only remove podIP and podIPs from a pod's status; use another account for other changes
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-operator-pod-status
+spec:
+  policyName: berth-operator-pod-status
+  validationActions: [Deny]
 ---
 # The Lease that decides which replica tells. Kubernetes cannot restrict "create" to a name.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -103,6 +135,9 @@ spec:
       # Pods wait for what it tells, so it must not wait for an address itself.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
+      # Failovers wait for an operator, so it must not stay on a dead node for the usual five minutes.
+      tolerations:
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

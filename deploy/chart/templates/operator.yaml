@@ -13,6 +13,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
     verbs: [list, watch]
+  # To remove moved addresses from old pods. An admission policy refuses any other change.
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [get, patch]
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
@@ -282,6 +286,8 @@ spec:
       tolerations:
         {{- include "berth.tolerations" . | nindent 8 }}
         {{- include "berth.items" .Values.operator.tolerations | trim | nindent 8 }}
+        # Failovers wait for an operator, so it must not stay on a dead node for the usual five minutes.
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
       affinity:
         {{- include "berth.affinityApart" (list "operator" .Values.operator.affinity) | nindent 8 }}
       securityContext:

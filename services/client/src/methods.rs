@@ -285,6 +285,8 @@ calls! { Checks:
     get_pod_placement = GetPodPlacement(GetPodPlacementRequest) -> GetPodPlacementResponse, REPEATABLE;
     /// Who reports facts now, and how full the history is.
     get_load_test_status = GetLoadTestStatus(GetLoadTestStatusRequest) -> GetLoadTestStatusResponse, REPEATABLE;
+    /// The pods whose status shows an address that has left them.
+    list_former_holders = ListFormerHolders(ListFormerHoldersRequest) -> ListFormerHoldersResponse, REPEATABLE;
 }
 
 calls! { Sessions:

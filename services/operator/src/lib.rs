@@ -33,6 +33,7 @@ mod failure;
 mod feed;
 mod files;
 mod follower;
+mod former_holders;
 mod health;
 mod known;
 mod lease;

@@ -21,7 +21,7 @@ pub use metadata::{Metadata, Name};
 pub use namespace::Namespace;
 pub use network_policy::NetworkPolicy;
 pub use node::Node;
-pub use pod::Pod;
+pub use pod::{MIRRORED_UID, Pod};
 pub use quantities::Quantities;
 pub use service::Service;
 pub use vm::{Instance, IpamClaim, Migration, VirtualMachine};

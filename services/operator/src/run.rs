@@ -11,6 +11,7 @@ use tracing::info;
 use crate::arguments::Arguments;
 use crate::certificates::Certificates;
 use crate::feed::Feed;
+use crate::former_holders::clear_addresses;
 use crate::lease::Candidate;
 use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
@@ -104,6 +105,7 @@ async fn compete(
             blind = feed.run(source, berth) => Err(blind),
             never = optional(certificates.as_ref().map(|all| all.run(runner))) => match never {},
             never = scheduling.publish_resources(berth, objects) => match never {},
+            never = clear_addresses(kubernetes, &arguments.cluster, berth, runner) => match never {},
             never = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => match never {},
             never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},
         }

@@ -10,12 +10,19 @@ use tonic::{Request, Response, Status};
 
 /// What the servers say. Clones say the same.
 #[derive(Clone, Default)]
-pub struct Troubles(Arc<Mutex<Vec<Trouble>>>);
+pub struct Troubles {
+    troubles: Arc<Mutex<Vec<Trouble>>>,
+    former_holders: Arc<Mutex<Vec<FormerHolder>>>,
+}
 
 impl Troubles {
     /// From now on.
     pub fn are(&self, troubles: Vec<Trouble>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = troubles;
+        *self.troubles.lock().unwrap_or_else(PoisonError::into_inner) = troubles;
+    }
+
+    pub fn set_former_holders(&self, pods: Vec<FormerHolder>) {
+        *self.former_holders.lock().expect("no panic") = pods;
     }
 }
 
@@ -33,7 +40,7 @@ impl Checks for Troubles {
         _: Request<ListTroublesRequest>,
     ) -> Result<Response<ListTroublesResponse>, Status> {
         let troubles = self
-            .0
+            .troubles
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone();
@@ -41,6 +48,14 @@ impl Checks for Troubles {
             troubles,
             ..Default::default()
         }))
+    }
+
+    async fn list_former_holders(
+        &self,
+        _: Request<ListFormerHoldersRequest>,
+    ) -> Result<Response<ListFormerHoldersResponse>, Status> {
+        let pods = self.former_holders.lock().expect("no panic").clone();
+        Ok(Response::new(ListFormerHoldersResponse { pods }))
     }
 
     async fn list_node_resources(

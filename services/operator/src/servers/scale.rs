@@ -10,6 +10,7 @@ use serde_json::json;
 use tracing::info;
 
 use super::apis::Apis;
+use super::nodes::{is_silent, is_usable};
 use super::record::{Members, replicas_for};
 use super::snapshot::Snapshot;
 use crate::failure::{Failure, within};
@@ -26,6 +27,8 @@ struct Counts {
     wanted: usize,
     /// The nodes that may take a server.
     nodes: usize,
+    /// The nodes whose kubelets report. A server stays on a dead node, but an operator is evicted.
+    living_nodes: usize,
     /// The servers that have a node.
     scheduled: usize,
     /// The smallest size that runs every member, and every server that may become one.
@@ -42,6 +45,7 @@ impl Counts {
         current
             .max(self.scheduled)
             .min(self.nodes)
+            .min(self.living_nodes)
             .min(self.wanted)
             .clamp(1, 2)
     }
@@ -72,12 +76,14 @@ pub async fn follow_nodes(
     let usable = snapshot
         .nodes
         .iter()
-        .filter(|node| super::nodes::is_usable(node, &snapshot.template));
+        .filter(|node| is_usable(node, &snapshot.template));
+    let living = snapshot.nodes.iter().filter(|node| !is_silent(node));
     let counts = Counts {
         wanted,
         nodes: usable
             .count()
             .max(snapshot.scheduled() + snapshot.free_nodes()),
+        living_nodes: living.count(),
         scheduled: snapshot.scheduled(),
         needed: replicas_for(placed.iter())
             .min(wanted)
@@ -124,12 +130,13 @@ where
 mod tests {
     use super::Counts;
 
-    /// Promise: servers follow the nodes and the value, but never shrink past a member. Operators never outnumber nodes.
+    /// Promise: servers follow the nodes and the value, but never shrink past a member. Operators never outnumber living nodes.
     #[test]
     fn servers_follow_the_nodes() {
         let counts = |wanted, nodes, needed| Counts {
             wanted,
             nodes,
+            living_nodes: nodes,
             scheduled: nodes,
             needed,
         };
@@ -145,5 +152,10 @@ mod tests {
             [1, 1, 2, 2]
         );
         assert_eq!(counts(3, 1, 1).operators(2), 1);
+        let one_is_dead = Counts {
+            living_nodes: 1,
+            ..counts(3, 2, 2)
+        };
+        assert_eq!(one_is_dead.operators(2), 1);
     }
 }

@@ -4,6 +4,7 @@ mod berth;
 mod certificates;
 mod events;
 mod facts;
+mod former_holders;
 mod leader;
 mod mounts;
 mod rights;

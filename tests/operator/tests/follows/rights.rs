@@ -10,7 +10,9 @@ use berth_operator_tests::operator::Operator;
 use berth_operator_tests::sink::Sink;
 use berth_proto::v1::Trouble;
 use berth_testkit::polling::eventually;
-use serde_json::Value;
+use serde_json::{Value, json};
+
+use crate::former_holders::pod_with_address;
 
 fn manifests() -> Vec<Value> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/operator.yaml");
@@ -71,12 +73,9 @@ async fn the_role_allows_what_is_done_and_no_more() {
     eventually("everything is watched", watches).await;
     let says_again = async || {
         let asked = server.asked();
-        asked
-            .iter()
-            .any(|asked| asked.verb == "patch")
-            .then_some(())
+        (asked.iter().filter(|asked| asked.verb == "patch").count() == 2).then_some(())
     };
-    eventually("an event is said again", says_again).await;
+    eventually("an event and a pod are patched", says_again).await;
     assert!(operator.stop().await.success());
     let asked = server.asked().into_iter();
     let asked = asked.filter(|asked| !before.contains(asked));
@@ -88,6 +87,8 @@ async fn the_role_allows_what_is_done_and_no_more() {
 async fn in_trouble(server: &ApiServer, sink: &Sink) -> BTreeSet<Asked> {
     let kubernetes = Kubernetes::of(server).await;
     history::begin(&kubernetes).await;
+    let former = pod_with_address(&kubernetes, "old", json!({})).await;
+    sink.troubles().set_former_holders(vec![former]);
     let asked = server.asked();
     sink.troubles().are(vec![Trouble {
         kind: "Namespace".to_owned(),
@@ -108,10 +109,10 @@ async fn in_trouble(server: &ApiServer, sink: &Sink) -> BTreeSet<Asked> {
     asked
 }
 
-/// Events are written in every namespace, and under any name.
+/// Events and pods are written in every namespace, and under any name.
 fn anywhere(asked: Asked) -> Asked {
     match asked.resource.as_str() {
-        "events" => Asked {
+        "events" | "pods/status" => Asked {
             namespace: String::new(),
             name: String::new(),
             ..asked

@@ -3,6 +3,7 @@
 mod applied;
 mod chart;
 mod deleted;
+mod failover;
 mod import;
 mod leftovers;
 mod network;

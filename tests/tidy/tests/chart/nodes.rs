@@ -54,3 +54,19 @@ fn small_nodes_join_by_a_value() {
     assert!(allows(&[VSWITCHES, "cloud.allowFewPods=true"]));
     assert!(!allows(&[VSWITCHES]));
 }
+
+/// Promise: an only operator is evicted from a dead node within seconds. The server stays with its data (the control).
+#[test]
+fn the_operator_leaves_a_dead_node() {
+    let manifest = rendered(&[VSWITCHES, "replicas=1"]).expect("it renders");
+    let seconds = |kind: &str| {
+        let head = format!("\nkind: {kind}\n");
+        let text = manifest.split("\n---\n").find(|text| text.contains(&head));
+        let object: Value = serde_saphyr::from_str(text.expect(kind)).expect("YAML");
+        let all = object["spec"]["template"]["spec"]["tolerations"].as_array()?;
+        let is_it = |one: &&Value| one["key"] == "node.kubernetes.io/unreachable";
+        all.iter().find(is_it)?["tolerationSeconds"].as_u64()
+    };
+    assert_eq!(seconds("Deployment"), Some(5));
+    assert_eq!(seconds("StatefulSet"), None);
+}

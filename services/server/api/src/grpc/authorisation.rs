@@ -155,6 +155,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Checks/ListNodeResources", READERS, USUAL),
     row("/berth.v1.Checks/GetPodPlacement", READERS, USUAL),
     row("/berth.v1.Checks/GetLoadTestStatus", READERS, USUAL),
+    row("/berth.v1.Checks/ListFormerHolders", READERS, USUAL),
     row("/berth.v1.Usage/GetAddressMap", READERS, USUAL),
     row("/berth.v1.Usage/ListForecasts", READERS, USUAL),
     row("/berth.v1.Usage/ListConsumers", READERS, USUAL),

@@ -1,5 +1,6 @@
 //! The calls that check the invariants from outside, and repair findings. One file per call.
 
+mod former_holders;
 mod hash_at;
 mod list_troubles;
 mod load_test;
@@ -96,6 +97,15 @@ impl Checks for ChecksService {
     ) -> Result<Response<GetPodPlacementResponse>, Status> {
         let (_, request) = taken(request)?;
         let answer = scheduling::placement(&self.backend, request).await?;
+        Ok(Response::new(answer))
+    }
+
+    async fn list_former_holders(
+        &self,
+        request: Request<ListFormerHoldersRequest>,
+    ) -> Result<Response<ListFormerHoldersResponse>, Status> {
+        let (_, request) = taken(request)?;
+        let answer = former_holders::list(&self.backend, request).await?;
         Ok(Response::new(answer))
     }
 

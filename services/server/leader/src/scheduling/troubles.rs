@@ -158,7 +158,7 @@ pub(super) fn of_node(
     let waiting = load
         .iter()
         .flat_map(|load| &load.waiting)
-        .filter(|(pod, _)| !pod.fact.has_address);
+        .filter(|(pod, _)| !pod.fact.has_address && !pod.fact.is_terminating);
     let of_pods =
         waiting.filter_map(|(pod, needs)| Some(stuck(pod, &load?.obstacle(needs, stock)?)));
     of_node.into_iter().chain(of_pods).collect()

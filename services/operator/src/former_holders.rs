@@ -1,0 +1,73 @@
+//! Takes addresses out of the status of pods that have lost them. kube-proxy keeps one endpoint for an address, which may be the dead pod's.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_proto::v1::{FormerHolder, ListFormerHoldersRequest};
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use tracing::info;
+
+use crate::failure::{CONFLICT, Failure, NOT_FOUND, within};
+use crate::objects::MIRRORED_UID;
+use crate::runner::{Runner, TaskError};
+
+/// About the time that the new pod needs to become ready.
+const PERIOD: Duration = Duration::from_secs(2);
+
+pub async fn clear_addresses(
+    kubernetes: &kube::Client,
+    cluster: &str,
+    berth: &Client,
+    runner: &Runner,
+) -> Infallible {
+    let round = async || -> Result<(), TaskError> {
+        let cluster = cluster.to_owned();
+        let request = ListFormerHoldersRequest { cluster };
+        let answer = berth.list_former_holders(request).await?;
+        let mut outcome = Ok(());
+        for former in answer.pods {
+            // A pod that has changed is judged again in the next round. One that is refused must not hold up the others.
+            if let Err(failure) = clear(kubernetes, &former).await
+                && !failure.is(NOT_FOUND)
+                && !failure.is(CONFLICT)
+            {
+                outcome = Err(failure);
+            }
+        }
+        Ok(outcome?)
+    };
+    let task = runner.task("remove moved addresses from old pods");
+    task.every(PERIOD).at_most_every(PERIOD).run(round).await
+}
+
+async fn clear(kubernetes: &kube::Client, former: &FormerHolder) -> Result<(), Failure> {
+    let pods = Api::<Pod>::namespaced(kubernetes.clone(), &former.namespace);
+    let pod = within(pods.get_status(&former.name)).await?;
+    if !is_as_judged(&pod, former) {
+        return Ok(());
+    }
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": pod.uid(), "resourceVersion": pod.resource_version()},
+        "status": {"podIP": null, "podIPs": null},
+    }));
+    within(pods.patch_status(&former.name, &PatchParams::default(), &patch)).await?;
+    info!(
+        namespace = former.namespace,
+        pod = former.name,
+        address = former.address,
+        "removed a moved address from its old pod's status"
+    );
+    Ok(())
+}
+
+/// Whether this is the pod that the servers mean, and it still shows the address.
+fn is_as_judged(pod: &Pod, former: &FormerHolder) -> bool {
+    let mirrored = pod.annotations().get(MIRRORED_UID);
+    let shown = pod.status.iter().flat_map(|status| &status.pod_ips);
+    mirrored.or(pod.metadata.uid.as_ref()) == Some(&former.uid)
+        && shown.flatten().any(|one| one.ip == former.address)
+}

@@ -1,0 +1,33 @@
+//! Finds the pods whose status no kubelet keeps up to date.
+
+use super::Facts;
+use super::list::NamedPod;
+use berth_domain::id::ClusterName;
+use std::sync::Arc;
+
+impl Facts {
+    /// The pods on unreachable or deleted Nodes that need an address, in no order. Empty without current facts.
+    pub fn stranded_pods(&self, cluster: &ClusterName) -> Vec<NamedPod> {
+        let is_current = self.current_age_ms(cluster).is_some();
+        let state = self.state();
+        let known = state.clusters.get(cluster).filter(|_| is_current);
+        let Some(list) = known.and_then(|known| known.current.as_ref()) else {
+            return Vec::new();
+        };
+        let is_silent = |name: &str| match list.nodes.get(name) {
+            Some(node) => !node.ready && !node.reports_not_ready,
+            None => list.gone_nodes.contains(name),
+        };
+        let silent = list.scheduled.iter().filter(|(node, _)| is_silent(node));
+        let keys = silent.flat_map(|(_, pods)| pods);
+        keys.filter_map(|key| list.pods.get_key_value(key))
+            .map(|((namespace, name), fact)| NamedPod {
+                cluster: cluster.clone(),
+                namespace: namespace.clone(),
+                name: name.clone(),
+                fact: Arc::clone(fact),
+                namespace_labels: Arc::new(list.namespace(namespace)),
+            })
+            .collect()
+    }
+}
