@@ -1,6 +1,7 @@
 #!/bin/bash
 # Promise: the commands of the guide to static addresses print what it shows. When a node is switched off under a pod with a named address,
-# the new pod answers there within 30 s of the eviction, with no command. When the node returns, only the new pod has the address.
+# the new pod answers there within 30 s of the eviction, with no command. Its Service follows, and a rollout works while the node is off.
+# When the node returns, only the new pod has the address.
 #
 # ../owners.sh runs it on the cluster NAME.
 set -euo pipefail
@@ -35,6 +36,12 @@ start_caller() { # NODE
 }
 first_answer_at() { kubectl logs "caller-$1" | awk -v pod="$2" '$2 == pod && !seen++ { print $1 } END { exit !seen }'; } # NODE POD
 who_answered() { kubectl logs "caller-$1" | cut -d' ' -f2 | uniq | xargs; }
+service_leads_to() { # POD
+  [ "$(kubectl exec caller-cp -- timeout 2 wget -qO- "http://$(kubectl get service gateway --output 'jsonpath={.spec.clusterIP}')/")" = "$1" ]
+}
+endpoints_are() { # POD
+  [ "$(kubectl get endpointslices --selector kubernetes.io/service-name=gateway --output 'jsonpath={.items[*].endpoints[*].targetRef.name}')" = "$1" ]
+}
 has_address() { [[ $(on "$1" ip -all netns exec ip -brief address) == *" $ADDRESS/"* ]]; } # NODE
 
 # All pods start on the node that will die.
@@ -42,6 +49,7 @@ kubectl cordon n2 >/dev/null
 guide "A StatefulSet"
 guide "A Deployment"
 guide "A named address"
+kubectl expose deployment gateway --port 80 >/dev/null
 start_caller cp
 kubectl uncordon n2 >/dev/null
 old=$(of_gateway_on "$NODE" .name)
@@ -57,16 +65,25 @@ seconds=$(($(first_answer_at cp "$new") - $(evicted_at)))
 echo "the new pod answered at $ADDRESS $seconds s after the eviction"
 ((seconds <= LIMIT_SECONDS)) || fail "that is over $LIMIT_SECONDS s"
 guide "A dead node"
+retry 30 endpoints_are "$new" || fail "the old pod is still an endpoint"
+retry 30 service_leads_to "$new" || fail "the Service does not lead to the new pod"
+[ "$(kubectl get pod "$old" --output 'jsonpath={.status.phase}')" = Running ] || fail "the old pod was deleted, or its phase has changed"
+kubectl rollout restart deployment/gateway >/dev/null
+kubectl wait --for=delete "pod/$new" --timeout=120s >/dev/null
+kubectl rollout status deployment/gateway --timeout=120s >/dev/null
+newest=$(of_gateway_on n2 .name)
+retry 60 first_answer_at cp "$newest"
 guide "A StatefulSet's pod"
 
 "$HARNESS/node.sh" on "$NODE"
 guide "The node returns"
 start_caller "$NODE"
-retry 180 first_answer_at "$NODE" "$new"
-[ "$(who_answered cp), $(who_answered "$NODE")" = "$old $new, $new" ] || fail "the old pod has answered again"
+retry 180 first_answer_at "$NODE" "$newest"
+[ "$(who_answered cp), $(who_answered "$NODE")" = "$old $new $newest, $newest" ] || fail "the old pod has answered again"
 if has_address "$NODE"; then fail "a sandbox on $NODE has $ADDRESS too"; fi
 kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=300s >/dev/null
 retry 60 kubectl berth check || kubectl berth check
 
 kubectl delete pods --selector app=caller >/dev/null
+kubectl delete service gateway >/dev/null
 guide "Clean up"

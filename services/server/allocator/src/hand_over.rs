@@ -32,6 +32,12 @@ pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> Stri
     )
 }
 
+/// The command that makes a Deployment end an old pod before it starts a new one, whatever its strategy was.
+pub fn no_surge_command(namespace: &str, deployment: &str) -> String {
+    let patch = r#"{"spec":{"strategy":{"type":"RollingUpdate","rollingUpdate":{"maxSurge":0,"maxUnavailable":1}}}}"#;
+    format!("kubectl patch deployment {deployment} -n {namespace} -p '{patch}'")
+}
+
 /// When the end of the node's session will be a proof if its agent stays silent, ms from now. None if it will be none, if nobody knows,
 /// and if the agent was heard of lately: then it will be again.
 pub(crate) fn by_itself_ms(vswitch: &VSwitch, holder: Holder<'_>) -> Option<u64> {

@@ -25,3 +25,4 @@ mod agents;
 mod departures;
 mod operator;
 mod recovery;
+mod rollouts;

@@ -87,7 +87,7 @@ async fn a_reserved_address_is_taken_through_its_claim() {
     assert_eq!(site.warnings().await, "");
 }
 
-/// Promise: a rollout that waits for its own address hears of Recreate, and is not offered the running pod's address. Once the old pod
+/// Promise: a rollout that waits for its own address hears of maxSurge, and is not offered the running pod's address. Once the old pod
 /// terminates, it is an ordinary hand-over (the control).
 #[tokio::test]
 async fn a_rollout_is_told_that_it_waits_for_itself() {
@@ -98,18 +98,18 @@ async fn a_rollout_is_told_that_it_waits_for_itself() {
     site.given(add("old")).await;
     let said = told(&mut site, "new").await;
     assert!(
-        said.contains("Recreate") && !said.contains("--confirmed-gone"),
+        said.contains("maxSurge: 0") && !said.contains("--confirmed-gone"),
         "{said}"
     );
     terminate(&mut source, "old").await;
     let said = told(&mut site, "new").await;
     assert!(
-        !said.contains("Recreate") && said.contains("--confirmed-gone"),
+        !said.contains("maxSurge: 0") && said.contains("--confirmed-gone"),
         "{said}"
     );
 }
 
-/// Promise: with too few slots a rollout hears of Recreate. A pod that overflows is reported once a slot is free, and not before.
+/// Promise: with too few slots a rollout hears of maxSurge. A pod that overflows is reported once a slot is free, and not before.
 #[tokio::test]
 async fn a_pod_beside_a_free_slot_is_reported() {
     let (mut site, mut source) = site().await;
@@ -119,7 +119,7 @@ async fn a_pod_beside_a_free_slot_is_reported() {
     }
     site.given(add("old")).await;
     let said = told(&mut site, "new").await;
-    assert!(said.contains("Recreate"), "{said}");
+    assert!(said.contains("maxSurge: 0"), "{said}");
     one_slot(&site, "dynamic").await;
     site.given(add("new")).await;
     assert_eq!(site.warnings().await, "");

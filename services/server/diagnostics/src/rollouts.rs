@@ -1,0 +1,56 @@
+//! Finds Deployments with static addresses whose strategy `Recreate` waits for a pod on a dead node.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::workload::split;
+use berthd_allocator::hand_over::no_surge_command;
+use berthd_allocator::request::{AddressRequest, Pod};
+use berthd_facts::annotations::secondary_networks;
+use berthd_facts::{Facts, NamedPod};
+use std::collections::BTreeMap;
+
+pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
+    let workload = |pod: &NamedPod| (pod.namespace.to_string(), pod.fact.owner.clone());
+    let mut found = Vec::new();
+    for cluster in facts.clusters_with_source() {
+        let mut old = facts.stranded_pods(&cluster);
+        old.retain(|pod| pod.fact.is_terminating && may_be_static(ledger, facts, pod));
+        if old.is_empty() {
+            continue;
+        }
+        let mut awaited = BTreeMap::from_iter(old.iter().map(|pod| (workload(pod), pod)));
+        for pod in facts.asking(|fact| !fact.is_terminating) {
+            if pod.cluster == cluster {
+                awaited.remove(&workload(&pod));
+            }
+        }
+        for one in facts.workloads(&cluster, |one| one.recreates && one.replicas > 0) {
+            found.extend(awaited.remove(&(one.namespace, one.name)).map(stuck));
+        }
+    }
+    found
+}
+
+/// The request of a secondary interface is unknown without its sandbox.
+fn may_be_static(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> bool {
+    let request = AddressRequest::of_pod(&Pod::reported(pod.clone(), facts), ledger);
+    request.claim.get().is_some() || secondary_networks(&pod.fact.annotations) > 0
+}
+
+fn stuck(old: &NamedPod) -> Finding {
+    let (kind, name) = split(&old.fact.owner);
+    let namespace = &old.namespace;
+    let message = format!(
+        "{kind} {namespace}/{name} starts no pod, because its strategy Recreate waits for the pod {} on the unreachable node {}; \
+         set maxSurge: 0 instead: `{}`",
+        old.name,
+        old.fact.node,
+        no_surge_command(namespace.as_str(), name)
+    );
+    let subject = Subject {
+        kind: kind.into(),
+        ..Subject::pod(&old.cluster, namespace, name)
+    };
+    Finding::new(Reason::RolloutStuck, subject, message)
+}
