@@ -111,17 +111,6 @@ async fn a_del_frees_or_names_the_field() {
     }
 }
 
-/// Promise: an ADD with the wall clock's time is refused, because no correct DEL would free its address.
-#[tokio::test]
-async fn an_uptime_of_decades_is_refused() {
-    let (_berthd, _folder, client) = start().await;
-    let request = v1::AllocateRequest {
-        invoked_at_ms: 1_700_000_000_000,
-        ..add("c1")
-    };
-    assert_eq!(named(client.allocate(request).await), "invoked_at_ms");
-}
-
 /// Promise: whatever a GC leaves out, it frees the address or names a missing field.
 #[tokio::test]
 async fn a_gc_frees_or_names_the_field() {

@@ -13,17 +13,10 @@ use std::collections::BTreeSet;
 
 use super::{definition, omitted};
 
-/// An ADD with the wall clock's time would be later than every correct DEL and GC, which would then free nothing.
-const UPTIME_MS_MAX: u64 = 30 * 365 * 86_400_000;
-
 pub(in crate::grpc) fn allocate(
     caller: &Caller,
     request: AllocateRequest,
 ) -> Decoded<request::Allocate> {
-    if request.invoked_at_ms > UPTIME_MS_MAX {
-        let why = "is more than 30 years; send the ms of CLOCK_BOOTTIME, not of the wall clock";
-        return Err(decode::invalid("invoked_at_ms", why));
-    }
     Ok(request::Allocate {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
