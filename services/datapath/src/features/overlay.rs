@@ -90,7 +90,11 @@ impl Overlay {
             obsolete.extend(plan.items.difference(&new.items).cloned());
             plan = new;
         }
-        if is_outdated || changes.statics {
+        let moves_fenced = plan
+            .fenced
+            .iter()
+            .any(|(address, _)| moved.contains(address));
+        if is_outdated || changes.statics || moves_fenced {
             self.write_table(state, &plan, true)?;
         }
         for address in moved {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::{Announce, Mac, Outside};
+use crate::{Announce, GATEWAY_IPV4, Mac, Outside};
 
 pub type NodeId = u64;
 
@@ -150,16 +150,27 @@ impl ClusterState {
         all.filter_map(|address| Some((*address, self.holder(*address)?)))
     }
 
-    /// The other nodes with fenced addresses. Left out is one whose address another node has too: their packets look alike.
+    /// The other nodes with fenced addresses.
     pub fn fenced_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
-        let is_distinct = |peer: &Peer| {
-            let mut others = self.nodes.values().filter(|other| other.name != peer.name);
-            others.all(|other| other.addresses.first() != peer.addresses.first())
-        };
         let peers = self.nodes.iter().map(|(id, peer)| (*id, peer));
-        peers.filter(move |(_, peer)| {
-            !peer.fenced.is_empty() && peer.name != self.own_name && is_distinct(peer)
-        })
+        peers.filter(|(_, peer)| !peer.fenced.is_empty() && peer.name != self.own_name)
+    }
+
+    /// The sources to drop in a fenced node's tunnel packets. Among them are its devices' addresses, behind which kube-proxy may hide
+    /// the old pod. A replacement with the node's address sends packets that look alike, so its own sources are left out.
+    pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
+        let is_replacement = |other: &Peer| {
+            other.name != peer.name && other.addresses.first() == peer.addresses.first()
+        };
+        let mut sources = Vec::from_iter(peer.fenced.values().flatten().copied());
+        if self.nodes.values().any(is_replacement) {
+            let is_in_use = |address: &IpAddr| self.holder(*address).is_some_and(is_replacement);
+            sources.retain(|address| !is_in_use(address));
+        } else {
+            sources.extend(&peer.addresses);
+            sources.push(GATEWAY_IPV4.into());
+        }
+        sources
     }
 
     fn holder(&self, address: IpAddr) -> Option<&Peer> {

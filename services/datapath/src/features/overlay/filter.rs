@@ -12,7 +12,7 @@ use crate::kernel::{MARK, octets};
 use crate::model::cluster::{ClusterState, Peer};
 use crate::pods::links::POD_GROUP;
 use crate::pods::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
-use crate::{GATEWAY_IPV4, PodRanges, Transport};
+use crate::{PodRanges, Transport};
 
 /// For IPv4 and for IPv6.
 const NODES: [&str; 2] = ["nodes4", "nodes6"];
@@ -105,13 +105,11 @@ fn sender(address: IpAddr, node: &Peer) -> Option<Vec<u8>> {
     Some([&octets(address)[..], &mac.0, &[0; 2]].concat())
 }
 
-/// The fenced addresses, and those of their nodes' devices, behind which kube-proxy may hide the old pod.
 fn fenced_senders(state: &ClusterState, is_ipv6: bool) -> Set {
     let senders = state.fenced_peers().flat_map(|(_, peer)| {
-        let addresses = peer.fenced.values().flatten().chain(&peer.addresses);
-        addresses
-            .copied()
-            .chain([GATEWAY_IPV4.into()])
+        state
+            .fenced_sources(peer)
+            .into_iter()
             .filter(move |address| address.is_ipv6() == is_ipv6)
             .filter_map(move |address| sender(address, peer))
     });

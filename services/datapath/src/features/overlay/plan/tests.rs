@@ -322,3 +322,32 @@ fn a_second_card_accepts_unmasqueraded_pods() {
     state.outside.insert(net("10.88.0.0/16"), on_the_link());
     assert!(plan(&state, &underlay, false).items.contains(&loose));
 }
+
+/// Promise: a fence holds when a replacement gets the old node's address, and drops none of the replacement's own sources.
+#[test]
+fn a_fence_spares_a_replacement() {
+    let mut state = cluster();
+    let address = ip("10.88.0.200");
+    let mut old = state.nodes[&2].clone();
+    old.fenced.insert(7, vec![address]);
+    state.nodes.insert(2, old.clone());
+    assert!(state.fenced_sources(&old).contains(&old.addresses[0]));
+    state
+        .nodes
+        .entry(3)
+        .or_default()
+        .addresses
+        .clone_from(&old.addresses);
+    assert_eq!(state.fenced_peers().count(), 1);
+    for (node, dropped) in [(2, vec![address]), (1, vec![address]), (3, vec![])] {
+        state.locate(
+            address,
+            Some(Location {
+                node,
+                is_static: true,
+                handover: 0,
+            }),
+        );
+        assert_eq!(state.fenced_sources(&old), dropped, "on node {node}");
+    }
+}
