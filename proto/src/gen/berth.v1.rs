@@ -352,8 +352,7 @@ pub struct AllocateRequest {
     #[prost(string, tag = "4")]
     pub boot_id: ::prost::alloc::string::String,
     /// When the runtime started the shim, in ms of CLOCK_BOOTTIME. It orders the calls of one boot, so keep it the same in every
-    /// retry. 0 = earlier than every other call; refused for 5 minutes after a Release of this attachment. More than 30 years
-    /// is refused, because that is the wall clock.
+    /// retry. 0 = earlier than every other call; refused for 5 minutes after a Release of this attachment.
     #[prost(uint64, tag = "5")]
     pub invoked_at_ms: u64,
     /// The vSwitch's name. Empty = Berth chooses, by the pod's claim, annotations and rules, or else in the node's zone.

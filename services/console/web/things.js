@@ -89,6 +89,7 @@ export function pod({ name = "" }) {
         "ul",
         answer.findings.map((finding) => h("li", finding)),
       ),
+      facts({ Failover: answer.claim?.failover?.explanation }),
     ];
   });
   return [
@@ -148,6 +149,7 @@ export function node({ name }) {
       Pool: one.pool,
       Pods: pods,
       "Warm addresses": one.idle,
+      Fence: one.fence,
       Problem: one.trouble,
     });
   });
@@ -194,6 +196,7 @@ export function claim({ name }) {
       Node: link("node", one.node),
       "Release policy": one.policy,
       Ends: claimEnd(one),
+      Failover: one.failover?.explanation,
       "A hand-over waits for": one.awaits,
       "Address taken by": one.lost_to,
     });

@@ -63,6 +63,8 @@ struct Condition {
 struct NodeInfo {
     #[serde(rename = "bootID")]
     boot_id: String,
+    #[serde(rename = "machineID")]
+    machine_id: String,
 }
 
 impl Object for Node {
@@ -102,6 +104,7 @@ impl Object for Node {
             ready: ready.is_some_and(|one| one.status == "True"),
             reports_not_ready: ready.is_some_and(|one| one.status == "False"),
             boot_id: self.status.node_info.boot_id,
+            machine_id: self.status.node_info.machine_id,
             provider_id: self.spec.provider_id,
         })
     }

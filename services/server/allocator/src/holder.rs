@@ -2,7 +2,7 @@
 //!
 //! | proof | how long it has to last |
 //! |---|---|
-//! | the node's agent has blocked the sandbox | |
+//! | the node's agent has blocked the sandbox, as it is told to once Kubernetes has given the pod up | |
 //! | the node's runtime asks only in another boot | ten seconds |
 //! | a ready kubelet reports another boot | a minute |
 //! | the node is out of service, or it and the pod are deleted | half a minute, unless a pod waits |
@@ -12,10 +12,12 @@
 //! An open session vetoes all that Kubernetes says, because a Node can be deleted or tainted while its pods run. Sessions are in the
 //! ledger, so the veto also binds a new leader that has not heard the agent yet.
 
+mod failover;
 mod overlay;
 mod rows;
 #[cfg(test)]
 mod tests;
+mod witnesses;
 
 pub use rows::Rows;
 
@@ -24,6 +26,7 @@ use berth_domain::command::FactsVersion;
 use berth_domain::id::{ClaimName, NodeName};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::row::{Allocation, ClaimState, Fencing, Node};
+use berth_proto::v1::NodeFact;
 use berthd_facts::{Facts, Kubelet, Lookup, NodeGone};
 use berthd_replica::planted::{self, Planted};
 use std::cell::{LazyCell, OnceCell};
@@ -46,7 +49,7 @@ pub struct Judge<'a> {
     facts: &'a Facts,
     sessions: &'a Sessions,
     /// Finding the witnesses reads all nodes, so it happens once at most.
-    witnesses: OnceCell<Result<Vec<overlay::Witness>, String>>,
+    witnesses: OnceCell<witnesses::Witnesses<'a>>,
 }
 
 /// An allocation, with what the caller knows about it.
@@ -71,6 +74,8 @@ pub(crate) enum Verdict {
     Unmet(String),
     /// The proof counts once the node's agent has blocked the sandbox, or has lost its session.
     Vetoed(Proof),
+    /// The node's agent is to block the sandbox. Only its confirmation counts, not the end of its session.
+    Block(Proof),
     /// The other nodes are to drop the holder's packets.
     Drop(Proof),
     /// The next pod may have the cloud take the addresses off the holder's ENI.
@@ -78,6 +83,12 @@ pub(crate) enum Verdict {
     /// The holder's lease has expired, so the next bind ends it.
     Silenced,
     Gone(Proof),
+}
+
+/// A condition of an automatic move that is not met.
+struct Obstacle {
+    cause: String,
+    remedy: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,6 +108,8 @@ pub struct Proof {
 enum Pod {
     MayRun,
     Terminating(FactsVersion),
+    /// The pod is still terminating after its grace period.
+    Overdue(FactsVersion),
     /// The pod has completed, or another one has its name.
     Ended(FactsVersion),
     Deleted(FactsVersion),
@@ -106,7 +119,16 @@ impl Pod {
     fn gone_at(self) -> Option<FactsVersion> {
         match self {
             Self::Ended(version) | Self::Deleted(version) => Some(version),
-            Self::MayRun | Self::Terminating(_) => None,
+            Self::MayRun | Self::Terminating(_) | Self::Overdue(_) => None,
+        }
+    }
+}
+
+impl Obstacle {
+    fn new(cause: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            cause: cause.into(),
+            remedy: remedy.into(),
         }
     }
 }
@@ -155,8 +177,9 @@ impl<'a> Judge<'a> {
         match proof {
             Some(proof) if has_veto => Verdict::Vetoed(proof),
             Some(proof) => Verdict::Gone(proof),
-            None if case.is_awaited && self.can_detach(case) => Verdict::Detach,
-            None => by_fence,
+            None if !case.is_awaited => by_fence,
+            None if self.can_detach(case) => Verdict::Detach,
+            None => self.by_agent(case).map_or(by_fence, Verdict::Block),
         }
     }
 
@@ -173,29 +196,6 @@ impl<'a> Judge<'a> {
             is_awaited: true,
             is_machine_off,
         })
-    }
-
-    /// What keeps a claim's address from moving by itself, as a sentence without its period. Only the leader knows it.
-    pub fn obstacle(&self, claim: &ClaimName) -> Option<String> {
-        self.sessions.served_ms()?;
-        let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {
-            return None;
-        };
-        let node = &self.rows.node(*node)?.name;
-        match self.awaited(self.rows.static_allocation(key)?, false) {
-            Verdict::Unmet(condition) => Some(format!(
-                "Fencing overlay does not move the address now, because {condition}"
-            )),
-            Verdict::Vetoed(proof) => Some(format!(
-                "Although {}, its agent still has a session. The address moves when that agent has blocked the old pod, or its \
-                 session has expired; see `berthctl session list`",
-                proof.reason
-            )),
-            Verdict::Drop(_) => Some(format!(
-                "Node {node} answers nobody, so a waiting pod gets the address as soon as the other nodes drop the old pod's packets"
-            )),
-            Verdict::Stays | Verdict::Detach | Verdict::Silenced | Verdict::Gone(_) => None,
-        }
     }
 
     /// Whether the claim's holder is fenced, or on a node that Kubernetes or the servers do not hear.
@@ -242,6 +242,40 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// The reason for a living agent to block a pod that its hung kubelet cannot end.
+    fn by_agent(&self, case: Case<'_>) -> Option<Proof> {
+        let Case { row, node, .. } = case;
+        let epoch = self.rows.session(node.id)?.epoch;
+        if self.rows.vswitch(row.vswitch)?.fencing() == Fencing::Manual
+            || self.is_virtual_machine(row)
+            || self.is_agent_silent(node)
+            || self.sessions.fence_report(epoch)?.is_too_old
+        {
+            return None;
+        }
+        let version = self.given_up_at(case)?;
+        let reason = format!(
+            "Kubernetes does not hear node {}, and has given the pod up",
+            node.name
+        );
+        Some(Proof::at_once(reason, Some(version)))
+    }
+
+    /// The facts by which the Node is `Unknown` and the pod has no grace period left. Facts that lag also lack a pod that has just started.
+    fn given_up_at(&self, case: Case<'_>) -> Option<FactsVersion> {
+        let Case { row, node, .. } = case;
+        if !has_uid(row)
+            || !self.facts.is_unreachable(node.name.small().as_str())
+            || !self.facts.are_current(&row.key.cluster, row.bound_wall_ms)
+        {
+            return None;
+        }
+        match self.pod(case) {
+            Pod::Overdue(version) => Some(version),
+            pod => pod.gone_at(),
+        }
+    }
+
     /// A deleted Node counts only once its pod is gone too: a node that was deleted by mistake comes back with its pods.
     fn by_node_object(&self, case: Case<'_>) -> Option<Proof> {
         let name = &case.node.name;
@@ -275,6 +309,7 @@ impl<'a> Judge<'a> {
             matches!(kubelet, Kubelet::There { boot, .. } if *boot == *row.boot.as_str());
         let (lasts_ms, reason) = match kubelet {
             Kubelet::Unsaid | Kubelet::There { .. } if has_veto => return None,
+            Kubelet::There { .. } if !is_same_boot && self.has_namesake(node) => return None,
             Kubelet::Gone if has_uid(row) && self.is_runtime_silent(node) => {
                 let lasts_ms = pod
                     .gone_at()
@@ -346,7 +381,9 @@ impl<'a> Judge<'a> {
             // The pod had an address, so it is not on its host's network.
             return Pod::Ended(version);
         }
-        if fact.is_terminating {
+        if fact.is_past_grace_period() && fact.uid == pod.uid.as_str() {
+            Pod::Overdue(version)
+        } else if fact.is_terminating {
             Pod::Terminating(version)
         } else {
             Pod::MayRun
@@ -380,8 +417,32 @@ impl<'a> Judge<'a> {
             && !self.sessions.is_locked_out(node.id)
     }
 
+    /// Whether Kubernetes no longer hears the machine and boot that the agent spoke for. A replacement may have the node's name.
     fn is_kubelet_silent(&self, node: &Node) -> bool {
-        self.facts.is_unreachable(node.name.small().as_str()) || self.is_deleted(node)
+        let name = node.name.small();
+        let is_other_boot = |fact: &NodeFact| {
+            let session = self.rows.session(node.id);
+            !fact.boot_id.is_empty() && session.is_some_and(|row| row.boot.as_str() != fact.boot_id)
+        };
+        self.facts.is_unreachable(name.as_str())
+            || self.facts.node_matches(name.as_str(), is_other_boot)
+            || self.is_deleted(node)
+    }
+
+    /// Whether another machine's kubelet has taken over the Node, which nobody has deleted. Its boot is no reboot of this node.
+    fn has_namesake(&self, node: &Node) -> bool {
+        let identity = node.identity.as_str();
+        // An identity of another length comes from a cloud or a person, and cannot be compared.
+        let is_namesake = |fact: &NodeFact| {
+            fact.machine_id.len() == identity.len()
+                && fact.machine_id != identity
+                && node.uid.as_ref().is_none_or(|uid| uid.as_str() == fact.uid)
+        };
+        node.names_its_machine()
+            && self.rows.session(node.id).is_some()
+            && self
+                .facts
+                .node_matches(node.name.small().as_str(), is_namesake)
     }
 
     /// Whether Kubernetes has no Node of this name any more.

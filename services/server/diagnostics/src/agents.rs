@@ -4,6 +4,7 @@ use crate::finding::{Finding, Subject};
 use crate::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{BootId, NodeName};
+use berthd_allocator::holder::Judge;
 use berthd_allocator::sessions::{Difference, NetworkProblem, Rival};
 use berthd_leader::Backend;
 use std::net::IpAddr;
@@ -24,8 +25,20 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
                     .map(|one| of_rival(&node.name, &session.boot, one)),
             );
         }
+        if let Some(message) = backend.sessions.namesake(node.id) {
+            let subject = Subject::node(&node.name);
+            found.push(Finding::new(Reason::DuplicateNodeName, subject, message));
+        }
         let problems = backend.sessions.network_problems(ledger, node.id);
         found.extend(problems.iter().map(|one| of_problem(&node.name, one)));
+    }
+    let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
+    for (node, message) in judge.failover_blockers(ledger) {
+        found.push(Finding::new(
+            Reason::FailoverBlocked,
+            Subject::node(node),
+            message,
+        ));
     }
     found
 }

@@ -52,6 +52,7 @@ pub async fn list(
         found.extend(crate::declared::findings(&facts));
         found.extend(crate::operator::findings(&facts));
         found.extend(crate::pod_network::findings(&ledger, &facts));
+        found.extend(crate::rollouts::findings(&ledger, &facts));
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));
         found.extend(Workloads::new(&ledger, &facts, now_wall_ms()).findings());
@@ -151,7 +152,8 @@ fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
     ledger.nodes().map(|node| &**node).filter(|node| {
         node.endpoint.is_some()
             && !ledger.is_recovering()
-            && ledger.node_allocations(node.id).next().is_some()
+            && (ledger.node_allocations(node.id).next().is_some()
+                || node.fences.by_overlay().next().is_some())
     })
 }
 

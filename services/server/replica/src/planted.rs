@@ -57,6 +57,8 @@ pub enum Planted {
     AgentOverruled,
     /// Fencing by the overlay moves an address before the other nodes have confirmed it.
     FenceUnconfirmed,
+    /// Fencing by the overlay takes every node whose agent and kubelet are silent for switched off.
+    ProbesIgnored,
     /// A pod that names a VM instance as its owner counts as the target of a migration.
     MigrationUnproven,
     /// A migration's address stays with the sandbox that the guest has left.

@@ -1,4 +1,4 @@
-//! Fencing by the overlay: a node is cut off while its static pod runs on.
+//! Fencing by the overlay: a node hangs, and is then cut off, while its static pod runs on.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};
@@ -39,13 +39,17 @@ fn on_router(world: &World, script: &str) {
         .inside(|| berth_testkit::shell::run("nft", &[script]));
 }
 
-/// Starts the successor on the second node. It waits while the first node still answers probes (control), and then that is cut off.
+/// Starts the successor on the second node. The first node hangs and answers probes, so the pod waits during the grace period (control).
 fn move_address(world: &World, kubernetes: &Kubernetes) -> Running {
     let unreachable = NodeFact {
         name: "node-1".into(),
         ..NodeFact::default()
     };
-    kubernetes.report([Report::Node(unreachable), gone(pod(0, "db-0", &[]))]);
+    let mut evicted = pod(0, "db-0", &[]);
+    if let Report::Pod(fact) = &mut evicted {
+        fact.addresses.get_or_insert_default().is_terminating = true;
+    }
+    kubernetes.report([Report::Node(unreachable), evicted]);
     let new = Pod::of("db-0", "second");
     let hasty = json!({"ipam": {"deadline_ms": 2_000}});
     until("the pod is told that the old node answers probes", || {
@@ -59,23 +63,24 @@ fn move_address(world: &World, kubernetes: &Kubernetes) -> Running {
     });
     for command in ["claim show shop/db-0", "explain shop/db-0"] {
         until(command, || {
-            world
-                .berthctl(command)
-                .to_string()
-                .contains("answers the probes")
+            let shown = world.berthctl(command).to_string();
+            shown.contains("answers the probes") && shown.contains("not automatic")
         });
     }
-    on_router(world, CUT);
+    kubernetes.report([gone(pod(0, "db-0", &[]))]);
     until("the address is released", || {
         world.berthctl("claim show shop/db-0")["state"] != "bound"
     });
+    let fence = world.berthctl("node show node-1")["fence"].to_string();
+    assert!(fence.contains("the other nodes drop"), "{fence}");
+    on_router(world, CUT);
     world.nodes[1].add(new, &json!({}))
 }
 
-/// Promise: a cut-off node's static address moves by itself. No other node hears the old pod again, with V1 or V2, also not masqueraded or
+/// Promise: a hung node's static address moves by itself. No other node hears the old pod again, with V1 or V2, also not masqueraded or
 /// after its own agent's restart, and the returning agent blocks it. Negative control: without Berth's table, the old pod is heard.
 #[test]
-fn a_cut_off_node_loses_its_static_address() {
+fn a_silent_node_loses_its_static_address() {
     with_vxlan(|| {
         let setup = Setup::default().flag("--session-ttl-s", "12");
         let mut world = World::overlay_with(3, Underlay::Ipv4, &[], setup);

@@ -60,7 +60,7 @@ pub struct Create {
     cloud_id: Option<String>,
     /// How a static address leaves an unreachable node. "manual" waits for proof or your confirmation that the old pod is gone.
     /// With "lease", a node that cannot reach the servers blocks the address, which then moves to the pod's new
-    /// node automatically. "overlay" is like "manual", but also moves an evicted pod's address when its node answers nobody and the other
+    /// node automatically. "overlay" is like "manual", but also moves an evicted pod's address when its node is off or hangs and the other
     /// nodes drop its packets [default: manual; with --network vpc, Berth waits for the cloud to unassign the address]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,

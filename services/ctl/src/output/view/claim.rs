@@ -59,6 +59,10 @@ impl Item for v1::Claim {
             ("node", self.node.clone()),
             ("pod", self.holder_pod.clone()),
             ("ends in", ends_in(self)),
+            (
+                "failover",
+                self.failover.clone().unwrap_or_default().explanation,
+            ),
             ("next pod waits for", self.awaits.clone()),
             ("wait ends in", awaits_in(self)),
             ("reserved in the cloud", in_cloud(self).to_owned()),

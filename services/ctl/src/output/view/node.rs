@@ -75,6 +75,7 @@ impl Item for v1::Node {
             ("idle addresses", self.idle.to_string()),
             ("warm target", self.warm_target.to_string()),
             ("joined", joined(self.joined)),
+            ("fence", self.fence.clone()),
             ("trouble", self.trouble.clone()),
             ("revision", self.revision.to_string()),
         ])

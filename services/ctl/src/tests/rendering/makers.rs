@@ -323,6 +323,7 @@ fn wire_claim() -> v1::Claim {
         security_groups: vec![word("sg-db")],
         awaits_ms: Some(51_300),
         is_in_cloud: Some(true),
+        failover: None,
         orphaned_by: String::new(),
     }
 }

@@ -1,3 +1,5 @@
+mod failover;
+
 use super::*;
 use crate::sessions::{FenceReport, Times};
 use berth_actors::ManualClock;
@@ -25,6 +27,11 @@ struct Scene {
     /// How long the leader has served.
     served_s: u64,
     is_expired: bool,
+    fencing: Fencing,
+    /// The last number of each node's address.
+    hosts: [u8; 5],
+    /// How long ago the API server confirmed the facts.
+    facts_age_ms: u64,
 }
 
 fn apply(ledger: &mut Ledger, command: Command) {
@@ -34,6 +41,14 @@ fn apply(ledger: &mut Ledger, command: Command) {
     };
     let applied = ledger.apply(&header, vec![proposal(command)]);
     applied.answers[0].result.clone().expect("done");
+}
+
+fn register_machine(name: &str, warm_target: u32) -> Command {
+    let mut command = register_node(name, warm_target).command;
+    if let Command::RegisterNode(register) = &mut command {
+        register.identity = NodeIdentity::new(&format!("machine-{name}")).expect("a name");
+    }
+    command
 }
 
 impl Scene {
@@ -51,6 +66,7 @@ impl Scene {
                 name: "c1".into(),
                 uid: "uid-c1".into(),
                 node: "n0".into(),
+                owner: "Deployment/web".into(),
                 addresses: Some(PodAddresses {
                     is_terminating: true,
                     ..PodAddresses::default()
@@ -67,6 +83,9 @@ impl Scene {
             reports: (0..5).map(|at| (at > 0).then(|| report.clone())).collect(),
             served_s: 25,
             is_expired: false,
+            fencing: Fencing::Overlay,
+            hosts: [1, 2, 3, 4, 5],
+            facts_age_ms: 0,
         }
     }
 
@@ -87,12 +106,13 @@ impl Scene {
         );
         let mut create = create_vswitch("a", "10.0.0.0/24", 0).command;
         if let Command::CreateVSwitch(create) = &mut create {
-            create.overlay_fencing = true;
+            create.overlay_fencing = self.fencing == Fencing::Overlay;
+            create.lease = self.fencing == Fencing::Lease;
             create.outside = self.outside.clone();
         }
         apply(&mut ledger, create);
-        for (fact, last) in self.nodes.iter().zip(1..) {
-            apply(&mut ledger, register_node(&fact.name, 0).command);
+        for (fact, last) in self.nodes.iter().zip(self.hosts) {
+            apply(&mut ledger, register_machine(&fact.name, 0));
             let node = ledger.nodes().last().expect("registered").id;
             let endpoint = NodeEndpoint {
                 addresses: vec![[192, 0, 2, last].into()],
@@ -111,7 +131,7 @@ impl Scene {
                     node,
                     boot,
                     after: None,
-                    fences: false,
+                    fences: self.fencing == Fencing::Lease,
                     fenced: Revision(0),
                 }),
             );
@@ -148,6 +168,7 @@ impl Scene {
             parameters: [0; 16],
             session: None,
             owners: None,
+            machine: None,
         };
         apply(ledger, Command::Bind(bind));
         if self.is_expired {
@@ -160,6 +181,12 @@ impl Scene {
     }
 
     fn verdict(self) -> Verdict {
+        self.ask(|judge, ledger| {
+            judge.awaited(ledger.allocations_unordered().next().expect("bound"), false)
+        })
+    }
+
+    fn ask<T>(self, question: impl FnOnce(&Judge<'_>, &Ledger) -> T) -> T {
         let ledger = self.ledger();
         let clock = Arc::new(ManualClock::default());
         let sessions = Sessions::new(clock.clone(), Times::default());
@@ -180,6 +207,7 @@ impl Scene {
         let begin = FactsBegin {
             cluster: "one".into(),
             epoch: 1,
+            age_ms: Some(self.facts_age_ms),
             ..FactsBegin::default()
         };
         let mut source = facts.begin(&begin).expect("begins");
@@ -193,8 +221,7 @@ impl Scene {
                 .report(FactsReport { version, report })
                 .expect("taken");
         }
-        let row = ledger.allocations_unordered().next().expect("bound");
-        Judge::new(&ledger, &facts, &sessions).awaited(row, false)
+        question(&Judge::new(&ledger, &facts, &sessions), &ledger)
     }
 }
 
@@ -291,7 +318,7 @@ fn a_fence_is_never_taken_back() {
     ] {
         apply(&mut ledger, Command::SetFence(SetFence { node, change }));
     }
-    apply(&mut ledger, register_node("n0", 3).command);
+    apply(&mut ledger, register_machine("n0", 3));
     let restored = Ledger::from_records(ledger.records()).expect("whole");
     let fenced = restored.node(node).expect("there").fences.by_overlay();
     assert!(fenced.map(|bind| bind.generation).eq([generation]));

@@ -93,7 +93,7 @@ impl TermActors {
         let is_machine_off = is_pooled && self.term.troubles.borrow().is_off(bind);
         match judge.awaited(row, is_machine_off) {
             Verdict::Gone(proof) => return self.release_holder(row, &proof),
-            Verdict::Vetoed(proof) => self.fence(row, &proof, false),
+            Verdict::Vetoed(proof) | Verdict::Block(proof) => self.fence(row, &proof, false),
             Verdict::Drop(proof) => self.fence(row, &proof, true),
             Verdict::Stays | Verdict::Unmet(_) | Verdict::Detach | Verdict::Silenced => {}
         }

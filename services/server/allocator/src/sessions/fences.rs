@@ -22,16 +22,41 @@ pub struct FenceReport {
     pub probes: BTreeMap<String, bool>,
 }
 
+/// An agent's last report.
+#[derive(Debug)]
+pub(super) struct LastReport {
+    report: Arc<FenceReport>,
+    /// Since when all reports have had this `can_drop`.
+    since_ms: u64,
+}
+
 impl Sessions {
     /// Replaces what this session's agent reported before, and returns the nodes that it is to probe.
     pub fn report_fences(&self, session: SessionEpoch, report: Arc<FenceReport>) -> Vec<NodeName> {
+        let now_ms = self.clock.now_ms();
         let mut state = self.state();
-        state.fences.insert(session, report);
+        let alike = state
+            .fences
+            .get(&session)
+            .filter(|last| last.report.can_drop == report.can_drop);
+        let since_ms = alike.map_or(now_ms, |last| last.since_ms);
+        state
+            .fences
+            .insert(session, LastReport { report, since_ms });
         state.silent_nodes.clone()
     }
 
     pub(crate) fn fence_report(&self, session: SessionEpoch) -> Option<Arc<FenceReport>> {
-        self.state().fences.get(&session).cloned()
+        Some(Arc::clone(&self.state().fences.get(&session)?.report))
+    }
+
+    /// Whether the agent has been unable to drop packets for longer than it takes to load its routes.
+    pub(crate) fn has_long_been_unable_to_drop(&self, session: SessionEpoch) -> bool {
+        let now_ms = self.clock.now_ms();
+        let is_lasting = |last: &LastReport| {
+            !last.report.can_drop && now_ms >= last.since_ms + self.times.ttl_ms / 3
+        };
+        self.state().fences.get(&session).is_some_and(is_lasting)
     }
 
     pub(crate) fn set_silent_nodes(&self, mut nodes: Vec<NodeName>) {

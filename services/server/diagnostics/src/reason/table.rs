@@ -205,6 +205,9 @@ reasons! {
         AnnotationMisplaced(Workload: Warning) alert "",
             "a workload has an annotation that counts only on its pods",
             "move it into the pod template";
+        RolloutStuck(Workload: Warning) alert "",
+            "a Deployment with static addresses has no pod, because its strategy `Recreate` waits for one on a dead node",
+            "set `maxSurge: 0` and `maxUnavailable: 1` with the patch in the message";
         ClaimInDoubt(Claim: Warning) alert "",
             "Berth cannot tell whether the claim should have ended",
             "run `berthctl claim delete`, or `berthctl claim extend --policy keep`";
@@ -237,6 +240,9 @@ reasons! {
         AgentSilent(Node: Error) alert "BerthCheckFails",
             "the agent of a node whose pods' packets Berth carries has missed two renewals, so its routes and rules may be outdated",
             "start the agent, or delete the node if it is gone";
+        FailoverBlocked(Node: Warning) alert "",
+            "the node can confirm no fence, so static addresses would not leave another node that dies",
+            "start or upgrade its agent, or do what the message says";
         AgentTaskFailing(Node: Warning) alert "",
             "a task of the node's agent has failed for a minute",
             "remove the cause that the message names, or see the agent's log";

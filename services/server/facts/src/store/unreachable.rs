@@ -1,10 +1,21 @@
-//! Tells a kubelet that is silent from one that reports a problem.
+//! Tells whether Kubernetes has given up a node or a pod.
 
-use super::{FRESH_MS, Facts};
+use super::{FRESH_MS, Facts, PodFact};
+use berth_domain::id::ClusterName;
+use berth_proto::v1::NodeFact;
+use std::time::UNIX_EPOCH;
+
+/// Older facts mean that the API server or the operator is away.
+const CURRENT_MS: u64 = 15_000;
 
 impl Facts {
     /// Whether a source that has reported within 30 s has the node, and Kubernetes does not hear its kubelet.
     pub fn is_unreachable(&self, name: &str) -> bool {
+        self.node_matches(name, |node| !node.ready && !node.reports_not_ready)
+    }
+
+    /// Whether a source that has reported within 30 s has the node, and all such sources' facts meet the condition.
+    pub fn node_matches(&self, name: &str, condition: impl Fn(&NodeFact) -> bool) -> bool {
         let now_ms = self.now_ms();
         let state = self.state();
         let lists = state
@@ -12,6 +23,26 @@ impl Facts {
             .filter_map(|(_, known)| known.usable(now_ms).ok().flatten());
         let fresh = lists.filter(|list| now_ms <= list.heard_at_ms + FRESH_MS);
         let mut nodes = fresh.filter_map(|list| list.nodes.get(name)).peekable();
-        nodes.peek().is_some() && nodes.all(|node| !node.ready && !node.reports_not_ready)
+        nodes.peek().is_some() && nodes.all(condition)
     }
+
+    /// Whether the API server has confirmed the cluster's facts lately, and after this wall time.
+    pub fn are_current(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
+        self.age_ms(cluster).is_some_and(|ms| ms <= CURRENT_MS)
+            && !self.predate(cluster, after_wall_ms, now_wall_ms())
+    }
+}
+
+impl PodFact {
+    /// This compares two machines' clocks. A wrong one can shorten a grace period, but no proof rests on it.
+    pub fn is_past_grace_period(&self) -> bool {
+        self.grace_ends_wall_ms
+            .is_some_and(|end_ms| end_ms <= now_wall_ms())
+    }
+}
+
+fn now_wall_ms() -> u64 {
+    UNIX_EPOCH
+        .elapsed()
+        .map_or(0, |since| since.as_millis() as u64)
 }

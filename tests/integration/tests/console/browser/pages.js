@@ -101,6 +101,8 @@ async function things() {
   await page.goto(`${members[follower].url}#/address?name=10.0.3.200`);
   await see("orders database");
   await audit("described-address");
+  await page.goto(`${members[follower].url}#/claim?name=default/shop/db-0`);
+  await see("not automatic, because vSwitch pods has fencing manual");
   await page.goto(`${members[follower].url}#/eni?name=eni-1`);
   await see("No event matches.");
   await audit("eni");

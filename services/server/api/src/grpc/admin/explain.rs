@@ -57,14 +57,15 @@ pub(super) async fn pod(
         _ => None,
     };
     let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
-    let claim = explained
-        .claim
-        .as_ref()
-        .and_then(|claim| ledger.claim(ClaimId(claim.id)));
-    let obstacle = claim.and_then(|claim| {
-        Judge::new(&ledger, backend.reads.facts(), &backend.sessions.sessions).obstacle(&claim.name)
-    });
-    explained.findings.extend(obstacle.map(|text| text + "."));
+    if let Some(shown) = &mut explained.claim
+        && let Some(claim) = ledger.claim(ClaimId(shown.id))
+    {
+        let judge = Judge::new(&ledger, backend.reads.facts(), &backend.sessions.sessions);
+        shown.failover = judge.failover(&claim.name);
+        explained
+            .findings
+            .extend(judge.obstacle(&claim.name).map(|text| text + "."));
+    }
     let (asked, shared) = (pod.clone(), backend.clone());
     explained.outside =
         blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))

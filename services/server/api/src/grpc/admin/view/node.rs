@@ -69,6 +69,7 @@ fn node(ledger: &Ledger, row: &Node) -> v1::Node {
             .pool_of(row)
             .map_or_else(String::new, |pool| pool.name.to_string()),
         trouble: String::new(),
+        fence: fence(row),
         joined: row.joined,
         addresses: row
             .endpoint
@@ -77,5 +78,20 @@ fn node(ledger: &Ledger, row: &Node) -> v1::Node {
             .map(ToString::to_string)
             .collect(),
         endpoint: row.endpoint.as_ref().map(berthd_watch::network::endpoint),
+    }
+}
+
+fn fence(row: &Node) -> String {
+    if row.fences.binds.is_empty() {
+        return String::new();
+    }
+    let addresses = row.fences.binds.iter().flat_map(|bind| &bind.addresses);
+    let addresses = Vec::from_iter(addresses.map(ToString::to_string)).join(", ");
+    if row.fences.by_overlay().next().is_some() {
+        format!(
+            "the other nodes drop its tunnel packets from {addresses} and from its own address, until its agent has blocked the old pods"
+        )
+    } else {
+        format!("its agent has yet to block the old pods of {addresses}")
     }
 }

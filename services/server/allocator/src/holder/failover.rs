@@ -1,0 +1,255 @@
+//! Tells people why an address does not move, and whether it would leave a dead node. The checks are those of the verdict.
+
+use super::overlay::{USE_TAINT, check_vswitch, use_lease};
+use super::witnesses::{Blocker, Cause};
+use super::{Judge, Obstacle, Verdict};
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimName, NodeId, NodeName, Revision};
+use berth_domain::row::{Allocation, Claim, ClaimState, Fencing, Node, Session, VSwitch};
+use berth_proto::v1::Failover;
+use berthd_facts::Lookup;
+
+/// A bound claim's allocation, and its node.
+#[derive(Clone, Copy)]
+struct Holder<'a> {
+    row: &'a Allocation,
+    node: &'a Node,
+}
+
+impl<'a> Judge<'a> {
+    /// What keeps a claim's address from moving by itself, as a sentence without its period. Only the leader knows it.
+    pub fn obstacle(&self, claim: &ClaimName) -> Option<String> {
+        self.sessions.served_ms()?;
+        let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {
+            return None;
+        };
+        let node = &self.rows.node(*node)?.name;
+        match self.awaited(self.rows.static_allocation(key)?, false) {
+            Verdict::Unmet(condition) => Some(format!(
+                "Fencing overlay does not move the address now, because {condition}"
+            )),
+            Verdict::Vetoed(proof) => Some(format!(
+                "Although {}, its agent still has a session. The address moves when that agent has blocked the old pod, or its \
+                 session has expired; see `berthctl session list`",
+                proof.reason
+            )),
+            Verdict::Block(_) => Some(format!(
+                "Kubernetes has given the old pod up, so a waiting pod gets the address as soon as the agent of node {node} has blocked it"
+            )),
+            Verdict::Drop(_) => Some(format!(
+                "Node {node} is silent, so a waiting pod gets the address as soon as the other nodes drop the old pod's packets"
+            )),
+            Verdict::Stays | Verdict::Detach | Verdict::Silenced | Verdict::Gone(_) => None,
+        }
+    }
+
+    /// Whether the claim's address would leave a dead node by itself. Only the leader knows it.
+    pub fn failover(&self, claim: &ClaimName) -> Option<Failover> {
+        self.sessions.served_ms()?;
+        let claim = self.rows.claim(claim)?;
+        let explain = |one: &Obstacle| format!("{}; {}", one.cause, one.remedy);
+        let fencing = self.check_fencing(claim, self.rows.vswitch(claim.vswitch)?);
+        let successor = self.check_successor(claim);
+        let explanation = match (&fencing, &successor) {
+            (Ok(when), Ok(())) => {
+                format!("automatic, once Kubernetes has evicted the pod and {when}")
+            }
+            (Err(one), Ok(())) | (Ok(_), Err(one)) => {
+                format!("not automatic, because {}", explain(one))
+            }
+            (Err(one), Err(other)) => format!(
+                "not automatic, because {}. Besides, {}",
+                explain(one),
+                explain(other)
+            ),
+        };
+        Some(Failover {
+            is_automatic: fencing.is_ok() && successor.is_ok(),
+            explanation,
+        })
+    }
+
+    /// The nodes that keep fencing `overlay` from moving another node's address, each with a message.
+    pub fn failover_blockers(&self, ledger: &Ledger) -> Vec<(&'a NodeName, String)> {
+        if ledger.is_recovering()
+            || self.sessions.is_just_recovered()
+            || !ledger
+                .vswitches()
+                .any(|row| row.fencing() == Fencing::Overlay)
+        {
+            return Vec::new();
+        }
+        let all = self.witnesses();
+        let faulty = all.blockers.len() + all.absent.len();
+        // Fewer than three nodes never had a failover.
+        if faulty == 0 || faulty + all.confirming.len() < 3 {
+            return Vec::new();
+        }
+        let covered = Vec::from_iter(ledger.claims().filter_map(|claim| self.covered_node(claim)));
+        let other_than = |node: &Node| covered.iter().copied().find(|id| *id != node.id);
+        let mut found = Vec::new();
+        let mut report = |node: &'a Node, obstacle: Obstacle| {
+            let Obstacle { cause, remedy } = obstacle;
+            let message = format!(
+                "node {} blocks the failover of other nodes' static addresses, because {cause}; {remedy}",
+                node.name
+            );
+            found.push((&node.name, message));
+        };
+        for blocker in &all.blockers {
+            if self.is_lasting(blocker) && other_than(blocker.node).is_some() {
+                report(blocker.node, blocker.obstacle());
+            }
+        }
+        for node in all.absent.iter().filter(|_| all.blockers.is_empty()) {
+            if let Some(Err(obstacle)) = other_than(node).map(|holder| all.check_without(holder))
+                && self.facts.departure(ledger, node.name.as_str()).is_none()
+            {
+                report(node, obstacle);
+            }
+        }
+        found
+    }
+
+    /// False for what a restart of an agent, a change of leader or a machine's shutdown causes for some seconds.
+    fn is_lasting(&self, blocker: &Blocker<'_>) -> bool {
+        let node = blocker.node;
+        let session = self
+            .rows
+            .session(node.id)
+            .filter(|row| row.expired.is_none());
+        match blocker.cause {
+            Cause::NoReport => self.sessions.is_locked_out(node.id),
+            Cause::CannotDrop => {
+                session.is_some_and(|row| self.sessions.has_long_been_unable_to_drop(row.epoch))
+            }
+            Cause::NoAgent => {
+                let mut reports = self.witnesses().confirming.iter().map(|one| &one.report);
+                !self.facts.is_loading()
+                    && (session.is_none()
+                        || reports.any(|one| one.probes.get(node.name.as_str()) == Some(&true)))
+            }
+            Cause::NotProbedBy(_) => false,
+            Cause::OldAgent | Cause::AnswersProbesOf(_) => true,
+        }
+    }
+
+    /// The node of the claim's holder, if fencing `overlay` covers its address.
+    fn covered_node(&self, claim: &Claim) -> Option<NodeId> {
+        let vswitch = self
+            .rows
+            .vswitch(claim.vswitch)
+            .filter(|row| row.fencing() == Fencing::Overlay)?;
+        let Holder { row, node } = self.holder(claim)?;
+        self.check_address(row, node, vswitch).ok()?;
+        Some(node.id)
+    }
+
+    fn holder(&self, claim: &Claim) -> Option<Holder<'a>> {
+        let ClaimState::Bound { key, node, .. } = &claim.state else {
+            return None;
+        };
+        Some(Holder {
+            row: self.rows.static_allocation(key)?,
+            node: self.rows.node(*node)?,
+        })
+    }
+
+    /// The proof that would come by itself, in words. A claim without a holder is judged as if a healthy node had it.
+    fn check_fencing(&self, claim: &Claim, vswitch: &VSwitch) -> Result<&'static str, Obstacle> {
+        let holder = self.holder(claim);
+        match vswitch.fencing() {
+            Fencing::Manual => {
+                let remedy = match self.check_overlay(claim, vswitch) {
+                    Ok(()) => "set its fencing to overlay".to_owned(),
+                    Err(_) => use_lease(vswitch),
+                };
+                Err(Obstacle::new(
+                    format!("vSwitch {} has fencing manual", vswitch.name),
+                    remedy,
+                ))
+            }
+            Fencing::Overlay => self
+                .check_overlay(claim, vswitch)
+                .map(|()| "the other nodes drop its packets"),
+            Fencing::Lease => match holder.filter(|one| !self.has_lease(one.row, claim, vswitch)) {
+                None => Ok("its node's session has expired"),
+                Some(one) => Err(Obstacle::new(
+                    format!(
+                        "no agent on node {} has a lease for the address",
+                        one.node.name
+                    ),
+                    "start berth-agent there, and see `berthctl session list`",
+                )),
+            },
+            Fencing::Cloud => Ok("the cloud reports its machine as stopped or released"),
+        }
+    }
+
+    fn check_overlay(&self, claim: &Claim, vswitch: &VSwitch) -> Result<(), Obstacle> {
+        let witnesses = self.witnesses();
+        let node = match self.holder(claim) {
+            Some(Holder { row, node }) => {
+                self.check_address(row, node, vswitch)?;
+                node.id
+            }
+            None => {
+                check_vswitch(vswitch)?;
+                witnesses
+                    .confirming
+                    .first()
+                    .map_or(NodeId(0), |one| one.node.id)
+            }
+        };
+        let cluster = &claim.name.cluster;
+        if self.facts.age_ms(cluster).is_none() || self.facts.is_awaited(cluster) {
+            return Err(Obstacle::new(
+                "nobody reports Kubernetes' nodes and pods",
+                "start berth-operator",
+            ));
+        }
+        witnesses.check_without(node)
+    }
+
+    fn has_lease(&self, row: &Allocation, claim: &Claim, vswitch: &VSwitch) -> bool {
+        self.rows.session(row.node).is_some_and(|session| {
+            let expired = Session {
+                expired: session.expired.or(Some(Revision(u64::MAX))),
+                ..Session::clone(session)
+            };
+            expired.silences(row.generation, claim.id, vswitch)
+        })
+    }
+
+    /// Whether Kubernetes makes a new pod while it still lists the old one.
+    fn check_successor(&self, claim: &Claim) -> Result<(), Obstacle> {
+        let pod = self
+            .holder(claim)
+            .map(|one| &one.row.pod.name)
+            .or(claim.name.pod());
+        let lookup = pod.map(|pod| {
+            self.facts
+                .pod(&claim.name.cluster, &claim.name.namespace, pod)
+        });
+        let needs_deletion = match lookup {
+            Some(Lookup::NoSource) => return Ok(()),
+            Some(Lookup::Known(fact, _)) if fact.owner.is_empty() => {
+                return Err(Obstacle::new(
+                    "no controller replaces the pod",
+                    "run it as a Deployment",
+                ));
+            }
+            Some(Lookup::Known(fact, _)) => ["StatefulSet", "DaemonSet", "VirtualMachine"]
+                .iter()
+                .any(|kind| fact.owner.starts_with(kind)),
+            _ => false,
+        };
+        if needs_deletion || claim.name.pod().is_some() || claim.name.has_owner() {
+            return Err(Obstacle::new(
+                "Kubernetes replaces this kind of pod only after its deletion, which a dead node never confirms",
+                USE_TAINT,
+            ));
+        }
+        Ok(())
+    }
+}

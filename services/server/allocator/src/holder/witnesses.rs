@@ -1,0 +1,192 @@
+//! Sorts the nodes for fencing `overlay`: each one confirms fences, is off, or blocks the failover of all others.
+
+use super::{Judge, Obstacle};
+use crate::sessions::FenceReport;
+use berth_domain::id::{NodeId, NodeName};
+use berth_domain::row::Node;
+use berthd_replica::planted::{self, Planted};
+use std::collections::HashSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(super) struct Witnesses<'a> {
+    pub confirming: Vec<Witness<'a>>,
+    pub blockers: Vec<Blocker<'a>>,
+    /// The nodes that answer nobody, and may return. They count against the majority.
+    pub absent: Vec<&'a Node>,
+}
+
+/// A node that the leader hears, and that must confirm every fence.
+pub(super) struct Witness<'a> {
+    pub node: &'a Node,
+    pub report: Arc<FenceReport>,
+}
+
+/// A node that may hear an old pod, and confirms nothing.
+pub(super) struct Blocker<'a> {
+    pub node: &'a Node,
+    pub cause: Cause<'a>,
+}
+
+pub(super) enum Cause<'a> {
+    NoReport,
+    OldAgent,
+    CannotDrop,
+    NoAgent,
+    NotProbedBy(&'a NodeName),
+    AnswersProbesOf(&'a NodeName),
+}
+
+impl<'a> Judge<'a> {
+    pub(super) fn witnesses(&self) -> &Witnesses<'a> {
+        self.witnesses.get_or_init(|| self.find_witnesses())
+    }
+
+    /// The names of the nodes that the others are to probe.
+    pub(crate) fn silent_nodes(&self) -> Vec<NodeName> {
+        let silent = self
+            .real_nodes()
+            .filter(|node| tunnel_address(node).is_some() && self.is_agent_silent(node));
+        silent.map(|node| node.name.clone()).collect()
+    }
+
+    fn find_witnesses(&self) -> Witnesses<'a> {
+        let mut nodes = Vec::from_iter(self.real_nodes());
+        nodes.sort_by_key(|node| node.id);
+        let (silent, heard): (Vec<&Node>, Vec<&Node>) = nodes
+            .into_iter()
+            .partition(|node| self.is_agent_silent(node));
+        let in_use: HashSet<IpAddr> = heard.iter().copied().filter_map(tunnel_address).collect();
+        let mut found = Witnesses::default();
+        for node in heard {
+            match self.report_of(node) {
+                Ok(report) => found.confirming.push(Witness { node, report }),
+                Err(cause) => found.blockers.push(Blocker { node, cause }),
+            }
+        }
+        for node in silent {
+            let cause = match tunnel_address(node) {
+                _ if !self.is_kubelet_silent(node) => Some(Cause::NoAgent),
+                // A replacement has the node's address, so it answers the probes and gets the node's packets.
+                Some(address) if in_use.contains(&address) => continue,
+                Some(_) if !planted::has(Planted::ProbesIgnored) => found.sign_of_life(node),
+                _ => None,
+            };
+            if let Some(cause) = cause {
+                found.blockers.push(Blocker { node, cause });
+            } else if !self.is_retired(node) {
+                found.absent.push(node);
+            }
+        }
+        found
+    }
+
+    fn report_of(&self, node: &Node) -> Result<Arc<FenceReport>, Cause<'a>> {
+        let session = self
+            .rows
+            .session(node.id)
+            .filter(|row| self.sessions.speaks(row.epoch));
+        match session.and_then(|row| self.sessions.fence_report(row.epoch)) {
+            Some(report) if report.can_drop => Ok(report),
+            Some(report) if report.is_too_old => Err(Cause::OldAgent),
+            Some(_) => Err(Cause::CannotDrop),
+            None => Err(Cause::NoReport),
+        }
+    }
+
+    fn is_retired(&self, node: &Node) -> bool {
+        self.is_deleted(node)
+            || self
+                .facts
+                .node_matches(node.name.small().as_str(), |fact| fact.out_of_service)
+    }
+
+    fn real_nodes(&self) -> impl Iterator<Item = &'a Node> {
+        self.rows
+            .nodes()
+            .map(|node| &**node)
+            .filter(|node| !node.zone.is_load_test())
+    }
+}
+
+impl<'a> Witnesses<'a> {
+    /// Whether the other nodes can fence this one, now or once it has died.
+    pub fn check_without(&self, holder: NodeId) -> Result<(), Obstacle> {
+        if let Some(blocker) = self.blockers.iter().find(|one| one.node.id != holder) {
+            return Err(blocker.obstacle());
+        }
+        let confirming = self
+            .confirming
+            .iter()
+            .filter(|one| one.node.id != holder)
+            .count();
+        let absent = self.absent.iter().filter(|node| node.id != holder).count();
+        let total = confirming + absent + 1;
+        if confirming * 2 > total {
+            return Ok(());
+        }
+        let remedy = if confirming >= 2 {
+            "start the nodes that are off, or delete their Nodes"
+        } else {
+            "run at least three nodes"
+        };
+        let cause =
+            format!("only {confirming} of {total} nodes can confirm it, which is no majority");
+        Err(Obstacle::new(cause, remedy))
+    }
+
+    /// None if every witness has probed the node in vain.
+    fn sign_of_life(&self, node: &Node) -> Option<Cause<'a>> {
+        self.confirming.iter().find_map(|witness| {
+            match witness.report.probes.get(node.name.as_str()) {
+                Some(false) => None,
+                Some(true) => Some(Cause::AnswersProbesOf(&witness.node.name)),
+                None => Some(Cause::NotProbedBy(&witness.node.name)),
+            }
+        })
+    }
+}
+
+impl Blocker<'_> {
+    pub fn obstacle(&self) -> Obstacle {
+        let name = &self.node.name;
+        match self.cause {
+            Cause::NoReport => Obstacle::new(
+                format!("the leader has no current report from the agent of node {name}"),
+                "if this lasts for a minute, see that agent's log",
+            ),
+            Cause::OldAgent => Obstacle::new(
+                format!("the agent of node {name} is too old to confirm it"),
+                "upgrade that agent",
+            ),
+            Cause::CannotDrop => Obstacle::new(
+                format!("node {name} does not use VXLAN only, or has not loaded its routes yet"),
+                "run its agent with `--overlay vxlan`, or see the agent's log",
+            ),
+            Cause::NoAgent => Obstacle::new(
+                format!(
+                    "node {name} has no running agent to confirm it, and Kubernetes does not report it as unreachable"
+                ),
+                format!(
+                    "start its agent, or run `berthctl node remove {name}` if Berth is not to serve it"
+                ),
+            ),
+            Cause::NotProbedBy(witness) => Obstacle::new(
+                format!("node {witness} has not probed node {name} yet"),
+                "if this lasts for a minute, delete the Nodes of machines that are gone",
+            ),
+            Cause::AnswersProbesOf(witness) => Obstacle::new(
+                format!(
+                    "node {name} answers the probes of node {witness} although its agent is silent"
+                ),
+                format!("reboot {name}, or switch it off"),
+            ),
+        }
+    }
+}
+
+pub(super) fn tunnel_address(node: &Node) -> Option<IpAddr> {
+    let endpoint = node.endpoint.as_ref().filter(|own| own.vxlan_port != 0)?;
+    endpoint.addresses.first().copied()
+}
