@@ -11,6 +11,7 @@ mod script;
 mod vm;
 
 pub use agent::Agent;
+pub use overlay::Outage;
 pub use sandbox::{Sandbox, SandboxId, Stage};
 pub use vm::Vm;
 

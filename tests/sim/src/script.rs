@@ -4,6 +4,7 @@
 mod members;
 
 use crate::cluster::Cluster;
+pub use crate::fleet::Outage;
 use crate::fleet::{SandboxId, Vm};
 use crate::panics;
 use crate::plan::Plan;
@@ -184,10 +185,10 @@ impl Script {
         self.world.cluster.reaches_only(machine, member);
     }
 
-    /// A machine reaches nothing at all for so many moments; 0 ends that.
-    pub fn cut_off(&mut self, machine: usize, moments: u64) {
+    /// A machine fails for so many moments; 0 ends that.
+    pub fn fail(&mut self, machine: usize, outage: Outage, moments: u64) {
         let fleet = &mut self.world.cluster.fleet;
-        fleet.cut_off(machine, fleet.now + moments);
+        fleet.fail(machine, outage, fleet.now + moments);
     }
 
     /// A machine's Node is deleted, while its agent and its pods run on.

@@ -1,4 +1,4 @@
-//! Fencing by the overlay: machines that are cut off while their pods run on, and what the other machines' kernels drop.
+//! Fencing by the overlay: machines that are cut off or hang while their pods run on, and what the other machines' kernels drop.
 
 use super::{Fleet, Stage};
 use crate::make;
@@ -10,12 +10,31 @@ use berth_testkit_core::random::Random;
 use berthd_allocator::sessions::FenceReport;
 use berthd_leader::sessions::BlockOrder;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+/// How a machine fails while its pods run on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Outage {
+    /// It reaches no server, no other machine and no API server.
+    #[default]
+    CutOff,
+    /// It is cut off, and this machine gets its address. It returns with a new one.
+    AddressTakenBy(usize),
+    /// It is cut off, and another machine's kubelet reports under its name.
+    NameTaken,
+    /// Only its kubelet stops.
+    KubeletHangs,
+    /// Its kubelet and its agent stop, while its kernel answers.
+    Frozen,
+}
 
 /// A machine's part in the overlay. It survives a reboot, as the agent's saved state does.
 #[derive(Clone, Debug, Default)]
 pub struct Member {
-    /// Until this moment it reaches no server, no other machine and no API server.
-    cut_until: u64,
+    outage: Outage,
+    outage_until: u64,
+    /// The machine's address, if it is no longer its first one.
+    address: Option<IpAddr>,
     /// The machine's Node is deleted, while its agent and its pods run on.
     pub is_deleted: bool,
     /// The stream of routes does not reach it, although its renewals work.
@@ -28,25 +47,64 @@ pub struct Member {
 }
 
 impl Fleet {
-    pub fn cut_off(&mut self, machine: usize, until: u64) {
+    pub fn fail(&mut self, machine: usize, outage: Outage, until: u64) {
+        if let Outage::AddressTakenBy(other) = outage {
+            self.machines[other].overlay.address = Some(self.address(machine));
+            let [.., high, low] = self.now.to_be_bytes();
+            self.machines[machine].overlay.address = Some([198, 18, high, low].into());
+        }
         let member = &mut self.machines[machine].overlay;
-        member.cut_until = until;
-        member.has_rejoined = false;
+        member.outage = outage;
+        member.outage_until = until;
+        member.has_rejoined &= matches!(outage, Outage::KubeletHangs | Outage::Frozen);
     }
 
+    fn outage(&self, machine: usize) -> Option<Outage> {
+        let member = &self.machines[machine].overlay;
+        (!self.is_calm && self.now < member.outage_until).then_some(member.outage)
+    }
+
+    /// Whether the machine reaches no server.
     pub fn is_cut_off(&self, machine: usize) -> bool {
-        !self.is_calm && self.now < self.machines[machine].overlay.cut_until
+        self.outage(machine)
+            .is_some_and(|outage| outage != Outage::KubeletHangs)
     }
 
-    /// Perhaps cuts a machine off, and moves its static pods by force. The old sandboxes outlive the partition.
-    pub fn draw_partition(&mut self, random: &mut Random) {
+    fn address(&self, machine: usize) -> IpAddr {
+        let first = [192, 0, 2, machine as u8 + 1].into();
+        self.machines[machine].overlay.address.unwrap_or(first)
+    }
+
+    /// Whether anybody answers at the address that the target has reported. No machine probes its own address.
+    fn probe(&self, from: usize, target: usize) -> Option<bool> {
+        let is_up = |machine| {
+            matches!(
+                self.outage(machine),
+                None | Some(Outage::KubeletHangs | Outage::Frozen)
+            )
+        };
+        match self.outage(target) {
+            Some(Outage::AddressTakenBy(other)) => (other != from).then(|| is_up(other)),
+            _ => Some(is_up(target)),
+        }
+    }
+
+    /// Perhaps lets a machine fail, and moves its static pods by force. The old sandboxes outlive the outage.
+    pub fn draw_outage(&mut self, random: &mut Random) {
         if !random.chance(2) {
             return;
         }
         let count = self.machines.len();
         let machine = random.below(count as u64) as usize;
         let until = self.now + random.between(50, 900);
-        self.cut_off(machine, until);
+        let outage = match random.below(6) {
+            0 => Outage::AddressTakenBy((machine + 1) % count),
+            1 => Outage::NameTaken,
+            2 => Outage::KubeletHangs,
+            3 => Outage::Frozen,
+            _ => Outage::CutOff,
+        };
+        self.fail(machine, outage, until);
         for pod in 0..self.pods.len() {
             if let Some(sandbox) = self.live(pod).and_then(|id| self.sandboxes.get_mut(&id))
                 && sandbox.node == machine
@@ -66,11 +124,19 @@ impl Fleet {
             .iter()
             .enumerate()
             .filter(|_| self.has_overlay);
-        let facts = machines.map(|(number, machine)| NodeFact {
-            name: make::node_name(number).to_string(),
-            ready: !self.is_cut_off(number),
-            gone: machine.overlay.is_deleted,
-            ..NodeFact::default()
+        let facts = machines.map(|(number, machine)| {
+            let mut fact = NodeFact {
+                name: make::node_name(number).to_string(),
+                ready: self.outage(number).is_none(),
+                gone: machine.overlay.is_deleted,
+                ..NodeFact::default()
+            };
+            if self.outage(number) == Some(Outage::NameTaken) {
+                fact.ready = true;
+                fact.boot_id = "namesake".into();
+                fact.machine_id = self.identity(number).as_str().replace("machine", "another");
+            }
+            fact
         });
         facts.collect()
     }
@@ -137,7 +203,7 @@ impl Fleet {
 
     pub(super) fn endpoint(&self, machine: usize) -> Option<NodeEndpoint> {
         self.has_overlay.then(|| NodeEndpoint {
-            addresses: vec![[192, 0, 2, machine as u8 + 1].into()],
+            addresses: vec![self.address(machine)],
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
@@ -150,7 +216,12 @@ impl Fleet {
             network: make::network(),
             subnet: subnet.parse().expect("a CIDR"),
         });
-        let probe = |other| (make::node_name(other).to_string(), !self.is_cut_off(other));
+        let probe = |other| {
+            Some((
+                make::node_name(other).to_string(),
+                self.probe(machine, other)?,
+            ))
+        };
         FenceReport {
             is_too_old: false,
             blocked: member.blocked.clone(),
@@ -160,7 +231,7 @@ impl Fleet {
                 .collect(),
             can_drop: self.has_overlay,
             dropped: member.drops.iter().copied().map(Generation).collect(),
-            probes: (0..self.machines.len()).map(probe).collect(),
+            probes: (0..self.machines.len()).filter_map(probe).collect(),
         }
     }
 }

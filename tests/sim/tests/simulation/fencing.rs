@@ -5,6 +5,7 @@ use crate::plans::{quiet, with_sessions};
 use berth_domain::Ledger;
 use berth_sim::plan::Plan;
 use berth_sim::planted::Bug;
+use berth_sim::script::Outage;
 use berthd_replica::planted::Planted;
 
 const FIXED: usize = 0;
@@ -55,13 +56,13 @@ fn every_machine_confirms_the_fence() {
             script.until_ledger("the overlay", has_overlay)?;
             script.wait(20)?;
             script.stall_streams(2, true);
-            script.cut_off(0, 10_000);
+            script.fail(0, Outage::CutOff, 10_000);
             script.schedule(FIXED, 1);
             script.until_ledger("the fence", has_fence)?;
             script.wait(100)?;
             script.stall_streams(2, false);
             assert_eq!(script.live(FIXED)?.1, address);
-            script.cut_off(0, 0);
+            script.fail(0, Outage::CutOff, 0);
             script.until_ledger("the fence's end", |ledger| !has_fence(ledger))
         },
     );
@@ -74,8 +75,44 @@ fn a_new_leader_fences_a_machine_that_it_never_heard() {
         let (_, address) = script.start(FIXED, 0)?;
         script.until_ledger("the overlay", has_overlay)?;
         let leader = script.leader()?;
-        script.cut_off(0, 10_000);
+        script.fail(0, Outage::CutOff, 10_000);
         script.isolate(leader);
+        assert_eq!(script.start(FIXED, 1)?.1, address);
+        Ok(())
+    });
+}
+
+/// Promise: an address leaves a machine that hangs, or whose address or name a replacement has, and the fence ends afterwards.
+#[test]
+fn an_address_leaves_a_hung_or_replaced_machine() {
+    for outage in [
+        Outage::KubeletHangs,
+        Outage::Frozen,
+        Outage::AddressTakenBy(1),
+        Outage::NameTaken,
+    ] {
+        holds(&plan(1), |script| {
+            let (_, address) = script.start(FIXED, 0)?;
+            script.until_ledger("the overlay", has_overlay)?;
+            script.fail(0, outage, 1_000_000);
+            assert_eq!(script.start(FIXED, 1)?.1, address);
+            script.fail(0, Outage::CutOff, 0);
+            script.until_ledger("the fence's end", |ledger| !has_fence(ledger))
+        });
+    }
+}
+
+/// Promise: a second frozen machine, which would still hear the old pod, stops the move.
+#[test]
+fn only_the_holders_machine_may_answer_probes() {
+    let mut plan = plan(1);
+    plan.fleet.nodes = 5;
+    finds(plan, Bug::Server(Planted::ProbesIgnored), "A2", |script| {
+        let (_, address) = script.start(FIXED, 0)?;
+        script.until_ledger("the overlay", has_overlay)?;
+        script.wait(20)?;
+        script.fail(0, Outage::Frozen, 1_000_000);
+        script.fail(2, Outage::Frozen, 600);
         assert_eq!(script.start(FIXED, 1)?.1, address);
         Ok(())
     });
