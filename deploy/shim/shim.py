@@ -55,7 +55,9 @@ def machine_id() -> str:
     except OSError:
         return ""
     is_valid = re.fullmatch("[0-9a-f]{32}", text) and text.strip("0")
-    return text if is_valid and not Path("/run/machine-id").exists() else ""
+    transient = Path("/run/machine-id")
+    is_transient = transient.exists() and transient.samefile("/etc/machine-id")
+    return text if is_valid and not is_transient else ""
 
 
 def connect(endpoint: str, tls: Json | None) -> grpc.Channel:

@@ -1,10 +1,10 @@
 //! Reads the machine id, by which the servers tell a node's reboot from another machine with its name.
 
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::MetadataExt;
 
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
-/// systemd has the machine's id here where it cannot keep it: the next boot has another one.
+/// systemd mounts this over the other file until it has stored the id. It leaves the file behind afterwards.
 const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
 
 /// The file's content, which may be a placeholder. A runtime makes a directory where it should mount a file that is missing.
@@ -15,7 +15,9 @@ pub fn raw_id() -> Option<String> {
 
 /// The id that outlasts a reboot; empty = the machine has none.
 pub fn lasting_id() -> String {
-    let lasts = |id: &String| is_valid(id) && !Path::new(PASSING_MACHINE_ID_FILE).exists();
+    let inode = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let lasts =
+        |id: &String| is_valid(id) && inode(MACHINE_ID_FILE) != inode(PASSING_MACHINE_ID_FILE);
     raw_id().filter(lasts).unwrap_or_default()
 }
 
