@@ -4,8 +4,11 @@ use super::overlay::{USE_TAINT, check_vswitch, use_lease};
 use super::witnesses::{Blocker, Cause};
 use super::{Judge, Obstacle, Verdict};
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimName, NodeId, NodeName, Revision};
-use berth_domain::row::{Allocation, Claim, ClaimState, Fencing, Node, Session, VSwitch};
+use berth_domain::id::{ClaimName, NodeId, NodeName, Owners, Revision};
+use berth_domain::row::{
+    Allocation, Claim, ClaimState, ClaimTemplate, Fencing, Node, Overflow, Session, VSwitch,
+};
+use berth_domain::workload::renames_pods;
 use berth_proto::v1::Failover;
 use berthd_facts::Lookup;
 
@@ -44,17 +47,21 @@ impl<'a> Judge<'a> {
     }
 
     /// Whether the claim's address would leave a dead node by itself. Only the leader knows it.
-    pub fn failover(&self, claim: &ClaimName) -> Option<Failover> {
+    pub fn failover(&self, ledger: &Ledger, claim: &ClaimName) -> Option<Failover> {
         self.sessions.served_ms()?;
         let claim = self.rows.claim(claim)?;
         let explain = |one: &Obstacle| format!("{}; {}", one.cause, one.remedy);
         let fencing = self.check_fencing(claim, self.rows.vswitch(claim.vswitch)?);
-        let successor = self.check_successor(claim);
+        let template = claim
+            .name
+            .template()
+            .and_then(|name| ledger.claim_template(&name));
+        let successor = self.check_successor(claim, template.map(|row| &**row));
         let explanation = match (&fencing, &successor) {
-            (Ok(when), Ok(())) => {
-                format!("automatic, once Kubernetes has evicted the pod and {when}")
+            (Ok(when), Ok(waits)) => {
+                format!("automatic, once {waits}, and {when}")
             }
-            (Err(one), Ok(())) | (Ok(_), Err(one)) => {
+            (Err(one), Ok(_)) | (Ok(_), Err(one)) => {
                 format!("not automatic, because {}", explain(one))
             }
             (Err(one), Err(other)) => format!(
@@ -171,9 +178,9 @@ impl<'a> Judge<'a> {
             }
             Fencing::Overlay => self
                 .check_overlay(claim, vswitch)
-                .map(|()| "the other nodes drop its packets"),
+                .map(|()| "the other nodes drop the old pod's packets"),
             Fencing::Lease => match holder.filter(|one| !self.has_lease(one.row, claim, vswitch)) {
-                None => Ok("its node's session has expired"),
+                None => Ok("the old node's session has expired"),
                 Some(one) => Err(Obstacle::new(
                     format!(
                         "no agent on node {} has a lease for the address",
@@ -182,7 +189,7 @@ impl<'a> Judge<'a> {
                     "start berth-agent there, and see `berthctl session list`",
                 )),
             },
-            Fencing::Cloud => Ok("the cloud reports its machine as stopped or released"),
+            Fencing::Cloud => Ok("the cloud reports the old machine as stopped or released"),
         }
     }
 
@@ -221,35 +228,57 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Whether Kubernetes makes a new pod while it still lists the old one.
-    fn check_successor(&self, claim: &Claim) -> Result<(), Obstacle> {
+    /// When another pod would wait for the address while Kubernetes still lists the old one, in words.
+    fn check_successor(
+        &self,
+        claim: &Claim,
+        template: Option<&ClaimTemplate>,
+    ) -> Result<&'static str, Obstacle> {
+        let name = &claim.name;
+        if template.is_some_and(|row| row.overflow == Overflow::Dynamic) {
+            return Err(Obstacle::new(
+                "the next pod takes a dynamic address",
+                "set the template's overflow to wait",
+            ));
+        }
         let pod = self
             .holder(claim)
             .map(|one| &one.row.pod.name)
-            .or(claim.name.pod());
-        let lookup = pod.map(|pod| {
-            self.facts
-                .pod(&claim.name.cluster, &claim.name.namespace, pod)
-        });
-        let needs_deletion = match lookup {
-            Some(Lookup::NoSource) => return Ok(()),
-            Some(Lookup::Known(fact, _)) if fact.owner.is_empty() => {
-                return Err(Obstacle::new(
-                    "no controller replaces the pod",
-                    "run it as a Deployment",
-                ));
+            .or(name.pod());
+        let lookup = pod.map(|pod| self.facts.pod(&name.cluster, &name.namespace, pod));
+        let owner = match &lookup {
+            Some(Lookup::NoSource) => return Ok("another pod asks for the address"),
+            Some(Lookup::Known(fact, _)) => Some(fact.owner.as_str()),
+            _ => {
+                let declared = template
+                    .map(|row| row.workload.as_str())
+                    .filter(|text| !text.is_empty());
+                declared.or(claim.owners().map(Owners::workload))
             }
-            Some(Lookup::Known(fact, _)) => ["StatefulSet", "DaemonSet", "VirtualMachine"]
-                .iter()
-                .any(|kind| fact.owner.starts_with(kind)),
-            _ => false,
         };
-        if needs_deletion || claim.name.pod().is_some() || claim.name.has_owner() {
-            return Err(Obstacle::new(
+        let is_renamed = owner.is_some_and(renames_pods);
+        let kind = owner.and_then(|owner| owner.split(['/', '.']).next());
+        if matches!(kind, Some("" | "DaemonSet" | "Node")) {
+            Err(Obstacle::new(
+                "no controller replaces the pod on another node",
+                "run it as a Deployment",
+            ))
+        } else if is_renamed && name.pod().is_some() {
+            Err(Obstacle::new(
+                "the next pod has another name",
+                "use the annotation berth.io/address, or a claim template",
+            ))
+        } else if kind == Some("StatefulSet") || name.pod().is_some() || name.has_owner() {
+            Err(Obstacle::new(
                 "Kubernetes replaces this kind of pod only after its deletion, which a dead node never confirms",
                 USE_TAINT,
-            ));
+            ))
+        } else if !is_renamed {
+            Ok("the evicted pod's controller has made another, which some do only after a deletion")
+        } else if template.is_some() {
+            Ok("the evicted pod's successor finds no free slot")
+        } else {
+            Ok("Kubernetes has evicted the pod")
         }
-        Ok(())
     }
 }

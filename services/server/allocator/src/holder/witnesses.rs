@@ -5,6 +5,7 @@ use crate::sessions::FenceReport;
 use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::Node;
 use berthd_replica::planted::{self, Planted};
+use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -54,10 +55,11 @@ impl<'a> Judge<'a> {
     fn find_witnesses(&self) -> Witnesses<'a> {
         let mut nodes = Vec::from_iter(self.real_nodes());
         nodes.sort_by_key(|node| node.id);
-        let (silent, heard): (Vec<&Node>, Vec<&Node>) = nodes
+        let (mut silent, heard): (Vec<&Node>, Vec<&Node>) = nodes
             .into_iter()
             .partition(|node| self.is_agent_silent(node));
-        let in_use: HashSet<IpAddr> = heard.iter().copied().filter_map(tunnel_address).collect();
+        let mut in_use: HashSet<IpAddr> =
+            heard.iter().copied().filter_map(tunnel_address).collect();
         let mut found = Witnesses::default();
         for node in heard {
             match self.report_of(node) {
@@ -65,11 +67,13 @@ impl<'a> Judge<'a> {
                 Err(cause) => found.blockers.push(Blocker { node, cause }),
             }
         }
+        // Among silent nodes with one address, the replacement has the newest session.
+        silent.sort_by_key(|node| Reverse(self.rows.session(node.id).map(|row| row.epoch)));
         for node in silent {
             let cause = match tunnel_address(node) {
                 _ if !self.is_kubelet_silent(node) => Some(Cause::NoAgent),
                 // A replacement has the node's address, so it answers the probes and gets the node's packets.
-                Some(address) if in_use.contains(&address) => continue,
+                Some(address) if !in_use.insert(address) => continue,
                 Some(_) if !planted::has(Planted::ProbesIgnored) => found.sign_of_life(node),
                 _ => None,
             };

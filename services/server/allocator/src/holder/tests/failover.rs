@@ -151,9 +151,9 @@ fn the_forecast_agrees_with_the_verdict() {
         }
     }
     let cases: [(Change, &str, &str); 10] = [
-        (|_| {}, "drop its packets", ""),
-        (|scene| scene.kill(1), "drop its packets", ""),
-        (retire_two, "drop its packets", ""),
+        (|_| {}, "other nodes drop", ""),
+        (|scene| scene.kill(1), "other nodes drop", ""),
+        (retire_two, "other nodes drop", ""),
         (|scene| scene.fencing = Fencing::Lease, "has expired", ""),
         (|scene| scene.fencing = Fencing::Manual, "to overlay", ""),
         (|scene| scene.is_tunnelled = false, "mode overlay", ""),
@@ -179,7 +179,7 @@ fn the_forecast_agrees_with_the_verdict() {
         let moves = matches!(dead.verdict(), Verdict::Drop(_) | Verdict::Silenced);
         scene(change).healed().ask(|judge, ledger| {
             let claim = &ledger.claims().next().expect("made").name;
-            let told = judge.failover(claim).expect("the leader");
+            let told = judge.failover(ledger, claim).expect("the leader");
             assert_eq!(told.is_automatic, moves, "{told:?}");
             assert!(told.explanation.contains(words), "{told:?}");
             let named = judge.failover_blockers(ledger);
@@ -191,16 +191,32 @@ fn the_forecast_agrees_with_the_verdict() {
     }
 }
 
-/// Promise: a StatefulSet's owner is told that Kubernetes needs the taint.
+/// Promise: an owner is told if Kubernetes would make no successor by itself.
 #[test]
 fn a_pod_without_a_successor_has_no_automatic_failover() {
-    let scene = scene(|scene| scene.pod.owner = "StatefulSet/web".into());
-    let told = scene
-        .healed()
-        .ask(|judge, ledger| judge.failover(&ledger.claims().next()?.name));
-    let told = told.expect("the leader");
-    assert!(
-        !told.is_automatic && told.explanation.contains("out-of-service"),
-        "{told:?}"
-    );
+    for (owner, remedy) in [
+        ("StatefulSet/web", "out-of-service"),
+        ("DaemonSet/web", "Deployment"),
+        ("", "Deployment"),
+    ] {
+        let mut scene = Scene::new().healed();
+        scene.pod.owner = owner.into();
+        let told = scene.ask(|judge, ledger| judge.failover(ledger, &ledger.claims().next()?.name));
+        let told = told.expect("the leader");
+        assert!(
+            !told.is_automatic && told.explanation.contains(remedy),
+            "{told:?}"
+        );
+    }
+}
+
+/// Promise: a dead machine and its dead replacement count once. Control: two addresses are two nodes.
+#[test]
+fn one_address_is_one_node() {
+    for (host, words) in [(2, "2 of 4"), (3, "2 of 5")] {
+        expect(words, |scene| {
+            (1..3).for_each(|at| scene.kill(at));
+            scene.hosts[2] = host;
+        });
+    }
 }

@@ -341,7 +341,7 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
     let found = service.look(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;
         let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
-        shown.failover = judge.failover(&claim);
+        shown.failover = judge.failover(ledger, &claim);
         if let Some(obstacle) = judge.obstacle(&claim) {
             shown.awaits = format!("{}. {obstacle}", shown.awaits);
         }

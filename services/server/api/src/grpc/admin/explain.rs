@@ -61,7 +61,7 @@ pub(super) async fn pod(
         && let Some(claim) = ledger.claim(ClaimId(shown.id))
     {
         let judge = Judge::new(&ledger, backend.reads.facts(), &backend.sessions.sessions);
-        shown.failover = judge.failover(&claim.name);
+        shown.failover = judge.failover(&ledger, &claim.name);
         explained
             .findings
             .extend(judge.obstacle(&claim.name).map(|text| text + "."));
