@@ -173,7 +173,7 @@ impl Blocker<'_> {
                     "node {name} has no running agent to confirm it, and Kubernetes does not report it as unreachable"
                 ),
                 format!(
-                    "start its agent, or run `berthctl node remove {name}` if Berth is not to serve it"
+                    "start its agent. If Berth is not to serve it, end all its pods and run `berthctl node remove {name} --confirmed-dead`"
                 ),
             ),
             Cause::NotProbedBy(witness) => Obstacle::new(
