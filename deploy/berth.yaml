@@ -551,7 +551,7 @@ spec:
         - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
       schema:
         openAPIV3Schema:
-          description: "A set of static addresses, called slots, for the pods of one workload. Pods of a StatefulSet go by ordinal, and others get the lowest free slot."
+          description: "A set of static addresses, called slots, for the pods of one workload. A pod gets the slot that its name last had, else that of its ordinal in a StatefulSet, else a free one."
           type: object
           required: [spec]
           properties:
@@ -1425,6 +1425,10 @@ rules:
   - apiGroups: [""]
     resources: [nodes, namespaces, pods]
     verbs: [list, watch]
+  # To remove moved addresses from old pods. An admission policy refuses any other change.
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [get, patch]
   - apiGroups: [networking.k8s.io]
     resources: [servicecidrs]
     verbs: [list]
@@ -2000,6 +2004,8 @@ spec:
         - {key: node.cloudprovider.kubernetes.io/uninitialized, operator: Exists}
         - {key: node-role.kubernetes.io/control-plane, operator: Exists}
         - {key: CriticalAddonsOnly, operator: Exists}
+        # Failovers wait for an operator, so it must not stay on a dead node for the usual five minutes.
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 5}
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -2375,6 +2381,27 @@ spec:
     - expression: "!variables.isValueTooLow && !variables.isSizeTooLow"
       message: "this number of replicas would stop a server that is a member of the Berth cluster. Keep replicas=3, which works on any number of nodes. To go to one server: (1) see `kubectl berth member list`; berth-0 must run, and if it is a learner, run `kubectl berth member promote berth-0`; (2) run `kubectl berth member remove NAME-OR-ID` for each other member, silent ones first; (3) ten seconds later, set replicas=1; (4) run `kubectl --namespace berth delete --ignore-not-found persistentvolumeclaim data-berth-1 data-berth-2`. If all servers' data are gone, delete the ConfigMap berth-members instead"
 ---
+# The operator's right to patch pods/status would also cover a pod's phase, conditions and labels. This leaves only the removal of its addresses.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-pod-status.berth
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [pods/status]}
+  matchConditions:
+    - name: by-the-operator
+      expression: request.userInfo.username == 'system:serviceaccount:berth:berth-operator'
+  validations:
+    - expression: >-
+        !has(object.status.podIP) && !has(object.status.podIPs) &&
+        ['metadata', 'status'].all(part, [dyn(object)[part], dyn(oldObject)[part]].all(fields, fields.all(key,
+        key in ['podIP', 'podIPs', 'managedFields'] ||
+        key in dyn(object)[part] && key in dyn(oldObject)[part] && dyn(object)[part][key] == dyn(oldObject)[part][key])))
+      message: berth-operator may only remove podIP and podIPs from a pod's status; use another account for other changes
+---
 # A StatefulSet ignores disruption budgets, and restarts one server while another is down. This makes it wait.
 # Both objects outlive the release: once the last binding is deleted, an API server stops watching the parameters until it restarts.
 apiVersion: admissionregistration.k8s.io/v1
@@ -2421,6 +2448,14 @@ metadata:
 spec:
   policyName: berth-members.berth
   paramRef: {name: berth-members, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-pod-status.berth
+spec:
+  policyName: berth-pod-status.berth
   validationActions: [Deny]
 ---
 apiVersion: admissionregistration.k8s.io/v1

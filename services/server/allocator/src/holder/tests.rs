@@ -166,7 +166,7 @@ impl Scene {
                 policy: Policy::Never,
             },
             parameters: [0; 16],
-            session: None,
+            session: ledger.session(node).map(|row| row.epoch),
             owners: None,
             machine: None,
         };
