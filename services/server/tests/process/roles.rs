@@ -13,7 +13,7 @@ use tonic_prost::ProstCodec;
 const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind ReportTerway NodeReport Watch Answer";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
     DeleteClaim ExtendClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking SetNamespaces SetQuota DeleteQuota \
-    SetBgpPeer DeleteBgpPeer";
+    SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";
 const OTHER_READS: &str = "CloudStatus CompareCloud ExplainPod WhoHas WatchHistory ClusterStatus LedgerDigest Capacity ValidatePlan \
     MatchPod HashAt VerifyHistory PlanRepair Trace";
 /// All requests are about worker-1. The other node comes first, while the allocation is there.
