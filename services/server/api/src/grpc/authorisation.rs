@@ -56,6 +56,8 @@ const ALLOCATE: Option<Duration> = Some(Duration::from_secs(121));
 const USUAL: Option<Duration> = Some(Duration::from_secs(10));
 /// A query for flows may wait twice for the slowest agent.
 const ASKS_AGENTS: Option<Duration> = Some(Duration::from_secs(30));
+/// A past map stops searching after 6 s, but cannot interrupt a step over 65,536 addresses.
+const MAP: Option<Duration> = Some(Duration::from_secs(30));
 /// A replica's stream to another is kept for as long as both run.
 const KEPT: Option<Duration> = None;
 
@@ -156,7 +158,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Checks/GetPodPlacement", READERS, USUAL),
     row("/berth.v1.Checks/GetLoadTestStatus", READERS, USUAL),
     row("/berth.v1.Checks/ListFormerHolders", READERS, USUAL),
-    row("/berth.v1.Usage/GetAddressMap", READERS, USUAL),
+    row("/berth.v1.Usage/GetAddressMap", READERS, MAP),
     row("/berth.v1.Usage/ListForecasts", READERS, USUAL),
     row("/berth.v1.Usage/ListConsumers", READERS, USUAL),
     row("/berth.v1.Usage/ListMatches", READERS, USUAL),

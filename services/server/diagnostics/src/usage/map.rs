@@ -97,7 +97,7 @@ impl Map {
             let indexed = index.groups();
             drop(index);
             forecaster.extend_index(then, self.revision.0);
-            if !self.look_up(&store, then, deadline)? {
+            if Instant::now() > deadline || !self.look_up(&store, then, deadline)? {
                 let reason = format!(
                     "the history is still being indexed ({indexed} events so far); try again shortly"
                 );
