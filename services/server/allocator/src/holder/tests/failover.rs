@@ -182,7 +182,8 @@ fn the_forecast_agrees_with_the_verdict() {
             let told = judge.failover(ledger, claim).expect("the leader");
             assert_eq!(told.is_automatic, moves, "{told:?}");
             assert!(told.explanation.contains(words), "{told:?}");
-            let named = judge.failover_blockers(ledger);
+            let mut named = judge.failover_blockers(ledger);
+            named.sort();
             assert_eq!(
                 String::from_iter(named.iter().map(|one| one.0.as_str())),
                 blockers
