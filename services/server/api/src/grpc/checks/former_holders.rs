@@ -20,11 +20,13 @@ pub(super) async fn list(
     let cluster = name("cluster", &request.cluster, ClusterName::new)?;
     // The facts are read first, so that the ledger has every bind that they show.
     let stranded = backend.reads.facts().stranded_pods(&cluster);
-    let ledger = backend.reads.read(|ledger| ledger.clone()).await?;
+    let has_stranded = !stranded.is_empty();
     // A restored ledger may name a holder that the pod has replaced.
-    if ledger.is_recovering() {
+    let copy =
+        move |ledger: &Ledger| (has_stranded && !ledger.is_recovering()).then(|| ledger.clone());
+    let Some(ledger) = backend.reads.read(copy).await? else {
         return Ok(ListFormerHoldersResponse::default());
-    }
+    };
     blocking(move || {
         let found = stranded
             .iter()
