@@ -89,7 +89,8 @@ fn fence(row: &Node) -> String {
     let addresses = Vec::from_iter(addresses.map(ToString::to_string)).join(", ");
     if row.fences.by_overlay().next().is_some() {
         format!(
-            "the other nodes drop its tunnel packets from {addresses} and from its own address, until its agent has blocked the old pods"
+            "the other nodes drop its tunnel packets from {addresses}, and from its own address unless another node has taken that, \
+             until its agent has blocked the old pods"
         )
     } else {
         format!("its agent has yet to block the old pods of {addresses}")
