@@ -40,7 +40,7 @@ pub enum Fencing {
     Manual,
     /// An address sends only while its node's session is renewed, so that the session's end is a proof.
     Lease,
-    /// As `Manual`, but it is also a proof that the other nodes drop the packets of an evicted pod whose node is off or hangs.
+    /// The proofs of `Manual` count, and one more: the other nodes drop the packets of an evicted pod whose node is off or hangs.
     Overlay,
 }
 

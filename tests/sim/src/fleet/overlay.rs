@@ -15,16 +15,16 @@ use std::net::IpAddr;
 /// How a machine fails while its pods run on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outage {
-    /// It reaches no server, no other machine and no API server.
+    /// The machine reaches no server, no other machine and no API server.
     #[default]
     CutOff,
-    /// It is cut off, and this machine gets its address. It returns with a new one.
+    /// The machine is cut off, and the given one gets its address. The first returns with a new address.
     AddressTakenBy(usize),
-    /// It is cut off, and another machine's kubelet reports under its name.
+    /// The machine is cut off, and another machine's kubelet reports under its name.
     NameTaken,
-    /// Only its kubelet stops.
+    /// Only the kubelet stops.
     KubeletHangs,
-    /// Its kubelet and its agent stop, while its kernel answers.
+    /// The kubelet and the agent stop, while the kernel answers.
     Frozen,
 }
 

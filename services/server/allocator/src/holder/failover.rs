@@ -20,7 +20,7 @@ struct Holder<'a> {
 }
 
 impl<'a> Judge<'a> {
-    /// What keeps a claim's address from moving by itself, as a sentence without its period. Only the leader knows it.
+    /// The reason why a claim's address would not move by itself, as a sentence without its period. Only the leader knows it.
     pub fn obstacle(&self, claim: &ClaimName) -> Option<String> {
         self.sessions.served_ms()?;
         let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {

@@ -58,7 +58,7 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
     decision
 }
 
-/// For how many pods the waiting pod's annotation has addresses.
+/// The number of pods for which the waiting pod's annotation has addresses.
 fn listed_count(add: &Add) -> Option<u32> {
     let said = add.wishes.request.asked.addresses.annotation()?;
     let count = AddressList::parse(&said.value).ok()?.pods();
