@@ -110,7 +110,7 @@ has_no_proxies() { is_on "$1" && [ -z "$(on "$1" ip neighbour show proxy)" ]; }
 step "the default install on three nodes of a LAN"
 start_cluster "$programs"
 start_partner
-helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.244.0.0/16,subnets[0].ipv6Cidr=fd00:244::/64' \
+helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16,subnets[0].ipv6Cidr=fd00:244::/64' \
   --set "network.cgroup=/$NAME-\$(NODE)" "${@:2}" >/dev/null
 kubectl wait --for=condition=Ready node --all --timeout=400s >/dev/null
 await_rollout
@@ -142,7 +142,7 @@ retry "$PATIENCE" berthctl check || berthctl check
 step "helm upgrade and rollback reach a running pod, and restart no agent"
 before=$(agents)
 ADDRESS=$(kubectl get pod ordinary --output 'jsonpath={.status.podIP}') admit
-outside ip route add 10.244.0.0/16 via 198.51.100.11
+outside ip route add 10.144.0.0/16 via 198.51.100.11
 retry "$PATIENCE" is_refused ordinary "$PARTNER4"
 guide "The same in Helm's values" >/dev/null
 retry 240 call_partner ordinary "$PARTNER4"

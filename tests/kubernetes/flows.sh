@@ -33,7 +33,7 @@ enrich() { berthctl enrich "$LOG" | tee "$STATE/enriched.log"; }
 
 step "helm install"
 start_cluster "$programs"
-helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.244.0.0/16' >/dev/null
+helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16' >/dev/null
 kubectl wait --for=condition=Ready node --all --timeout="${PATIENCE}s" >/dev/null
 wait_for_rollouts
 retry "$PATIENCE" berthctl login

@@ -18,7 +18,7 @@ export NAME=${NAME:-growth-$$} NODES=1 CNI_BIN=none LEAN=1
 . "$HARNESS/pods.sh"
 PATIENCE=300
 STATIC=--annotations=berth.io/static-address=keep
-release=(berth "$HARNESS/../../deploy/chart" --namespace berth --set 'subnets[0].cidr=10.244.0.0/16')
+release=(berth "$HARNESS/../../deploy/chart" --namespace berth --set 'subnets[0].cidr=10.144.0.0/16')
 
 deploy() { # [HELM-ARGUMENT...]
   if [ "$tool" = helm ]; then

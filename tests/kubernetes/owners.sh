@@ -39,7 +39,7 @@ install_berth() {
     helm install berth "$CHART" --namespace berth --values "$STATE/cloud-values.yaml" --set "network.cgroup=/$NAME-\$(NODE)" \
       --set 'cloud.vSwitches={vsw-i}' --set cloud.credentialsSecret=berth-cloud >/dev/null
   else
-    helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.244.0.0/16' >/dev/null
+    helm install berth "$CHART" --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16' >/dev/null
   fi
 }
 

@@ -28,7 +28,7 @@ if [ "$network" = vpc ]; then
   values+=(--values "$STATE/cloud-values.yaml" --set 'cloud.vSwitches={vsw-i},cloud.credentialsSecret=berth-cloud')
   options+=(--power "$HARNESS/vpc.sh" --vswitch vsw-i)
 else
-  values+=(--set 'subnets[0].cidr=10.244.0.0/16')
+  values+=(--set 'subnets[0].cidr=10.144.0.0/16')
   options+=(--power "$HARNESS/node.sh" --vswitch pods)
 fi
 hide_control_plane

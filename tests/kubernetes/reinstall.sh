@@ -9,7 +9,7 @@ export NAME=${NAME:-again-$$} NODES=1 LEAN=1 PATIENCE=240
 . "$HARNESS/pods.sh"
 
 install_chart() { # NAMESPACE [HELM-ARGUMENT...]
-  helm install berth "$HARNESS/../../deploy/chart" --create-namespace --set 'subnets[0].cidr=10.244.0.0/16' \
+  helm install berth "$HARNESS/../../deploy/chart" --create-namespace --set 'subnets[0].cidr=10.144.0.0/16' \
     --set replicas=1,image.pullPolicy=Never --namespace "$@" >/dev/null
 }
 # Helm uninstalls at once, and its hooks have the wrong image too.

@@ -24,7 +24,7 @@ AFTERMATH=15
 wait_for_rollouts() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout="${PATIENCE}s" >/dev/null; }
 install_chart() { # CHART [HELM-ARGUMENT...]
   helm install berth "$@" --namespace berth --create-namespace \
-    --set 'subnets[0].cidr=10.244.0.0/16' --set "network.cgroup=/$NAME-\$(NODE)" >/dev/null
+    --set 'subnets[0].cidr=10.144.0.0/16' --set "network.cgroup=/$NAME-\$(NODE)" >/dev/null
   kubectl wait --for=condition=Ready node --all --timeout="${PATIENCE}s" >/dev/null
   wait_for_rollouts
 }

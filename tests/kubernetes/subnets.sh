@@ -40,15 +40,15 @@ chart 10.0.0.0/8
 await_check 1 "no pod can start.*Service CIDR"
 
 step "a zone without nodes is stored, and then corrected"
-chart 10.244.0.0/16 --set 'subnets[0].zone=nowhere'
+chart 10.144.0.0/16 --set 'subnets[0].zone=nowhere'
 await_check 1 "no node is in a zone"
-chart 10.244.0.0/16
+chart 10.144.0.0/16
 await_check 0 "default/web has 10.85"
 
 step "the printed command moves the earlier plugin's pod"
 retry "$PATIENCE" on n1 test -e /etc/cni/net.d/10-berth.conflist
 eval "$(grep -o 'kubectl get pod web[^`]*' "$STATE/check")"
-retry "$PATIENCE" has_prefix web 10.244.
+retry "$PATIENCE" has_prefix web 10.144.
 
 step "a subnet in use moves after the printed steps"
 chart 10.245.0.0/16 --set network.mtu=9999
