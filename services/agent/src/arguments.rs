@@ -77,6 +77,10 @@ pub struct Arguments {
     /// Repeat it, or separate by commas
     #[arg(long = "pod-cidr", env = "BERTH_AGENT_POD_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = berth_address::parse::network)]
     pub pod_cidrs: Vec<IpNet>,
+    /// A pod range of another network plugin in this cluster, such as Flannel or Calico. Its pods and Berth's then reach each other under
+    /// their own addresses. Repeat it, or separate by commas
+    #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = optional_network)]
+    pub beside_cidrs: Vec<OptionalNetwork>,
     /// The interface that leads to the other nodes, if berth-cni is the main plugin [default: the one that has --node-ip; else, with
     /// an overlay, the one that leads to the servers; else that of the default route]
     #[arg(long, env = "BERTH_AGENT_UPLINK", value_name = "NAME")]
@@ -194,6 +198,8 @@ pub struct Arguments {
 
 /// Kubernetes leaves the variable empty until it knows the node's address.
 type OptionalAddress = Option<IpAddr>;
+/// A list may be empty, or end with a comma.
+type OptionalNetwork = Option<IpNet>;
 
 /// See `--overlay`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -280,6 +286,12 @@ fn optional_address(text: &str) -> Result<OptionalAddress, String> {
     parsed.map_err(|error| error.to_string())
 }
 
+fn optional_network(text: &str) -> Result<OptionalNetwork, String> {
+    let text = Some(text.trim()).filter(|text| !text.is_empty());
+    let parsed = text.map(berth_address::parse::network).transpose();
+    parsed.map_err(|error| error.to_string())
+}
+
 /// How log lines look.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
@@ -308,6 +320,7 @@ impl Arguments {
             .filter(|_| overlay.is_some() && node_ips.is_empty());
         Settings {
             pod_cidrs: self.pod_cidrs.iter().map(IpNet::trunc).collect(),
+            beside_cidrs: Vec::from_iter(self.beside_cidrs.iter().flatten().map(IpNet::trunc)),
             uplink: self.uplink.clone().filter(|name| !name.is_empty()),
             servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
             node_ips,

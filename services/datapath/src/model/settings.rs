@@ -10,6 +10,8 @@ use ipnet::IpNet;
 pub struct Settings {
     /// Subnets of routed or overlay pods.
     pub pod_cidrs: Vec<IpNet>,
+    /// The pod ranges of another plugin's network in the same cluster.
+    pub beside_cidrs: Vec<IpNet>,
     /// The link to the other nodes, by name.
     pub uplink: Option<String>,
     /// The addresses by which Kubernetes knows the node, the primary one first.
