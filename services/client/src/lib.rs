@@ -34,6 +34,7 @@ pub use channel::Channel;
 pub mod http2;
 
 pub mod annotations;
+pub mod beside;
 pub mod details;
 pub mod ledger;
 pub mod machine;

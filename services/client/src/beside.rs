@@ -1,0 +1,205 @@
+//! The setting `beside`, which says which pods Berth serves while another pod network runs. Pure.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use serde_json::Value;
+
+use crate::annotations::{NETWORKS, OWN};
+
+/// The runtime's usual folder of conflists.
+pub const CONF_DIR: &str = "/etc/cni/net.d";
+const EVERY_NAMESPACE: &str = "*";
+const NAMESPACE_BYTES_MAX: usize = 63;
+/// The annotations that ask for an address, without prefix and separators. The others only modify such a request.
+const REQUESTS: [&str; 4] = ["address", "staticaddress", "claim", "vswitch"];
+
+/// The new pods that Berth serves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Serve {
+    /// The other network serves every pod.
+    None,
+    /// Namespaces and annotations decide.
+    #[default]
+    Chosen,
+    /// Berth serves every pod.
+    All,
+}
+
+/// The setting, as the chart and the conflist have it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Beside {
+    /// The other network's ranges, unchecked because this crate knows no addresses.
+    pub cidrs: Vec<String>,
+    /// The pods that Berth serves.
+    pub serve: Serve,
+    /// The namespaces whose pods are all chosen.
+    pub namespaces: Vec<String>,
+    /// The namespaces whose pods are chosen by Berth's annotations; "*" is every namespace.
+    pub opt_in_namespaces: Vec<String>,
+    /// The folder of the other network's conflist; none = [`CONF_DIR`].
+    pub conf_dir: Option<String>,
+}
+
+// === impl Serve ===
+
+impl Serve {
+    /// The word in the setting.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Chosen => "chosen",
+            Self::All => "all",
+        }
+    }
+}
+
+impl FromStr for Serve {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.trim().to_lowercase().as_str() {
+            "none" => Ok(Self::None),
+            "chosen" | "" => Ok(Self::Chosen),
+            "all" => Ok(Self::All),
+            _ => Err(format!(
+                "beside.serve is {text:?}; set it to none, chosen or all"
+            )),
+        }
+    }
+}
+
+// === impl Beside ===
+
+impl Beside {
+    /// Reads the JSON object. A refusal begins with the key at fault, such as "beside.serve".
+    pub fn parse(setting: &Value) -> Result<Self, String> {
+        let object = setting.as_object().ok_or_else(|| {
+            format!("beside is {setting}; make it an object, such as {{\"serve\": \"none\"}}")
+        })?;
+        let mut beside = Self::default();
+        for (key, value) in object.iter().filter(|(_, value)| !value.is_null()) {
+            match key.as_str() {
+                "cidrs" => beside.cidrs = words(key, value)?,
+                "serve" => beside.serve = text(key, value)?.parse()?,
+                "namespaces" => beside.namespaces = namespaces(key, value)?,
+                "optInNamespaces" => beside.opt_in_namespaces = namespaces(key, value)?,
+                "confDir" => beside.conf_dir = Some(text(key, value)?.to_owned()),
+                _ => {
+                    return Err(format!(
+                        "beside.{key} is an unknown key; use cidrs, serve, namespaces, optInNamespaces or confDir"
+                    ));
+                }
+            }
+        }
+        Ok(beside)
+    }
+
+    /// Whether Berth serves a new pod with this namespace and these annotations.
+    pub fn chooses(&self, namespace: &str, annotations: &BTreeMap<String, String>) -> bool {
+        match self.serve {
+            Serve::None => false,
+            Serve::All => true,
+            Serve::Chosen if self.goes_by_annotations(namespace) => opts_in(annotations),
+            Serve::Chosen => lists(&self.namespaces, namespace),
+        }
+    }
+
+    /// Whether the choice of this namespace's pods depends on their annotations.
+    pub fn goes_by_annotations(&self, namespace: &str) -> bool {
+        self.serve == Serve::Chosen
+            && lists(&self.opt_in_namespaces, namespace)
+            && !lists(&self.namespaces, namespace)
+    }
+}
+
+/// Whether the annotations ask Berth for the pod's own address. A request for a secondary network must not move `eth0`.
+pub fn opts_in(annotations: &BTreeMap<String, String>) -> bool {
+    let mut own = annotations.keys().filter_map(|key| key.strip_prefix(OWN));
+    own.any(|key| {
+        let (name, link) = key.split_once('.').unwrap_or((key, "eth0"));
+        let name = name.to_lowercase().replace(['-', '_'], "");
+        REQUESTS.contains(&name.as_str()) && (link == "eth0" || !annotations.contains_key(NETWORKS))
+    })
+}
+
+fn lists(namespaces: &[String], namespace: &str) -> bool {
+    let mut listed = namespaces.iter();
+    listed.any(|name| name == namespace || name == EVERY_NAMESPACE)
+}
+
+fn text<'a>(key: &str, value: &'a Value) -> Result<&'a str, String> {
+    let text = value.as_str().map(str::trim);
+    text.ok_or_else(|| format!("beside.{key} has {value}; write a string there"))
+}
+
+/// The entries of a list, which people also type as one string with commas or spaces.
+fn words(key: &str, value: &Value) -> Result<Vec<String>, String> {
+    let one = std::slice::from_ref(value);
+    let mut words = Vec::new();
+    for item in value.as_array().map_or(one, Vec::as_slice) {
+        let spaced = text(key, item)?.replace(',', " ");
+        words.extend(spaced.split_whitespace().map(str::to_lowercase));
+    }
+    Ok(words)
+}
+
+fn namespaces(key: &str, value: &Value) -> Result<Vec<String>, String> {
+    let names = words(key, value)?;
+    for name in names.iter().filter(|name| *name != EVERY_NAMESPACE) {
+        let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        if !is_plain || name.len() > NAMESPACE_BYTES_MAX || name.trim_matches('-') != name {
+            return Err(format!(
+                "beside.{key} has {name:?}, which is no namespace's name; list whole names, or \"*\" for every namespace"
+            ));
+        }
+    }
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{Beside, NETWORKS};
+
+    /// Promise: a pod is chosen by its namespace, or by a request for its own address in a namespace that may opt in.
+    #[test]
+    fn namespaces_and_annotations_choose() {
+        let cases: [(&str, &str, &[&str], bool); 11] = [
+            (" Chosen", "db", &[], true),
+            ("chosen", "shop", &[], false),
+            ("chosen", "shop", &["berth.io/staticAddress"], true),
+            ("chosen", "shop", &["berth.io/claim.pods"], true),
+            ("chosen", "shop", &["berth.io/claim.eth0", NETWORKS], true),
+            ("chosen", "shop", &["berth.io/claim.net1", NETWORKS], false),
+            ("chosen", "shop", &["berth.io/socket-services"], false),
+            ("chosen", "other", &["berth.io/address"], false),
+            ("none", "db", &[], false),
+            ("none", "shop", &["berth.io/address"], false),
+            ("ALL", "other", &[], true),
+        ];
+        for (serve, namespace, keys, expected) in cases {
+            let setting =
+                json!({"serve": serve, "namespaces": "web, DB", "optInNamespaces": ["shop", "db"]});
+            let beside = Beside::parse(&setting).expect("it is valid");
+            let annotations = keys.iter().map(|key| ((*key).into(), "x".into()));
+            let is_chosen = beside.chooses(namespace, &annotations.collect());
+            assert_eq!(is_chosen, expected, "{serve} {namespace} {keys:?}");
+        }
+    }
+
+    /// Promise: a setting that would do nothing is refused, by its key.
+    #[test]
+    fn mistakes_are_named() {
+        for (key, value) in [
+            ("serve", json!("some")),
+            ("namespace", json!(["db"])),
+            ("namespaces", json!(["team-*"])),
+            ("optInNamespaces", json!(true)),
+        ] {
+            let refusal = Beside::parse(&json!({key: value})).expect_err("it is invalid");
+            assert!(refusal.starts_with(&format!("beside.{key} ")), "{refusal}");
+        }
+    }
+}
