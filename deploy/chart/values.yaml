@@ -3,10 +3,10 @@
 # The subnets that pods get their addresses from. Each becomes a VSwitch object. If you remove one
 # from this list, its object remains until you run `kubectl delete vswitch NAME`.
 #   subnets:
-#     - cidr: 10.244.0.0/16
+#     - cidr: 10.144.0.0/16
 #       name: pods                 # the default; must be unique
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
-#       exclude: [10.244.0.9-20]   # never assigned
+#       exclude: [10.144.0.9-20]   # never assigned
 #       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/fencing.md)
 #       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
 #     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)

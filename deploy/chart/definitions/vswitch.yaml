@@ -25,13 +25,13 @@ spec:
       maxLength: 64
       description: The IPv4 subnet. It can change to any CIDR that contains all addresses in use.
       x-kubernetes-validations:
-        - {rule: "self.matches('^ *[0-9.]+/[0-9.]+ *$')", message: must be an IPv4 subnet such as 10.244.0.0/16}
+        - {rule: "self.matches('^ *[0-9.]+/[0-9.]+ *$')", message: must be an IPv4 subnet such as 10.144.0.0/16}
     ipv6Cidr:
       type: string
       maxLength: 64
       description: The IPv6 subnet. With cloudID, auto takes the cloud's; without this field, pods get no IPv6.
       x-kubernetes-validations:
-        - {rule: "self.matches(':.*/[0-9]+ *$') || self == 'auto'", message: "must be an IPv6 subnet such as fd00:244::/64, or auto with cloudID"}
+        - {rule: "self.matches(':.*/[0-9]+ *$') || self == 'auto'", message: "must be an IPv6 subnet such as fd00:144::/64, or auto with cloudID"}
     gateway: {type: string, description: "The IPv4 gateway. Defaults to the subnet's first address; set it to none if the link has no router."}
     ipv6Gateway: {type: string, description: "The IPv6 gateway. Defaults to the subnet's first address; set it to none if the link has no router."}
     exclude: {type: array, items: {type: string}, description: "Addresses, ranges and CIDRs that no pod gets. An empty list removes all exclusions."}

@@ -1,7 +1,7 @@
 # What the values say about the network. The operator makes a VSwitch object of each subnet, and of network.json the nodes'
 # configuration in the ConfigMap berth-node. Without a choice here, a new cluster gets the overlay and a running one keeps its network.
 {{- if not (or .Values.subnets (include "berth.isSecondary" .) (include "berth.isVpc" .)) }}
-{{- fail "subnets is empty; set the pods' subnet, for example with --set subnets[0].cidr=10.244.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
+{{- fail "subnets is empty; set the pods' subnet, for example with --set subnets[0].cidr=10.144.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
 {{- end }}
 {{- include "berth.checkOutside" . }}
 {{- $names := list }}

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What somebody changes who does without Helm: the subnet and the image.
-const PLAIN: [&str; 1] = ["subnets[0].cidr=10.244.0.0/16"];
+const PLAIN: [&str; 1] = ["subnets[0].cidr=10.144.0.0/16"];
 const LISTS_ENDPOINTS: &str = "[endpointslices]\n    verbs: [list";
 const VSWITCHES: &str = "cloud.vSwitches={vsw-a,vsw-b}";
 
