@@ -35,6 +35,14 @@ network:
   #   secondary another plugin provides the pod network; Berth only assigns addresses on Multus networks, and `subnets` may be empty (../docs/multus.md)
   # Empty: a new cluster gets the overlay, and an existing one keeps its current mode.
   mode: ""
+  # Run beside the cluster's present pod network, such as Flannel or Calico, in overlay or direct mode (../docs/existing-cluster.md).
+  #   beside:
+  #     cidrs: [10.244.0.0/16]     # the other network's pod ranges, in both families; `subnets` must not overlap them
+  #     serve: chosen              # the new pods that Berth serves: none, chosen (the default) or all
+  #     namespaces: [shop]         # all their pods are chosen
+  #     optInNamespaces: ["*"]     # their pods are chosen by Berth's annotations, and so can leave the other network's own policies
+  # Empty: an existing cluster keeps its setting. When the other network is gone, end it with {cidrs: none, serve: all}.
+  beside: {}
   # NetworkPolicies (../docs/network-policy.md): enforce, audit (report what would be denied) or off.
   # Empty: a new cluster enforces, and an existing one keeps its current setting. An upgrade never turns enforcement on.
   policy: ""

@@ -112,6 +112,7 @@ spec:
             {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_SECONDARY_ONLY" }}
             {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
             {{- end }}
+            {{- include "berth.besideVariable" . | trim | nindent 12 }}
             - name: BERTH_CLUSTER
               value: {{ quote .Values.operator.cluster }}
             - name: BERTH_CNI_BIN_DIR
@@ -172,6 +173,7 @@ spec:
             {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_POD_CIDRS" "BERTH_AGENT_UPLINK" "BERTH_AGENT_SECONDARY_ONLY" }}
             {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
             {{- end }}
+            {{- include "berth.besideVariable" . | trim | nindent 12 }}
             {{- include "berth.policyVariable" . | nindent 12 }}
             {{- include "berth.flowsVariables" . | nindent 12 }}
             {{- include "berth.dataPathVariables" . | nindent 12 }}

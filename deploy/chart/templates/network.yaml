@@ -4,6 +4,7 @@
 {{- fail "subnets is empty; set the pods' subnet, for example with --set subnets[0].cidr=10.144.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
 {{- end }}
 {{- include "berth.checkOutside" . }}
+{{- include "berth.checkBeside" . }}
 {{- $names := list }}
 {{- $routes := list }}
 {{- $subnets := list }}
@@ -42,6 +43,10 @@ data:
   {{- end }}
   {{- with include "berth.flows" . }}
   flows: {{ quote . }}
+  {{- end }}
+  {{- with include "berth.beside" . }}
+  beside.json: |
+    {{ . }}
   {{- end }}
   network.json: |
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}

@@ -39,6 +39,12 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  {{- if include "berth.effectiveBeside" . }}
+  # These policies stop covering a pod that moves to Berth, so `check` warns if there are any.
+  - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
+  - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
+  - {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies, baselineadminnetworkpolicies], verbs: [list]}
+  {{- end }}
   {{- /* The recorded network does not count, or an upgrade with the same values would change the role. */}}
   {{- $isUndecided := not (include "berth.choice" . | fromJson) }}
   {{- if or $isUndecided (include "berth.needsServices" .) }}

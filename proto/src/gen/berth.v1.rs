@@ -767,6 +767,40 @@ pub struct StatusRequest {
     /// The vSwitch's name. Empty = any that the node may use.
     #[prost(string, tag = "2")]
     pub vswitch: ::prost::alloc::string::String,
+    /// Set by the installer while another plugin serves the node. The agent is then ready only if a pod would work, and reach the other nodes.
+    #[prost(message, optional, tag = "3")]
+    pub displacement: ::core::option::Option<Displacement>,
+}
+/// The installer's plan to put Berth's CNI configuration before another plugin's.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Displacement {
+    /// The other plugin's file: "10-flannel.conflist".
+    #[prost(string, tag = "1")]
+    pub file: ::prost::alloc::string::String,
+    /// The MTU in Berth's configuration; 0 = the largest possible.
+    #[prost(uint32, tag = "2")]
+    pub mtu: u32,
+    /// The uplink in Berth's configuration; empty = the agent's.
+    #[prost(string, tag = "3")]
+    pub uplink: ::prost::alloc::string::String,
+    /// The node_cidrs in Berth's configuration.
+    #[prost(string, repeated, tag = "4")]
+    pub node_cidrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The servers' list of checks for a node whose plugin Berth would displace.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Preflight {
+    /// The CIDRs that the node's pods would use, without those of a cloud.
+    #[prost(string, repeated, tag = "1")]
+    pub subnets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Up to 64 other nodes that are alive and have an agent. The node must reach them all.
+    #[prost(string, repeated, tag = "2")]
+    pub peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// A Ready node that has no agent yet; empty = none.
+    #[prost(string, tag = "3")]
+    pub awaited_node: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -783,6 +817,9 @@ pub struct StatusResponse {
     /// True if the only reason is that no address is left.
     #[prost(bool, tag = "4")]
     pub exhausted: bool,
+    /// The servers' answer to `displacement`, for the agent.
+    #[prost(message, optional, tag = "5")]
+    pub preflight: ::core::option::Option<Preflight>,
 }
 pub mod allocator_client {
     use crate::rpc;
@@ -2322,6 +2359,9 @@ pub struct PodAddresses {
     /// When a terminating pod's grace period ends (metadata.deletionTimestamp), ms since 1970; absent = the source does not say it.
     #[prost(uint64, optional, tag = "4")]
     pub grace_ends_wall_ms: ::core::option::Option<u64>,
+    /// The pod's creationTimestamp, ms since 1970; 0 = the source does not say it.
+    #[prost(uint64, tag = "5")]
+    pub created_wall_ms: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2427,7 +2467,7 @@ pub struct FindingFact {
 }
 /// What a cluster uses beside its pods' subnets. Only a source that knows the kind of network reports it.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClusterNetworkFact {
     /// Another plugin provides the pod network.
     #[prost(bool, tag = "1")]
@@ -2443,6 +2483,38 @@ pub struct ClusterNetworkFact {
     /// The CIDRs that the source's own node reaches without a router. No agent reports its node's before there is a subnet.
     #[prost(string, repeated, tag = "5")]
     pub link_networks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set while Berth runs beside another pod network.
+    #[prost(message, optional, tag = "6")]
+    pub beside: ::core::option::Option<BesideFact>,
+}
+/// The Helm value network.beside, and the source's view of the other network.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BesideFact {
+    /// The other network's pod ranges, without host bits.
+    #[prost(string, repeated, tag = "1")]
+    pub cidrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The pods that Berth serves: "none", "chosen" or "all".
+    #[prost(string, tag = "2")]
+    pub serve: ::prost::alloc::string::String,
+    /// The namespaces whose pods are all chosen.
+    #[prost(string, repeated, tag = "3")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The namespaces whose pods are chosen by Berth's annotations; "\*" is every namespace.
+    #[prost(string, repeated, tag = "4")]
+    pub opt_in_namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other network's own policy kinds that have objects: "globalnetworkpolicies.crd.projectcalico.org".
+    #[prost(string, repeated, tag = "5")]
+    pub policy_kinds: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The other network's encryption, such as "Calico's WireGuard"; empty if the Nodes show none.
+    #[prost(string, tag = "6")]
+    pub encryption: ::prost::alloc::string::String,
+    /// The addresses that Calico has detected on a sample of the nodes, such as "198.51.100.10/24", each with its node's name.
+    #[prost(map = "string, string", tag = "7")]
+    pub calico_addresses: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 /// How far one of Berth's own objects is applied, and which pods it concerns.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -5900,6 +5972,9 @@ pub struct WhoHasResponse {
     /// Set if it is, or was, a node's address: the node, and the pods that it masqueraded. Flows/ListCallers narrows them.
     #[prost(message, optional, tag = "730")]
     pub callers: ::core::option::Option<Callers>,
+    /// The pod that has, or had, the address from another network plugin. Only the leader knows it.
+    #[prost(message, optional, tag = "840")]
+    pub other_network: ::core::option::Option<Holding>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {
@@ -10538,6 +10613,40 @@ pub struct ListWarningsResponse {
     pub reports_pending: bool,
     #[prost(uint64, tag = "9")]
     pub revision: u64,
+    /// The clusters in which Berth runs beside another pod network. Only the leader knows them.
+    #[prost(message, repeated, tag = "10")]
+    pub beside: ::prost::alloc::vec::Vec<BesideStatus>,
+}
+/// The progress of a move between another pod network and Berth's.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BesideStatus {
+    #[prost(string, tag = "1")]
+    pub cluster: ::prost::alloc::string::String,
+    /// The other network's pod ranges.
+    #[prost(string, repeated, tag = "2")]
+    pub cidrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The new pods that Berth serves: "none", "chosen" or "all".
+    #[prost(string, tag = "3")]
+    pub serve: ::prost::alloc::string::String,
+    /// The pods on each network, including terminating ones. Absent without current facts, and during a recovery.
+    #[prost(uint32, optional, tag = "4")]
+    pub berth_pods: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "5")]
+    pub other_pods: ::core::option::Option<u32>,
+    /// The pods that a restart would move to the network that `serve` gives them, as "NAMESPACE/NAME"; at most 1,000.
+    #[prost(string, repeated, tag = "6")]
+    pub pods_to_restart: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The namespaces of all such pods; at most 1,000.
+    #[prost(string, repeated, tag = "7")]
+    pub namespaces_to_restart: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "8")]
+    pub can_remove_other_plugin: bool,
+    #[prost(bool, tag = "9")]
+    pub can_uninstall_berth: bool,
+    /// The next step, as a sentence without its period.
+    #[prost(string, tag = "10")]
+    pub next_step: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcknowledgeFindingRequest {

@@ -3,7 +3,9 @@
 //! The chart's ConfigMap says what the values want. The operator's own ConfigMap, the record, keeps the last choice, so that an
 //! upgrade whose values choose nothing changes nothing. Agents' pods take their conflist and their flags from the record.
 
+mod beside;
 pub mod failed_sandboxes;
+mod other_network;
 mod plan;
 mod policy_mode;
 mod service_cidrs;
@@ -60,6 +62,8 @@ enum Trouble {
         "cannot parse the key \"choice\" in the ConfigMap {RECORD}: {0}; set the Helm value network.mode to overwrite it"
     )]
     Record(serde_json::Error),
+    #[error("cannot apply the Helm value network.beside: {0}")]
+    Beside(String),
     #[error(transparent)]
     Kubernetes(#[from] Failure),
 }
@@ -114,13 +118,17 @@ impl Network {
 
         // Read from the API server, because a mounted copy may be a minute old.
         let source = within(maps.get(&self.source)).await?;
-        let values = Values::read(&source.data.clone().unwrap_or_default())
-            .map_err(|why| Trouble::Values(self.source.clone(), why))?;
+        let wanted = source.data.clone().unwrap_or_default();
+        let mut values =
+            Values::read(&wanted).map_err(|why| Trouble::Values(self.source.clone(), why))?;
         let recorded = match Choice::recorded(&before) {
             Err(error) if !values.has_choice() => return Err(Trouble::Record(error)),
             recorded => recorded.ok().flatten(),
         };
         let choice = values.choose(recorded, has_run);
+        values
+            .choose_beside(&wanted, &before, &choice)
+            .map_err(Trouble::Beside)?;
         let service_cidrs = self.service_cidrs(&choice, &before).await;
         let policy = match choice.is_secondary_only() {
             // NetworkPolicies are the main plugin's job.

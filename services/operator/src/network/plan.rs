@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use berth_address::parse;
+use berth_client::beside::{Beside, Serve};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::PolicyMode;
+use super::{PolicyMode, beside};
 
 /// Of a ConfigMap.
 pub type Data = BTreeMap<String, String>;
@@ -74,6 +75,8 @@ pub struct Values {
     data_path: Option<String>,
     #[serde(skip)]
     flows: Option<String>,
+    #[serde(skip)]
+    beside: Option<Beside>,
 }
 
 /// The Service CIDRs that were found last.
@@ -257,6 +260,28 @@ impl Values {
         Some((FLOWS.to_owned(), chosen.or(default)?.to_owned()))
     }
 
+    /// The values win, then the record, so an upgrade that forgets the setting takes no pods over.
+    /// The refusals repeat the chart's, because `helm template` cannot see the record.
+    pub fn choose_beside(
+        &mut self,
+        source: &Data,
+        record: &Data,
+        choice: &Choice,
+    ) -> Result<(), String> {
+        self.beside = beside::read(source.get(beside::KEY).or(record.get(beside::KEY)))?;
+        let has_chained = self.chained.as_ref().is_some_and(|all| !all.is_empty());
+        match &self.beside {
+            Some(_) if choice.overlay == Overlay::Off => Err(format!(
+                "it does not work with {choice}; set network.mode to overlay or direct, \
+                 or end it with network.beside.cidrs=none,network.beside.serve=all"
+            )),
+            Some(setting) if has_chained && setting.serve != Serve::All => Err(
+                "network.chained would also run for the other network's pods; remove it, or set network.beside.serve=all".into(),
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// What to tell the user about values that do nothing. `helm upgrade` refuses them, but `helm template` cannot know.
     pub fn unused(&self, choice: &Choice) -> Option<String> {
         let value = if self.choice.as_ref().is_some_and(|own| own != choice) {
@@ -286,7 +311,16 @@ impl Values {
         let conflist = format!("{:#}\n", self.conflist(choice, service_cidrs));
         let overlay = json!(choice.overlay).as_str().map(str::to_owned);
         let pod_cidrs = is_routed.then(|| self.pod_cidrs.join(","));
+        let setting = self.beside.as_ref();
         let keys = [
+            (
+                beside::KEY,
+                setting.map(|one| beside::to_json(one).to_string()),
+            ),
+            (
+                "BERTH_AGENT_BESIDE_CIDRS",
+                setting.map(|one| one.cidrs.join(",")),
+            ),
             (CHOICE, Some(json!(choice).to_string())),
             (SERVICE_CIDRS, Some(service_cidrs.join(","))),
             ("conflist", (!is_secondary).then_some(conflist)),
@@ -328,6 +362,9 @@ impl Values {
         let annotations = ("io.kubernetes.cri.pod-annotations".to_owned(), true.into());
         complete(&mut main, "capabilities", &Map::from_iter([annotations]));
         complete(&mut main, "ipam", &self.ipam);
+        if let Some(setting) = &self.beside {
+            beside::configure(&mut main, setting);
+        }
         let maps_ports = |plugin: &Value| plugin["capabilities"]["portMappings"] == true;
         if chained.iter().any(maps_ports)
             && let Some(Value::Object(capabilities)) = main.get_mut("capabilities")

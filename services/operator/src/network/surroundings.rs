@@ -13,13 +13,15 @@ use tokio::net::lookup_host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan::Choice;
-use super::{RECORD, service_cidrs};
+use super::plan::{Choice, Data};
+use super::{RECORD, beside, other_network, service_cidrs};
 use crate::failure::within;
 use crate::follower::Told;
 
 const NAME: &str = "ClusterNetwork/";
 const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// The servers must know of a new `network.beside` before the nodes act on it.
+const READ_RECORD_EVERY: Duration = Duration::from_secs(3);
 const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
 
 /// Reports for ever. A failed look holds no other facts up.
@@ -28,8 +30,10 @@ pub async fn report(
     namespace: &str,
     tell: &mpsc::Sender<Told>,
 ) -> Infallible {
+    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     loop {
-        if let Some(network) = look(kubernetes, namespace).await {
+        let record = read_record(&maps).await.unwrap_or_default();
+        if let Some(network) = look(kubernetes, namespace, &record).await {
             let fact = Report::Workload(WorkloadFact {
                 name: NAME.into(),
                 network: Some(network),
@@ -38,14 +42,33 @@ pub async fn report(
             drop(tell.send(Told::Facts(vec![fact])).await);
         }
         drop(tell.send(Told::Confirmed(NAME, Instant::now())).await);
-        sleep(LOOK_EVERY).await;
+        _ = timeout(LOOK_EVERY, changed(&maps, &record)).await;
     }
 }
 
-async fn look(kubernetes: &kube::Client, namespace: &str) -> Option<ClusterNetworkFact> {
-    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
-    let record = within(maps.get(RECORD)).await.ok()?.data?;
-    let choice = Choice::recorded(&record).ok()??;
+async fn read_record(maps: &Api<ConfigMap>) -> Option<Data> {
+    within(maps.get(RECORD)).await.ok()?.data
+}
+
+async fn changed(maps: &Api<ConfigMap>, record: &Data) {
+    loop {
+        sleep(READ_RECORD_EVERY).await;
+        if read_record(maps).await.is_some_and(|now| now != *record) {
+            return;
+        }
+    }
+}
+
+async fn look(
+    kubernetes: &kube::Client,
+    namespace: &str,
+    record: &Data,
+) -> Option<ClusterNetworkFact> {
+    let choice = Choice::recorded(record).ok()??;
+    let beside = match beside::read(record.get(beside::KEY)).ok()? {
+        Some(setting) => Some(other_network::look(kubernetes, setting).await),
+        None => None,
+    };
     // The chart runs the operator in its node's network namespace.
     let read = |file| std::fs::read_to_string(file).unwrap_or_default();
     let mut link_networks = Vec::from_iter(read("/proc/net/route").lines().filter_map(ipv4_link));
@@ -56,6 +79,7 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Option<ClusterNetwo
         service_cidrs: service_cidrs::find(kubernetes, namespace).await,
         api_servers: api_servers(kubernetes).await,
         link_networks,
+        beside,
     })
 }
 

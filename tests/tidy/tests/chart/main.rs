@@ -2,6 +2,7 @@
 //!
 //! After a change of the chart: `BERTH_REGENERATE=1 cargo test -p berth-tidy --test chart`, and commit both.
 
+mod beside;
 mod clients;
 mod nodes;
 mod observability;

@@ -111,7 +111,7 @@ fn manifests() -> [String; 2] {
     let text = fs::read_to_string(&hooks).expect("readable");
     fs::write(hooks, text.replace("(lookup ", "(list ")).expect("written");
     [
-        &PLAIN[..],
+        &[PLAIN[0], "network.beside.cidrs=192.168.0.0/16"][..],
         &[
             VSWITCHES,
             "network.dataPath=v2",

@@ -212,3 +212,34 @@ fn only_a_new_cluster_records_flows_by_default() {
         "false"
     );
 }
+
+/// The record after an upgrade whose chart has this `beside.json`.
+fn record_beside(more: &Value, setting: Option<&str>, before: &Data) -> Result<Data, String> {
+    let mut values = values(more)?;
+    let source = Data::from_iter(setting.map(|text| ("beside.json".into(), text.into())));
+    let choice = values.choose(None, false);
+    values.choose_beside(&source, before, &choice)?;
+    Ok(values.record(&choice, None, &[]))
+}
+
+/// Promise: an upgrade that forgets `network.beside` takes no pods over, whatever else it sets. An explicit end does (the control).
+#[test]
+fn beside_lasts_until_it_is_ended() {
+    let plain = json!({});
+    let setting = r#"{"cidrs": ["10.244.0.1/16"], "namespaces": ["shop"]}"#;
+    let first = record_beside(&plain, Some(setting), &Data::new()).expect("good values");
+    assert_eq!(first["BERTH_AGENT_BESIDE_CIDRS"], "10.244.0.0/16");
+    assert_eq!(main_plugin(&first)["beside"]["namespaces"], json!(["shop"]));
+    assert_eq!(main_plugin(&first)["capabilities"]["bandwidth"], true);
+    assert_eq!(record_beside(&plain, None, &first), Ok(first.clone()));
+    for harmful in [
+        json!({"choice": Choice::bridge()}),
+        json!({"chained": [{"type": "tuning"}]}),
+    ] {
+        record_beside(&harmful, None, &first).expect_err("other pods would change");
+    }
+    assert_eq!(
+        record_beside(&plain, Some("null\n"), &first),
+        Ok(record(&plain, &[]))
+    );
+}

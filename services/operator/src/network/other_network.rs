@@ -1,0 +1,101 @@
+//! Looks for the other pod network's policies, encryption and node addresses, so that the servers can warn of them.
+
+use berth_client::beside::Beside;
+use berth_proto::v1::BesideFact;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kube::Api;
+use kube::api::{ListParams, ObjectMeta};
+use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+
+use crate::failure::within;
+
+/// The group, version and resource of each policy kind that Calico or Cilium enforces, and Berth does not.
+const POLICY_KINDS: [[&str; 3]; 6] = [
+    ["crd.projectcalico.org", "v1", "networkpolicies"],
+    ["crd.projectcalico.org", "v1", "globalnetworkpolicies"],
+    ["cilium.io", "v2", "ciliumnetworkpolicies"],
+    ["cilium.io", "v2", "ciliumclusterwidenetworkpolicies"],
+    [ADMIN_GROUP, "v1alpha1", "adminnetworkpolicies"],
+    [ADMIN_GROUP, "v1alpha1", "baselineadminnetworkpolicies"],
+];
+const ADMIN_GROUP: &str = "policy.networking.k8s.io";
+/// A network has the same settings on most nodes, so a sample keeps the look cheap in a large cluster.
+const NODES_MAX: u32 = 50;
+
+/// A failed request leaves its part out, because the servers need the setting in any case.
+pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
+    let nodes = Api::<Node>::all(kubernetes.clone());
+    let sample = ListParams::default().limit(NODES_MAX);
+    let kinds = POLICY_KINDS.map(|[group, version, plural]| {
+        let kind = GroupVersionKind::gvk(group, version, "");
+        name_if_used(kubernetes, ApiResource::from_gvk_with_plural(&kind, plural))
+    });
+    let (nodes, kinds) = tokio::join!(within(nodes.list_metadata(&sample)), join_all(kinds));
+    let mut fact = BesideFact {
+        cidrs: beside.cidrs,
+        serve: beside.serve.as_str().to_owned(),
+        namespaces: beside.namespaces,
+        opt_in_namespaces: beside.opt_in_namespaces,
+        policy_kinds: kinds.into_iter().flatten().collect(),
+        ..BesideFact::default()
+    };
+    for node in nodes.into_iter().flat_map(|list| list.items) {
+        add_node(&mut fact, node.metadata);
+    }
+    fact
+}
+
+/// The kind's name for kubectl, if the kind has an object.
+async fn name_if_used(kubernetes: &kube::Client, kind: ApiResource) -> Option<String> {
+    let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
+    let first = within(objects.list_metadata(&ListParams::default().limit(1))).await;
+    let is_used = first.is_ok_and(|list| !list.items.is_empty());
+    is_used.then(|| format!("{}.{}", kind.plural, kind.group))
+}
+
+fn add_node(fact: &mut BesideFact, node: ObjectMeta) {
+    let name = node.name.unwrap_or_default();
+    for (key, value) in node.annotations.unwrap_or_default() {
+        match (key.as_str(), value.as_str()) {
+            (_, "") => {}
+            ("flannel.alpha.coreos.com/backend-type", "wireguard" | "ipsec") => {
+                fact.encryption = format!("Flannel's backend {value}");
+            }
+            (
+                "projectcalico.org/WireguardPublicKey" | "projectcalico.org/WireguardPublicKeyV6",
+                _,
+            ) => {
+                fact.encryption = "Calico's WireGuard".into();
+            }
+            ("projectcalico.org/IPv4Address" | "projectcalico.org/IPv6Address", _) => {
+                fact.calico_addresses.insert(value, name.clone());
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BesideFact, ObjectMeta, add_node};
+
+    /// Promise: a Node's annotations show encryption, and a plain tunnel is none (the control).
+    #[test]
+    fn annotations_show_encryption() {
+        for (key, value, is_encrypted) in [
+            ("flannel.alpha.coreos.com/backend-type", "wireguard", true),
+            ("flannel.alpha.coreos.com/backend-type", "vxlan", false),
+            ("projectcalico.org/WireguardPublicKeyV6", "a2V5", true),
+            ("projectcalico.org/WireguardPublicKey", "", false),
+        ] {
+            let mut fact = BesideFact::default();
+            let node = ObjectMeta {
+                annotations: Some([(key.into(), value.into())].into()),
+                ..ObjectMeta::default()
+            };
+            add_node(&mut fact, node);
+            assert_eq!(!fact.encryption.is_empty(), is_encrypted, "{key}={value}");
+        }
+    }
+}
