@@ -26,3 +26,4 @@ mod departures;
 mod operator;
 mod recovery;
 mod rollouts;
+mod side_effects;

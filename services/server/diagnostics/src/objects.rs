@@ -53,6 +53,7 @@ pub async fn list(
         found.extend(crate::operator::findings(&facts));
         found.extend(crate::pod_network::findings(&ledger, &facts));
         found.extend(crate::rollouts::findings(&ledger, &facts));
+        found.extend(crate::side_effects::findings(&ledger, &facts));
         found.extend(ipam_claims(&ledger, &facts));
         found.extend(claims::with_pod(&ledger, &facts));
         found.extend(Workloads::new(&ledger, &facts, now_wall_ms()).findings());

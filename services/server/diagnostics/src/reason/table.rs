@@ -117,6 +117,15 @@ reasons! {
         SubnetOverlaps(VSwitch: Warning) alert "",
             "a stored subnet overlaps the Services, the nodes' network or the API server",
             "give the vSwitch another CIDR";
+        OtherPoliciesNotEnforced(Cluster: Warning) alert "",
+            "the other pod network has policies of its own kinds, which do not cover Berth's pods",
+            "write NetworkPolicies for those pods, and acknowledge the finding";
+        TrafficNotEncrypted(Cluster: Warning) alert "",
+            "the other pod network encrypts, and Berth's does not",
+            "use TLS for Berth's pods, and acknowledge the finding";
+        CalicoDetectsTunnel(Cluster: Warning) alert "",
+            "Calico has detected its node's address on Berth's tunnel device",
+            "set its autodetection method to `skip-interface=berth`";
         PodOnOtherNetwork(Pod: Warning) alert "",
             "the pod has its address from another network plugin",
             "re-create the pod";
