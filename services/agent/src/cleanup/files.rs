@@ -11,6 +11,8 @@ use crate::journal::{FileError, at};
 const EXTENSIONS: [&str; 3] = ["conf", "conflist", "json"];
 /// Not `loopback`: containerd needs it whatever the main plugin is.
 const PLUGIN_FILES: [&str; 2] = ["berth-cni", "berth-cni.cluster"];
+/// CRI-O ends a pod with the conflist that began it, so it still calls berth-cni for the pods that were handed to another plugin.
+const CRIO_SOCKET: &str = "/run/crio/crio.sock";
 
 /// Whether the runtime would go on with another network plugin. Multus and a mesh's copy may only wrap Berth.
 pub fn has_successor(options: &CleanUp) -> bool {
@@ -33,7 +35,7 @@ pub fn remove_conflist(options: &CleanUp) -> Result<(), FileError> {
 pub fn remove_plugin(options: &CleanUp) -> Result<(), FileError> {
     let is_needed = other_configurations(options)
         .iter()
-        .any(|text| may_call_berth(text));
+        .any(|text| may_call_berth(text) || Path::new(CRIO_SOCKET).exists());
     match options.cni_bin_dir.as_ref().filter(|_| !is_needed) {
         Some(folder) => PLUGIN_FILES
             .iter()

@@ -55,7 +55,9 @@ pub async fn wait(kubernetes: &Client, until_deleted: bool) {
             Ok(Progress::Started(0)) if !until_deleted => return,
             Ok(Progress::Started(pods @ 1..)) => {
                 return note(&format!(
-                    "Pods that still use Berth's network: {pods}. They keep it. When the last one has ended, the \
+                    "Pods that still use Berth's network: {pods}. They keep it until they end. If the cluster has another pod network, \
+                    move them there with `kubectl rollout restart`; `kubectl get pods --all-namespaces --output wide` shows their \
+                    addresses. When the last one has ended, the \
                     DaemonSet {namespace}/{NAME} removes the rest from the nodes, and is deleted. Do not give their subnets to \
                     another plugin before that."
                 ));
