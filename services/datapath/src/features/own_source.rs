@@ -11,13 +11,11 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::kernel::nftables::{Chain, Field, Hook, Key, Rule, Set, SetKind, Step, Table};
-use crate::pods::netfilter::POD_LINKS;
+use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY as PRIORITY, POD_LINKS};
 use crate::pods::plan::is_like;
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{Announce, DEVICE, Mode, Outside, PodRanges, Request};
 
-/// The first NAT chain that translates decides. The kernel allows only -199 before this, which is left for the administrator's exceptions.
-pub const PRIORITY: i32 = -198;
 /// Only conntrack's confirmation comes later.
 const LAST_PRIORITY: i32 = i32::MAX - 1;
 /// A bit of a connection's status, which only its first packet lacks.

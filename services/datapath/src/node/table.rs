@@ -11,6 +11,7 @@ use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::features::fast_path::reused;
 use crate::kernel::nftables::{Chain, Table};
 use crate::pods::masquerade::{self, Masquerading};
+use crate::pods::peer_source::PeerSources;
 use crate::pods::{detour, eni_marks, netfilter, service_source};
 use crate::{Error, Mode, OwnSources, PodRanges, Request};
 
@@ -33,7 +34,10 @@ impl Node {
         wanted
             .chains
             .extend(netfilter::lan_transit(&self.in_lan, &self.bridges));
-        let own_sources = OwnSources::new(&requests, &self.cluster.outside, &peers);
+        self.add_peer_sources(&mut wanted, &peers);
+        let mut all_pods = peers.clone();
+        all_pods.exclusive.extend(&self.settings.beside_cidrs);
+        let own_sources = OwnSources::new(&requests, &self.cluster.outside, &all_pods);
         own_sources.add_to(&mut wanted);
         if !wanted.chains.is_empty() {
             wanted.sets.extend(peers.sets());
@@ -184,6 +188,23 @@ impl Node {
         service_source::to_pods(&callers, peers, &self.cluster.services)
     }
 
+    /// A node without Berth's pods needs the rules too while it may have another plugin's.
+    fn add_peer_sources(&self, table: &mut Table, peers: &PodRanges) {
+        let beside = &self.settings.beside_cidrs;
+        if beside.is_empty() && !self.requests().any(|one| self.keeps_source(one)) {
+            return;
+        }
+        let is_forwarded = |one: &&Request| matches!(one.mode, Mode::Routed | Mode::Overlay);
+        let sources = PeerSources {
+            pods: peers.clone(),
+            beside,
+            local_pods: &Vec::from_iter(self.requests().filter(is_forwarded)),
+            has_unrecorded: self.has_unrecorded,
+            node_addresses: self.own_addresses().collect(),
+        };
+        sources.add_to(table);
+    }
+
     /// The rules turn connection tracking on, which plain routed pods can do without.
     fn keeps_source(&self, request: &Request) -> bool {
         // Open connections need a NAT chain after masquerading is switched off, too.
@@ -198,9 +219,14 @@ impl Node {
 
     /// IPVS makes the Services' addresses local, and a host port 443 must not take the calls to all Services with that port.
     fn port_addresses(&self) -> Option<BTreeSet<IpAddr>> {
-        let ipvs_link = self.ipvs_link?;
-        let own = self.addresses.iter().filter(|(link, _)| *link != ipvs_link);
-        Some(own.map(|(_, own)| own.addr()).collect())
+        self.ipvs_link.map(|_| self.own_addresses().collect())
+    }
+
+    /// The node's addresses, without the Services' that IPVS adds.
+    fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        let all = self.addresses.iter();
+        all.filter(|(link, _)| Some(*link) != self.ipvs_link)
+            .map(|(_, own)| own.addr())
     }
 
     fn add_eni_marks(&self, table: &mut Table) {

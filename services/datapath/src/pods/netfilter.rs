@@ -17,6 +17,8 @@ pub const HOST_PORTS: &str = "host_ports";
 pub const POD_LINKS: &str = "berth*";
 pub const SIDE_LINKS: &str = "bside*";
 pub const TERWAY_LINKS: &str = "cali*";
+/// The first NAT chain that translates decides. The kernel allows only -199 before this, which is left for the administrator's exceptions.
+pub const KEEP_SOURCE_PRIORITY: i32 = -198;
 /// Bits of a connection's status.
 pub const SNAT: u32 = 0x10;
 pub const DNAT: u32 = 0x20;

@@ -52,6 +52,7 @@ impl PodRanges {
                 .filter(|other| *other != subnet && is_like(other.addr(), subnet.addr()));
             // Routed pods treat all of their only subnet alike, so nobody needs a list of them.
             if settings.overlay.is_none()
+                && settings.beside_cidrs.is_empty()
                 && state.outside.is_empty()
                 && others.clone().next().is_none()
             {

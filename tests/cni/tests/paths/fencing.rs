@@ -19,8 +19,8 @@ use berth_testkit::process::Setup;
 use serde_json::json;
 
 const CUT: &str = "table netdev cut { chain in { type filter hook ingress device port1 priority 0; policy drop; }; }";
-/// Masquerades the pod's calls, as kube-proxy does for some Services.
-const MASQUERADE: &str = "table inet hide { chain out { type nat hook postrouting priority 100; oifname vxlan.berth meta l4proto udp masquerade; }; }";
+/// Masquerades the pod's calls, as kube-proxy does for some Services. Berth would overrule a later chain.
+const MASQUERADE: &str = "table inet hide { chain out { type nat hook postrouting priority -199; oifname vxlan.berth meta l4proto udp masquerade; }; }";
 
 /// Whether the pod's datagrams arrive, in each family.
 fn sends(from: &Running, to: &Namespace, at: &[IpAddr]) -> [bool; 2] {

@@ -60,6 +60,7 @@ impl Input {
             return Self::default();
         }
         let mut cluster = ranges.exclusive.clone();
+        cluster.extend(&settings.beside_cidrs);
         cluster.extend(state.node_addresses().map(IpNet::from));
         let mut samples = BTreeMap::new();
         for &subnet in state.subnets.keys() {

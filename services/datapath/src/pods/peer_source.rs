@@ -1,0 +1,188 @@
+//! Keeps the source address between Berth's pods, and between them and another plugin's pods. Pure.
+//!
+//! Each network masquerades towards ranges that it does not know, and a removed plugin's rules stay until a reboot. Policies would then
+//! judge the caller's node. These chains translate the source to itself, which ends all later NAT chains.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ipnet::IpNet;
+
+use crate::kernel::nftables::{Chain, Field, Hook, Key, Rule, Set, SetKind, Step, Table, link_key};
+use crate::kernel::octets;
+use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, LOCAL, POD_LINKS};
+use crate::pods::service_source::KUBE_PROXY_MARK;
+use crate::{PodRanges, Request};
+
+/// The sets of the node's addresses, for IPv4 and for IPv6.
+const NODE: [&str; 2] = ["node4", "node6"];
+/// The sets of each local pod's link and address, because nftables cannot compare a packet's source with its destination.
+const HAIRPINS: [&str; 2] = ["hairpins4", "hairpins6"];
+const FROM_POD: &str = "from_pod";
+const FROM_BESIDE: &str = "from_beside";
+const BETWEEN_PODS: &str = "between_pods";
+const KEEP: &str = "keep_source";
+
+/// The pods that see each other's addresses.
+pub struct PeerSources<'a> {
+    /// Berth's pods. The table needs their sets.
+    pub pods: PodRanges,
+    /// The other plugin's ranges.
+    pub beside: &'a [IpNet],
+    pub local_pods: &'a [&'a Request],
+    /// A pod runs whose record was lost, so any call between local pods may be a hairpin.
+    pub has_unrecorded: bool,
+    pub node_addresses: Vec<IpAddr>,
+}
+
+impl PeerSources<'_> {
+    pub fn add_to(mut self, table: &mut Table) {
+        for own in self.local_pods.iter().flat_map(|one| &one.addresses) {
+            self.pods.add_pod(own.address);
+        }
+        if self.families().next().is_none() {
+            return;
+        }
+        let source = |is_ipv6| Field::Source { is_ipv6 };
+        let destination = |is_ipv6| Field::Destination { is_ipv6 };
+        let mut first = self.if_pod(source, FROM_POD);
+        first.extend(self.if_beside(Step::source, FROM_BESIDE));
+        let mut from_pod = self.if_pod(destination, BETWEEN_PODS);
+        from_pod.extend(self.if_beside(Step::destination, KEEP));
+        table.chains.extend([
+            Chain::nat(
+                "peer_source",
+                Hook::Postrouting,
+                KEEP_SOURCE_PRIORITY,
+                first,
+            ),
+            Chain::regular(FROM_POD, from_pod),
+            Chain::regular(BETWEEN_PODS, self.between_pods()),
+            Chain::regular(KEEP, self.keep()),
+        ]);
+        if !self.beside.is_empty() {
+            // The node has addresses in the other range too, but policies know it only by those of its Node.
+            let is_node = Field::SourceType.is(&LOCAL.to_ne_bytes());
+            let mut rules = vec![Rule::from([is_node, Step::Accept])];
+            rules.extend(self.if_pod(destination, KEEP));
+            table.chains.push(Chain::regular(FROM_BESIDE, rules));
+        }
+        let sets = self.families().flat_map(|is_ipv6| self.sets(is_ipv6));
+        table.sets.extend(sets);
+    }
+
+    /// The families of Berth's subnets; true = IPv6.
+    fn families(&self) -> impl Iterator<Item = bool> {
+        [false, true].into_iter().filter(|is_ipv6| {
+            let mut subnets = self.pods.subnets();
+            subnets.any(|subnet| subnet.addr().is_ipv6() == *is_ipv6)
+        })
+    }
+
+    fn if_pod(&self, side: fn(bool) -> Field, chain: &str) -> Vec<Rule> {
+        let mut rules = Vec::new();
+        for is_ipv6 in self.families() {
+            for is_pod in self.pods.matches(is_ipv6, side(is_ipv6)) {
+                rules.push(Rule::from([Step::family(is_ipv6), is_pod, goto(chain)]));
+            }
+        }
+        rules
+    }
+
+    fn if_beside(&self, side: fn(IpNet) -> Step, chain: &str) -> Vec<Rule> {
+        let rule = |cidr: &IpNet| {
+            let family = Step::family(cidr.addr().is_ipv6());
+            Rule::from([family, side(*cidr), goto(chain)])
+        };
+        self.beside.iter().map(rule).collect()
+    }
+
+    fn between_pods(&self) -> Vec<Rule> {
+        // `service_source` has removed kube-proxy's mark where masquerading is not needed.
+        let is_marked = Field::Mark.has_any(KUBE_PROXY_MARK);
+        let mut rules = vec![Rule::from([is_marked, Step::Accept])];
+        // Hairpins of host ports and of IPVS have no mark.
+        rules.extend(self.families().map(|is_ipv6| {
+            let key = vec![Field::OutputName, Field::Source { is_ipv6 }];
+            let is_hairpin = Step::lookup(key, HAIRPINS[usize::from(is_ipv6)]);
+            Rule::from([Step::family(is_ipv6), is_hairpin, Step::Accept])
+        }));
+        let ends = [Field::InputName, Field::OutputName].map(|link| link.is_named(POD_LINKS));
+        if self.has_unrecorded {
+            rules.push([&ends[..], &[Step::Accept]].concat().into());
+        }
+        // One end must be Berth's, because an earlier plugin's pods may be in the same subnet.
+        rules.extend(ends.map(|is_local| Rule::from([is_local, goto(KEEP)])));
+        rules
+    }
+
+    /// Answers from node ports and host ports must return by this node, so those calls are left alone. Every other Service address is
+    /// translated on the caller's node, which the answers pass anyway.
+    fn keep(&self) -> Vec<Rule> {
+        let rule = |is_ipv6| {
+            Rule::from([
+                Step::family(is_ipv6),
+                !Field::OriginalDestination { is_ipv6 }.is_in(NODE[usize::from(is_ipv6)]),
+                Step::RemoveMark(KUBE_PROXY_MARK),
+                Step::KeepSource { is_ipv6 },
+            ])
+        };
+        self.families().map(rule).collect()
+    }
+
+    fn sets(&self, is_ipv6: bool) -> [Set; 2] {
+        let is_meant = |address: &IpAddr| address.is_ipv6() == is_ipv6;
+        let node = self.node_addresses.iter().copied().filter(is_meant);
+        let mut hairpins = Vec::new();
+        for pod in self.local_pods {
+            if let Some(veth) = pod.veth() {
+                let key = |own| [link_key(&veth.node_name), octets(own)].concat();
+                hairpins.extend(pod.ips().filter(is_meant).map(key));
+            }
+        }
+        let set = |names: [&str; 2], key, keys: Vec<Vec<u8>>| Set {
+            name: names[usize::from(is_ipv6)].into(),
+            key,
+            kind: SetKind::Plain,
+            elements: Arc::new(keys.into_iter().map(Into::into).collect()),
+        };
+        [
+            set(NODE, Key::Address { is_ipv6 }, node.map(octets).collect()),
+            set(HAIRPINS, Key::LinkAndAddress { is_ipv6 }, hairpins),
+        ]
+    }
+}
+
+fn goto(chain: &str) -> Step {
+    Step::Goto(chain.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pods::netfilter;
+    use crate::tests::{assert_golden, nft, parse};
+
+    /// Promise: a node without pods has the golden file's rules beside another network, and none while Berth has no subnet.
+    #[test]
+    fn the_rules_are_golden() {
+        let table = |subnets: &[&str]| {
+            let mut table = Table::empty(netfilter::id());
+            let sources = PeerSources {
+                pods: PodRanges {
+                    exclusive: subnets.iter().copied().map(parse).collect(),
+                    ..PodRanges::default()
+                },
+                beside: &["10.244.0.0/16", "fd00:244::/32"].map(parse),
+                local_pods: &[],
+                has_unrecorded: false,
+                node_addresses: vec![parse("192.0.2.1")],
+            };
+            sources.add_to(&mut table);
+            table
+        };
+        assert_eq!(table(&[]).rule_count(), 0);
+        let both = table(&["10.88.0.0/16", "fd00:88::/64"]);
+        assert_golden("peer-source", &nft::table(&both));
+    }
+}
