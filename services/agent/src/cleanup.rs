@@ -149,6 +149,7 @@ impl Cleaner<'_> {
             ));
         }
         features::remove_all()?;
+        berth_datapath::ReversePathFilters::open(self.state_dir, &clock::boot_id()?).restore()?;
         files::remove_conflist(self.options)?;
         files::remove_plugin(self.options)?;
         // A later installation has nothing to recover.

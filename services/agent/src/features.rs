@@ -11,6 +11,8 @@ pub mod health;
 mod overlay;
 mod peers;
 pub mod policy;
+pub mod reverse_path;
+pub mod preflight;
 pub mod services;
 pub mod upkeep;
 
@@ -32,7 +34,8 @@ use crate::session::Session;
 use crate::watch::Streams;
 
 /// All features, in the order of their findings. The servers get only the first twenty findings.
-const FEATURES: [Feature; 13] = [
+const FEATURES: [Feature; 15] = [
+    Feature(preflight::reconcilers, NOTHING),
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
     Feature(upkeep::reconcilers, cleanup::remove_pods),
@@ -45,6 +48,8 @@ const FEATURES: [Feature; 13] = [
     Feature(announce::reconcilers, announce::remove),
     Feature(egress::reconcilers, berth_datapath::egress::remove),
     Feature(flows::reconcilers, berth_datapath::flows::remove),
+    // The filters' earlier values are in the state folder, so the clean-up restores them itself.
+    Feature(reverse_path::reconcilers, NOTHING),
     Feature(health::reconcilers, NOTHING),
     Feature(peers::reconcilers, NOTHING),
 ];
@@ -75,6 +80,8 @@ pub struct Parts {
     pub flows: Option<&'static flows::Flows>,
     /// The last problems of each reconciler, by its place in the list.
     pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,
+    /// The wait of an installer that would displace another plugin; none = it does not wait.
+    pub install_wait: watch::Sender<Option<preflight::Wait>>,
     pub state_dir: PathBuf,
     /// `--data-path auto`
     pub is_auto: bool,

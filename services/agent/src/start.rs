@@ -140,6 +140,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         })
         .await?;
     policy::restore(parts.policy).await;
+    features::reverse_path::begin(parts);
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let listener = socket::listen(&arguments.socket)
@@ -246,6 +247,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
         streams,
         flows,
         findings: Default::default(),
+        install_wait: Default::default(),
         state_dir: state_dir.clone(),
         is_auto: arguments.data_path == DataPath::Auto,
         probes_announced: arguments.probe_announced,

@@ -11,6 +11,7 @@ pub mod flows;
 pub mod overlay;
 pub mod own_source;
 pub mod policy;
+pub mod reverse_path;
 pub mod route_export;
 pub mod services;
 pub mod speakers;

@@ -30,6 +30,7 @@ pub use features::overlay::{Overlay, Path};
 pub use features::own_source::{OwnSources, SourceWatch};
 pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
+pub use features::reverse_path::ReversePathFilters;
 pub use features::{announce, echo, egress, firewall, flows, route_export, services, speakers};
 pub use host::Host;
 pub use host::monitor::Topic;
@@ -51,6 +52,7 @@ pub use model::settings::{OverlaySettings, PolicyMode, Settings};
 pub use node::{
     ClusterSubnets, Held, Node, PodLink, Shaping, pod_links, remove_terways_rules, terway_veths,
 };
+pub use pods::preflight::FirstPod;
 pub use pods::ranges::PodRanges;
 
 #[cfg(test)]

@@ -20,6 +20,7 @@ repeat! {
     calls_keep_the_names_of_their_time in crate::flows,
     every_path_works_under_nat in crate::kube_proxy,
     on_the_overlay in crate::migration,
+    pods_of_both_networks_keep_their_addresses in crate::other_network,
     pods_share_the_lan_with_its_hosts in crate::outside::routes,
     packets_leave_by_the_named_router in crate::outside::way_out,
     the_outside_sees_the_pod_whatever_masquerades in crate::outside::translation,

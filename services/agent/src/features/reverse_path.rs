@@ -1,0 +1,32 @@
+//! Keeps the reverse-path filter loose on the links of another plugin's network, also when that plugin makes them again.
+
+use berth_datapath::{ReversePathFilters, Topic};
+
+use super::Parts;
+use crate::runner::Reconciler;
+
+/// Notes the uplink's filter before the overlay loosens it. The reconciler tries again after a failure, and reports it.
+pub fn begin(parts: &Parts) {
+    drop(open(parts).reconcile(parts.host, &parts.cluster.settings));
+}
+
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let settings = &parts.cluster.settings;
+    let is_alone = settings.beside_cidrs.is_empty();
+    let mut filters = open(parts);
+    let reconciler = Reconciler::new("set rp_filter on the other network's links", move |round| {
+        filters.reconcile(parts.host, settings)?;
+        if is_alone {
+            round.interval = None;
+        }
+        Ok(())
+    });
+    if is_alone {
+        return vec![reconciler];
+    }
+    vec![reconciler.on_host(Topic::Routing)]
+}
+
+fn open(parts: &Parts) -> ReversePathFilters {
+    ReversePathFilters::open(&parts.state_dir, &parts.session.identity.boot_id)
+}
