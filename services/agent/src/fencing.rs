@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path, Problem};
+use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path, Problem, Settings};
 use berth_proto::v1::{BlockOrder, FenceReport, TunnelledNetwork};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -53,7 +53,7 @@ impl Fencing {
     /// Looks every second and after each change of a link, and renews the session when there is news.
     pub async fn run(&'static self, session: &'static Session) {
         let mut changed = self.kernel.links.changed();
-        while self.is_vxlan_only() {
+        while is_vxlan_only(&self.cluster.settings) {
             if spawn_blocking(|| self.look()).await.unwrap_or(false) {
                 session.renew_soon();
             }
@@ -89,14 +89,6 @@ impl Fencing {
         let has_news = blocked.iter().any(|one| !before.contains(one));
         self.state.lock().blocked = blocked;
         has_news
-    }
-
-    fn is_vxlan_only(&self) -> bool {
-        self.cluster
-            .settings
-            .overlay
-            .as_ref()
-            .is_some_and(|overlay| !overlay.direct_routes)
     }
 
     /// One round. Returns whether the servers should hear of it now.
@@ -154,7 +146,7 @@ impl Fencing {
 
     /// The networks and subnets whose pods all show their addresses only inside VXLAN, by the settings that this node has.
     fn tunnelled(&self) -> Vec<TunnelledNetwork> {
-        if !self.is_vxlan_only() {
+        if !is_vxlan_only(&self.cluster.settings) {
             return Vec::new();
         }
         let mut hidden = self.kernel.links.summary().masqueraded;
@@ -196,6 +188,12 @@ impl Fencing {
     }
 }
 
+/// Direct routes and another plugin's network carry pods' addresses past the tunnel's filter, so such a node vouches for no fence.
+fn is_vxlan_only(settings: &Settings) -> bool {
+    let overlay = settings.overlay.as_ref();
+    settings.beside_cidrs.is_empty() && overlay.is_some_and(|overlay| !overlay.direct_routes)
+}
+
 /// A peer that only loses large packets is no suspect. ARP replies all look alike, so the health check would take the reply to a
 /// suspect's small probe for the reply to its own large one.
 fn unreachable_peer(problem: Problem) -> Option<String> {
@@ -211,7 +209,21 @@ fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Problem, unreachable_peer};
+    use clap::Parser;
+
+    use super::{Problem, is_vxlan_only, unreachable_peer};
+    use crate::arguments::Arguments;
+
+    /// Promise: a node beside another network takes no part in fencing `overlay`. Control: with an empty list it does.
+    #[test]
+    fn another_network_is_not_fenced() {
+        let takes_part = |cidrs| {
+            let line = ["agent", "--overlay=vxlan", "--beside-cidrs", cidrs];
+            is_vxlan_only(&Arguments::parse_from(line).settings())
+        };
+        assert!(!takes_part("10.244.0.0/16, FD00:244::/56,"));
+        assert!(takes_part(""));
+    }
 
     /// Promise: no probe of a suspect hides a wrong MTU. Control: a silent peer is a suspect.
     #[test]

@@ -1,6 +1,6 @@
 //! Tells people why an address does not move, and whether it would leave a dead node. The checks are those of the verdict.
 
-use super::overlay::{USE_TAINT, check_vswitch, use_lease};
+use super::overlay::{USE_TAINT, use_lease};
 use super::witnesses::{Blocker, Cause};
 use super::{Judge, Obstacle, Verdict};
 use berth_domain::Ledger;
@@ -201,7 +201,7 @@ impl<'a> Judge<'a> {
                 node.id
             }
             None => {
-                check_vswitch(vswitch)?;
+                self.check_network(&claim.name.cluster, vswitch)?;
                 witnesses
                     .confirming
                     .first()

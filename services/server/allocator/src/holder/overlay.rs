@@ -4,6 +4,7 @@
 
 use super::witnesses::tunnel_address;
 use super::{Case, Judge, Obstacle, Pod, Proof, Verdict, has_uid};
+use berth_domain::id::ClusterName;
 use berth_domain::row::{Allocation, Node, VSwitch};
 use berthd_replica::planted::{self, Planted};
 
@@ -81,6 +82,21 @@ impl Judge<'_> {
         Ok(Verdict::Gone(Proof::at_once(reason, Some(version))))
     }
 
+    /// The conditions that hold for every holder of the vSwitch's addresses.
+    pub(super) fn check_network(
+        &self,
+        cluster: &ClusterName,
+        vswitch: &VSwitch,
+    ) -> Result<(), Obstacle> {
+        if self.facts.has_other_network(cluster) {
+            return Err(Obstacle::new(
+                "Berth runs beside another pod network (network.beside), whose paths fencing overlay does not cover",
+                format!("{}; or, {USE_TAINT}", use_lease(vswitch)),
+            ));
+        }
+        check_vswitch(vswitch)
+    }
+
     /// The node's own report counts too, because a cut-off node keeps the settings that it last heard.
     pub(super) fn check_address(
         &self,
@@ -88,7 +104,7 @@ impl Judge<'_> {
         node: &Node,
         vswitch: &VSwitch,
     ) -> Result<(), Obstacle> {
-        check_vswitch(vswitch)?;
+        self.check_network(&row.pod.cluster, vswitch)?;
         if self.is_virtual_machine(row) {
             Err(Obstacle::new("it belongs to a virtual machine", USE_TAINT))
         } else if !node.fences.is_tunnelled(row) {
@@ -99,7 +115,7 @@ impl Judge<'_> {
             Err(Obstacle::new(
                 cause,
                 format!(
-                    "use the mode overlay with masquerading, or {}",
+                    "use the mode overlay with masquerading and without another network beside it (--beside-cidrs), or {}",
                     use_lease(vswitch)
                 ),
             ))
@@ -111,7 +127,7 @@ impl Judge<'_> {
 
 pub(super) const USE_TAINT: &str = "when a node has died, switch it off and give it the taint node.kubernetes.io/out-of-service, or delete its Node";
 
-pub(super) fn check_vswitch(vswitch: &VSwitch) -> Result<(), Obstacle> {
+fn check_vswitch(vswitch: &VSwitch) -> Result<(), Obstacle> {
     let fault = if vswitch.outside.is_announced() {
         "is announced"
     } else if vswitch.outside.masquerade == Some(false) {

@@ -13,6 +13,7 @@ use berth_domain::id::*;
 use berth_domain::row::{Announce, NodeEndpoint, Outside, Policy, TunnelledNetwork};
 use berth_domain::version::OWNERS;
 use berth_proto::v1::facts_report::Report;
+use berth_proto::v1::{BesideFact, ClusterNetworkFact, WorkloadFact};
 use berth_proto::v1::{FactsBegin, FactsReport, FactsSynced, NodeFact, PodAddresses, PodFact};
 use berthd_replica::samples::{add, create_vswitch, ip, proposal, register_node};
 
@@ -20,6 +21,7 @@ use berthd_replica::samples::{add, create_vswitch, ip, proposal, register_node};
 struct Scene {
     outside: Outside,
     is_tunnelled: bool,
+    beside_cidrs: Vec<String>,
     pod: PodFact,
     nodes: Vec<NodeFact>,
     /// Each agent's renewal; none = it is silent.
@@ -51,6 +53,21 @@ fn register_machine(name: &str, warm_target: u32) -> Command {
     command
 }
 
+fn network(cidrs: Vec<String>) -> Report {
+    let beside = BesideFact {
+        cidrs,
+        ..BesideFact::default()
+    };
+    Report::Workload(WorkloadFact {
+        name: "ClusterNetwork/".into(),
+        network: Some(ClusterNetworkFact {
+            beside: Some(beside),
+            ..ClusterNetworkFact::default()
+        }),
+        ..WorkloadFact::default()
+    })
+}
+
 impl Scene {
     fn new() -> Self {
         let report = FenceReport {
@@ -61,6 +78,7 @@ impl Scene {
         Self {
             outside: Outside::default(),
             is_tunnelled: true,
+            beside_cidrs: Vec::new(),
             pod: PodFact {
                 namespace: "web".into(),
                 name: "c1".into(),
@@ -215,6 +233,7 @@ impl Scene {
             .nodes
             .into_iter()
             .map(Report::Node)
+            .chain([network(self.beside_cidrs)])
             .chain([Report::Pod(self.pod), Report::Synced(FactsSynced {})]);
         for (version, report) in (1..).zip(reports.map(Some)) {
             source

@@ -166,7 +166,7 @@ impl Blocker<'_> {
             ),
             Cause::CannotDrop => Obstacle::new(
                 format!("node {name} does not use VXLAN only, or has not loaded its routes yet"),
-                "run its agent with `--overlay vxlan`, or see the agent's log",
+                "run its agent with `--overlay vxlan` and without `--beside-cidrs`, or see the agent's log",
             ),
             Cause::NoAgent => Obstacle::new(
                 format!(

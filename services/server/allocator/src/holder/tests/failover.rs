@@ -150,13 +150,18 @@ fn the_forecast_agrees_with_the_verdict() {
             scene.nodes[at].out_of_service = true;
         }
     }
-    let cases: [(Change, &str, &str); 10] = [
+    let cases: [(Change, &str, &str); 11] = [
         (|_| {}, "other nodes drop", ""),
         (|scene| scene.kill(1), "other nodes drop", ""),
         (retire_two, "other nodes drop", ""),
         (|scene| scene.fencing = Fencing::Lease, "has expired", ""),
         (|scene| scene.fencing = Fencing::Manual, "to overlay", ""),
         (|scene| scene.is_tunnelled = false, "mode overlay", ""),
+        (
+            |scene| scene.beside_cidrs.push("10.244.0.0/16".into()),
+            "beside another pod network",
+            "",
+        ),
         (stop_agent, "start its agent", "n3"),
         (|scene| scene.freeze(3), "reboot n3", "n3"),
         (
