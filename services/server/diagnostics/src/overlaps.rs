@@ -1,4 +1,4 @@
-//! Compares a vSwitch with what its cluster uses already: the Services, the nodes, their networks and the API server. Pure.
+//! Compares a vSwitch with what its cluster uses already: the Services, the nodes, their networks, another pod network and the API server. Pure.
 
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, parse};
@@ -22,6 +22,8 @@ pub struct Overlap {
 pub struct Surroundings {
     shares_link: bool,
     services: Vec<IpNet>,
+    /// The ranges that another plugin hands out.
+    beside: Vec<IpNet>,
     lans: BTreeSet<IpNet>,
     /// A node's name, or none for an API server that is no node.
     hosts: BTreeMap<IpAddr, Option<String>>,
@@ -53,6 +55,11 @@ impl Surroundings {
         Self {
             shares_link: fact.shares_link,
             services: parsed(&fact.service_cidrs),
+            beside: fact
+                .beside
+                .iter()
+                .flat_map(|beside| parsed(&beside.cidrs))
+                .collect(),
             lans: network
                 .nodes
                 .keys()
@@ -92,6 +99,13 @@ impl Surroundings {
                     *services,
                     format!("overlaps the Service CIDR {services}"),
                     "",
+                );
+            }
+            for other in self.beside.iter().filter(overlaps) {
+                add(
+                    *other,
+                    format!("overlaps the other pod network's range {other}"),
+                    ", or set the Helm value network.beside.cidrs=none once that network is gone",
                 );
             }
             let mut is_in_lan = false;

@@ -89,8 +89,11 @@ async fn an_overlap_is_refused() {
     let folder = directory();
     let berthd = Berthd::dev(folder.path(), &[]);
     let client = client(&[&berthd]);
-    let _source = report(&berthd, 1, overlay()).await;
+    let mut network = overlay();
+    network.beside.get_or_insert_default().cidrs = vec!["10.244.0.0/16".into()];
+    let _source = report(&berthd, 1, network).await;
     for (cidr, words) in [
+        ("10.244.128.0/17", "network.beside"),
         ("198.51.0.0/16", "overlaps the nodes' network"),
         ("198.51.100.128/25", "lies in the nodes' network"),
         ("2001:db8::1:0/112", "lies in the nodes' network"),
