@@ -4,6 +4,7 @@
 pub mod bridged;
 pub mod monitor;
 pub mod networks;
+pub mod other_plugin;
 pub mod pace;
 pub mod rules;
 pub mod uplink;

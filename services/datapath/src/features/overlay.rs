@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use rustix::io::Errno;
 
+use crate::host::other_plugin::OtherPlugin;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
@@ -161,7 +162,14 @@ impl Overlay {
         let may_have_ipv6 = !is_current || subnets.iter().any(|subnet| subnet.addr().is_ipv6());
         let device = self.device(&uplink, uplink.device_mtu(may_have_ipv6))?;
         let early_priorities = plan::early_priorities(&self.host.routing_rules()?);
+        let has_unused = subnets.iter().any(|subnet| plan::is_unused(state, *subnet));
+        let other_plugin = if has_unused && OtherPlugin::has_links(self.host)? {
+            OtherPlugin::read(self.host, &subnets)?
+        } else {
+            OtherPlugin::default()
+        };
         let mut underlay = Underlay {
+            other_plugin,
             networks: NodeNetworks::clone(&*self.host.networks()?),
             uplink,
             device,

@@ -7,6 +7,7 @@ use ipnet::IpNet;
 
 use super::transit::Transit;
 use crate::host::networks::LinkKind;
+use crate::host::other_plugin::OtherPlugin;
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::{Item, Link, Selector, set};
 use crate::model::cluster::{ClusterState, Location, NodeId, Peer};
@@ -52,6 +53,8 @@ pub type Hops = [Option<Hop>; 2];
 pub struct Underlay {
     pub uplink: Uplink,
     pub networks: NodeNetworks,
+    /// The other plugin is looked for only while a subnet has no pods.
+    pub other_plugin: OtherPlugin,
     /// None = the kernel cannot make it.
     pub device: Option<Link>,
     /// See [`early_priorities`].
@@ -99,8 +102,13 @@ pub fn mac(node: IpAddr) -> Mac {
 }
 
 /// The subnets that the overlay carries. One that has the node's own address is a mistake, unless its settings show that it is meant.
-fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<IpNet> {
+fn subnets(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Vec<IpNet> {
+    let uplink = &underlay.uplink;
     let mut subnets = ranges::overlay_subnets(state, settings);
+    // The rules and the routes to warm addresses would divert the other plugin's packets.
+    subnets.retain(|subnet| {
+        !is_unused(state, *subnet) || underlay.other_plugin.overlap(*subnet).is_none()
+    });
     subnets.retain(|subnet| {
         state.outside.contains_key(subnet)
             || !uplink.addresses.iter().any(|own| subnet.contains(own))
@@ -108,9 +116,14 @@ fn subnets(state: &ClusterState, settings: &Settings, uplink: &Uplink) -> Vec<Ip
     subnets
 }
 
+/// Whether Berth has no pod in the subnet, on any node.
+pub fn is_unused(state: &ClusterState, subnet: IpNet) -> bool {
+    state.subnets.get(&subnet).is_none_or(Vec::is_empty)
+}
+
 impl Plan {
     pub fn new(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Self {
-        let subnets = subnets(state, settings, &underlay.uplink);
+        let subnets = subnets(state, settings, underlay);
         let ranges = PodRanges::of(&subnets, state, settings, &underlay.networks);
         let mut plan = Self {
             transit: Transit::new(state, &ranges, underlay),
@@ -282,8 +295,10 @@ impl Plan {
                 .copied()
                 .find(|ip| ip.is_ipv6() == is_ipv6);
             let near = inner.filter(|ip| may_be_direct && underlay.uplink.is_on_link(*ip));
+            // Probes need a way to the peer before the overlay has its first subnet.
+            let is_for_probes = self.subnets.is_empty() && is_ipv6 == own.is_ipv6();
             match near {
-                _ if !self.has_family(is_ipv6) => None,
+                _ if !self.has_family(is_ipv6) && !is_for_probes => None,
                 Some(gateway) => Some(Hop {
                     path: Path::Direct,
                     link: underlay.uplink.link.index,

@@ -60,6 +60,7 @@ fn underlay() -> Underlay {
             routers: vec![ip("192.0.2.254")],
         },
         early_priorities: [None; 2],
+        other_plugin: OtherPlugin::default(),
         uplink: Uplink {
             link: link(2, "eth0"),
             addresses: vec![ip("192.0.2.1"), ip("2001:db8::1")],

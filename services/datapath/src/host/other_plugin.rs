@@ -1,0 +1,137 @@
+//! Finds the addresses that another network plugin hands out, by its devices and routes on the node.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use crate::kernel::{Kernel, Link, MAIN};
+use crate::model::settings::overlap;
+use crate::{Error, Host};
+
+/// The beginnings of the names that Flannel, Calico, Cilium and the plugin `bridge` give their links.
+const LINKS: [&str; 7] = [
+    "flannel",
+    "cni0",
+    "cali",
+    "vxlan.calico",
+    "vxlan-v6.calico",
+    "tunl0",
+    "cilium_host",
+];
+/// Flannel's daemon writes its whole range there, also the part that no node has yet.
+const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
+const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
+/// The usual prefix lengths of a cluster's range, for IPv4 and for IPv6.
+const USUAL_LENGTHS: [u8; 2] = [16, 48];
+/// A shorter prefix is a default route or a half of one.
+const LENGTH_MIN: u8 = 8;
+
+/// The other plugin's ranges, each with the place where it shows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct OtherPlugin(BTreeMap<IpNet, String>);
+
+impl OtherPlugin {
+    /// A cheap look, which spares most nodes the reading of their routes.
+    pub fn has_links(host: &Host) -> Result<bool, Error> {
+        Ok(host.links()?.iter().any(is_plugins))
+    }
+
+    /// Calico's blackholes and routes without a tunnel look like any other program's, so they count only inside Berth's `subnets`.
+    pub fn read(host: &Host, subnets: &[IpNet]) -> Result<Self, Error> {
+        let links = host.links()?;
+        let theirs = links.iter().filter(|link| is_plugins(link));
+        let theirs = BTreeMap::from_iter(theirs.map(|link| (link.index, link)));
+        let on_link = |index: u32, range: IpNet| {
+            let link = theirs.get(&index)?;
+            // A bridge with exactly the subnet is host-local's, whose pods Berth takes over.
+            let is_inherited = link.is_bridge && subnets.contains(&range);
+            (!is_inherited).then(|| format!("on {}", link.name))
+        };
+        let mut found = Self::default();
+        for (index, address) in host.addresses()?.iter() {
+            found.add(address.trunc(), on_link(*index, address.trunc()));
+        }
+        let mut kernel = Kernel::open()?;
+        for is_ipv6 in [false, true] {
+            kernel.visit_foreign_routes(MAIN, is_ipv6, |route| {
+                let to = route.to;
+                let is_block = (route.links.is_empty() || route.gateway.is_some())
+                    && to.prefix_len() < to.max_prefix_len()
+                    && subnets
+                        .iter()
+                        .any(|subnet| *subnet != to && subnet.contains(&to));
+                let place = route.links.iter().find_map(|index| on_link(*index, to));
+                found.add(
+                    to,
+                    place.or_else(|| is_block.then(|| "in the node's routes".into())),
+                );
+            })?;
+        }
+        found.add_flannels(&std::fs::read_to_string(FLANNEL_FILE).unwrap_or_default());
+        Ok(found)
+    }
+
+    fn add(&mut self, range: IpNet, place: Option<String>) {
+        let is_link_local = matches!(range.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local());
+        if let Some(place) = place.filter(|_| !is_link_local && range.prefix_len() >= LENGTH_MIN) {
+            self.0.insert(range, place);
+        }
+    }
+
+    /// The file outlives Flannel, so a range counts only while the kernel has a part of it.
+    fn add_flannels(&mut self, file: &str) {
+        for (key, value) in file.lines().filter_map(|line| line.split_once('=')) {
+            if FLANNEL_KEYS.contains(&key)
+                && let Ok(range) = value.parse::<IpNet>()
+                && self.overlap(range).is_some()
+            {
+                self.0.retain(|part, _| !range.contains(part));
+                self.0.insert(range, format!("in {FLANNEL_FILE}"));
+            }
+        }
+    }
+
+    /// Names a range that overlaps the subnet: "10.244.1.0/24 on cni0".
+    pub fn overlap(&self, subnet: IpNet) -> Option<String> {
+        let (range, place) = self.0.iter().find(|(range, _)| overlap(**range, subnet))?;
+        Some(format!("{range} {place}"))
+    }
+
+    /// Estimates the plugin's whole ranges, because the kernel shows only the nodes' blocks.
+    pub fn cidrs(&self) -> Vec<IpNet> {
+        let whole = self.0.iter().map(|(range, place)| {
+            if place.ends_with(FLANNEL_FILE) {
+                return *range;
+            }
+            let usual = USUAL_LENGTHS[usize::from(range.addr().is_ipv6())];
+            IpNet::new_assert(range.addr(), range.prefix_len().min(usual)).trunc()
+        });
+        IpNet::aggregate(&whole.collect())
+    }
+}
+
+fn is_plugins(link: &Link) -> bool {
+    link.is_up && LINKS.iter().any(|name| link.name.starts_with(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: Flannel's whole range counts while the node has a part of it. A removed Flannel's file alone does not (the control).
+    #[test]
+    fn flannels_file_needs_a_witness() {
+        let net = |text: &str| text.parse::<IpNet>().expect("a network");
+        let file = "FLANNEL_NETWORK=10.244.0.0/17\nFLANNEL_SUBNET=10.244.1.1/24\n";
+        let mut other = OtherPlugin::default();
+        other.add_flannels(file);
+        assert_eq!(other.overlap(net("10.244.64.0/18")), None);
+        other.add(net("10.244.1.0/24"), Some("on cni0".into()));
+        other.add(net("fe80::/64"), Some("on cni0".into()));
+        assert_eq!(other.cidrs(), [net("10.244.0.0/16")]);
+        other.add_flannels(file);
+        assert!(other.overlap(net("10.244.64.0/18")).is_some());
+        assert_eq!(other.cidrs(), [net("10.244.0.0/17")]);
+    }
+}
