@@ -239,7 +239,9 @@ impl Allocator for Service {
         let rpc = self.span("/berth.v1.Allocator/Status", &request);
         let span = rpc.in_scope(|| info_span!("status"));
         let (call, request) = self.call(request, &span, |_| DEADLINE_MS.0);
-        let outcome = status::run(call, request).instrument(span).await;
+        let outcome = status::run(call, self.parts, request)
+            .instrument(span)
+            .await;
         trace::ended(&rpc, answer(outcome))
     }
 }

@@ -1,14 +1,18 @@
 //! STATUS: whether an ADD would be served now (CNI spec 1.1). Without a leader that is so while the agent has warm addresses.
+//! An installer that would displace another plugin gets the stricter answer of [`preflight`].
 
 use berth_proto::v1::{Refusal, StatusRequest, StatusResponse};
+use tokio::task::spawn_blocking;
 
 use super::allocate;
 use super::call::Call;
+use crate::features::{Parts, preflight};
 use crate::refusal::of_error;
 use crate::session::state::Right;
 
 pub(super) async fn run(
     call: Call,
+    parts: &'static Parts,
     mut request: StatusRequest,
 ) -> Result<StatusResponse, Box<Refusal>> {
     let is_opening = call.session.state.borrow().trouble().is_none();
@@ -17,7 +21,7 @@ pub(super) async fn run(
         call.session.epoch_by(call.deadline).await;
     }
     let warm = call.session.warm_pool.len();
-    if call.session.is_alone() && warm > 0 {
+    if call.session.is_alone() && warm > 0 && request.displacement.is_none() {
         return Ok(StatusResponse {
             ready: true,
             reason: format!(
@@ -33,5 +37,15 @@ pub(super) async fn run(
         });
     }
     request.node.clone_from(&call.session.identity.node);
-    call.client.status(request).await.map_err(of_error)
+    let plan = request.displacement.clone();
+    let mut status = call.client.status(request).await.map_err(of_error)?;
+    if let (Some(plan), Some(checks)) = (plan, status.preflight.take()) {
+        let found = spawn_blocking(move || preflight::obstacle(parts, &plan, &checks)).await;
+        if let Some(reason) = found.unwrap_or_else(|error| Some(error.to_string())) {
+            status.ready = false;
+            status.exhausted = false;
+            status.reason = reason;
+        }
+    }
+    Ok(status)
 }

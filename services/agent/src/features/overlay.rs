@@ -25,7 +25,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     ]
 }
 
-fn problems(cluster: &Cluster) -> Vec<Problem> {
+pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
     let routes = cluster.routes();
     let failure = routes
         .error

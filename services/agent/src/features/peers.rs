@@ -4,10 +4,12 @@ mod diagnose;
 mod probes;
 mod unrouted;
 
-use berth_datapath::{Problem, Uplink};
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_datapath::{Overlay, Problem, Uplink};
 
 use super::Parts;
-use crate::cluster::{Report, mirror};
+use crate::cluster::{Cluster, Report, mirror};
 use crate::runner::{Cause, Reconciler};
 use diagnose::Facts;
 use probes::Probes;
@@ -41,6 +43,43 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         Ok(())
     });
     vec![peers.on(Cause::Cluster, cluster.check_now.subscribe())]
+}
+
+/// Probes these nodes at once, whether or not they have pods, and names the first that a pod with this MTU would not reach. Blocks.
+pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result<(), String> {
+    let uplink = Uplink::find(&cluster.settings).map_err(|error| error.to_string())?;
+    let facts = {
+        let routes = cluster.routes();
+        let mirror = cluster.mirror();
+        let known = mirror
+            .state
+            .nodes
+            .iter()
+            .filter(|(_, peer)| names.contains(&peer.name) && !peer.addresses.is_empty());
+        let peers = BTreeMap::from_iter(known.map(|(node, peer)| (*node, peer.clone())));
+        let is_planned = routes
+            .overlay
+            .iter()
+            .all(|overlay| overlay.subnets().is_some());
+        if !is_planned || peers.len() < names.len() {
+            return Err(
+                "berth-agent has not received the list of nodes yet; see its log if this lasts"
+                    .into(),
+            );
+        }
+        Facts::of_peers(
+            peers,
+            &cluster.settings,
+            &uplink,
+            routes.overlay.as_ref().map(Overlay::paths),
+        )
+    };
+    let probes = Probes::of_all(&facts.targets(), mtu);
+    let problems = facts.problems(&probes, &BTreeSet::new());
+    problems
+        .into_iter()
+        .next()
+        .map_or(Ok(()), |problem| Err(problem.message))
 }
 
 fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Report) -> Vec<Problem> {

@@ -61,11 +61,16 @@ pub fn check_overlay(request: &Request, settings: &Settings) -> Result<(), Error
         refuse(format!(
             "the overlay is not enabled for network {name:?}; start all agents with --overlay-network {name}"
         ))
-    } else if request.uplink != settings.uplink {
-        refuse("the uplink in the CNI configuration differs from the agent's --uplink, which the overlay uses; set both to the same interface".into())
     } else {
-        Ok(())
+        check_overlay_uplink(request.uplink.as_deref(), settings)
     }
+}
+
+pub fn check_overlay_uplink(name: Option<&str>, settings: &Settings) -> Result<(), Error> {
+    if name == settings.uplink.as_deref() {
+        return Ok(());
+    }
+    Err(Error::Config("the uplink in the CNI configuration differs from the agent's --uplink, which the overlay uses; set both to the same interface".into()))
 }
 
 pub fn accept(
@@ -74,8 +79,9 @@ pub fn accept(
     pod: &Namespace,
 ) -> Result<Attachment, Error> {
     let moves = eni.filter(|_| matches!(request.mode, Mode::Exclusive(_)));
+    let has_ipv6 = request.ips().any(|address| address.is_ipv6());
     Ok(Attachment {
-        mtu: mtu(&request, largest_mtu(&request, &uplink, eni))?,
+        mtu: mtu(request.mtu, has_ipv6, largest_mtu(&request, &uplink, eni))?,
         netns_inode: pod.inode,
         node_addresses: uplink.addresses,
         before: moves.map(|eni| LinkState {
@@ -102,15 +108,19 @@ fn largest_mtu<'a>(request: &Request, uplink: &'a Uplink, eni: Option<&'a Link>)
     }
 }
 
-fn mtu(request: &Request, (link, largest): (&str, u32)) -> Result<u32, Error> {
-    let mtu = request.mtu.unwrap_or(largest);
+pub fn mtu(
+    wanted: Option<u32>,
+    has_ipv6: bool,
+    (link, largest): (&str, u32),
+) -> Result<u32, Error> {
+    let mtu = wanted.unwrap_or(largest);
     if mtu > largest {
         return Err(Error::Config(format!(
             "the configured mtu is {mtu}, but {link} supports at most {largest}; lower or remove mtu in the CNI configuration (Helm value \
              network.mtu)"
         )));
     }
-    if mtu < IPV6_MTU_MIN && request.ips().any(|address| address.is_ipv6()) {
+    if mtu < IPV6_MTU_MIN && has_ipv6 {
         let remedy = if largest < IPV6_MTU_MIN {
             "raise the MTU of the node's uplink, or give pods a subnet without IPv6"
         } else {
@@ -131,6 +141,12 @@ pub fn check_subnets(
     may_share: bool,
 ) -> Result<(), Error> {
     let networks = kernel.addresses()?;
+    let placement = Placement {
+        mode: request.mode,
+        uplink,
+        is_uplink_named: request.uplink.is_some(),
+        may_share,
+    };
     for address in &request.addresses {
         let (ip, subnet) = (address.address.addr(), address.address.trunc());
         if networks.iter().any(|(_, own)| own.addr() == ip) {
@@ -149,9 +165,30 @@ pub fn check_subnets(
                 route.to
             )));
         }
-        let mut is_meant = |link: u32, own: IpNet| match request.mode {
-            _ if may_share && own.contains(&subnet) => true,
-            Mode::Routed => request.uplink.is_some() && link == uplink.index,
+        placement.check(kernel, &networks, subnet)?;
+    }
+    Ok(())
+}
+
+/// A pod's way into the network, which decides the node's networks that its subnet may overlap.
+pub struct Placement<'a> {
+    pub mode: Mode,
+    pub uplink: &'a Link,
+    pub is_uplink_named: bool,
+    pub may_share: bool,
+}
+
+impl Placement<'_> {
+    pub fn check(
+        &self,
+        kernel: &mut Kernel,
+        networks: &[(u32, IpNet)],
+        subnet: IpNet,
+    ) -> Result<(), Error> {
+        let uplink = self.uplink;
+        let mut is_meant = |link: u32, own: IpNet| match self.mode {
+            _ if self.may_share && own.contains(&subnet) => true,
+            Mode::Routed => self.is_uplink_named && link == uplink.index,
             // The bridge of the node's earlier plugin, during a move to the overlay.
             Mode::Overlay => {
                 let found = kernel.link_at(link).ok().flatten();
@@ -167,7 +204,7 @@ pub fn check_subnets(
             .find(|(link, own)| overlap(*own, subnet) && !is_meant(*link, *own))
         {
             let link = kernel.link_at(*link)?.unwrap_or_default().name;
-            let or = match request.mode {
+            let or = match self.mode {
                 Mode::Routed => {
                     format!(
                         ", or set \"uplink\": {link:?} in the CNI configuration if pods should share that network"
@@ -184,8 +221,8 @@ pub fn check_subnets(
                 own.trunc()
             )));
         }
+        Ok(())
     }
-    Ok(())
 }
 
 /// A single address is no network.

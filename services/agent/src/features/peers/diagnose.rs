@@ -48,6 +48,22 @@ impl<'a> Facts<'a> {
         }
     }
 
+    /// The facts about exactly these peers.
+    pub fn of_peers(
+        peers: BTreeMap<NodeId, Peer>,
+        settings: &'a Settings,
+        uplink: &'a Uplink,
+        paths: Option<BTreeMap<NodeId, Path>>,
+    ) -> Self {
+        Self {
+            settings,
+            uplink,
+            peers,
+            holders: BTreeMap::new(),
+            paths,
+        }
+    }
+
     fn path(&self, node: NodeId) -> Option<Path> {
         let paths = self.paths.as_ref();
         paths.map_or(Some(Path::Direct), |paths| paths.get(&node).copied())
@@ -194,7 +210,7 @@ impl<'a> Facts<'a> {
                 Problem::PEER_UNREACHABLE,
                 format!(
                     "node {name} ({address}) does not answer through the VXLAN tunnel. Allow UDP port {port} between the nodes in both \
-                     directions, in their firewalls and security groups"
+                     directions, in their firewalls and security groups, or choose an open port (Helm value network.vxlanPort)"
                 ),
             ),
             (Outcome::Silent, Path::Direct) => (

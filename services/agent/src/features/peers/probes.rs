@@ -41,8 +41,24 @@ impl Probes {
     /// One round. `mtu`: the largest that a pod has. Blocks for a second at most.
     pub fn run(&mut self, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
         self.outcomes.retain(|node, _| targets.contains_key(node));
+        let chosen = self.choose(targets);
+        self.probe(chosen, targets, mtu);
+    }
+
+    /// Probes every target, and takes the first outcome for certain. A target that cannot be asked counts as silent.
+    pub fn of_all(targets: &BTreeMap<NodeId, Target>, mtu: u32) -> Self {
+        let mut probes = Self::default();
+        probes.probe(targets.keys().copied().collect(), targets, Some(mtu));
+        for node in targets.keys() {
+            let outcome = probes.last(*node).unwrap_or(Outcome::Silent);
+            probes.outcomes.insert(*node, (outcome, true));
+        }
+        probes
+    }
+
+    fn probe(&mut self, chosen: Vec<NodeId>, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
         let mut by_link: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
-        for node in self.choose(targets) {
+        for node in chosen {
             let target = &targets[&node];
             by_link
                 .entry((&target.interface, target.source))

@@ -11,6 +11,7 @@ use berth_domain::id::{AttachmentKey, NodeName, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, VSwitch};
 use berth_proto::v1::*;
+use berthd_diagnostics::preflight;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Release;
@@ -138,9 +139,17 @@ pub(super) async fn status(
     let vswitch = optional_name("vswitch", &request.vswitch, VSwitchName::new)?;
     own_node(caller, &node)?;
     let zone = zone_of(backend, &node).await?;
+    let displaces = request.displacement.is_some();
+    let ready = request
+        .displacement
+        .and_then(|_| preflight::ready_nodes(backend.reads.facts(), &node));
     backend
         .reads
         .read(move |ledger| {
+            let preflight = zone.as_ref().ok().filter(|_| displaces).and_then(|zone| {
+                let vswitches = usable(ledger, zone, vswitch.as_ref());
+                preflight::checks(ledger, &node, &vswitches, ready.as_ref())
+            });
             let obstacle = match zone {
                 Ok(zone) => obstacle(ledger, &node, &zone, vswitch.as_ref()),
                 Err(obstacle) => Some(obstacle),
@@ -155,6 +164,7 @@ pub(super) async fn status(
                 ready: reason.is_empty(),
                 reason,
                 exhausted,
+                preflight,
             }
         })
         .await
@@ -186,6 +196,23 @@ enum Obstacle {
     Exhausted(String),
 }
 
+/// The vSwitches that an ADD in this zone chooses from.
+fn usable<'a>(
+    ledger: &'a Ledger,
+    zone: &Zone,
+    vswitch: Option<&VSwitchName>,
+) -> Vec<&'a Arc<VSwitch>> {
+    match vswitch {
+        Some(name) => ledger.vswitch_named(name).into_iter().collect(),
+        None => ledger
+            .vswitches()
+            .filter(|vswitch| {
+                vswitch.zone == *zone || zone.as_str().is_empty() && !vswitch.zone.is_load_test()
+            })
+            .collect(),
+    }
+}
+
 /// None = an ADD would be served.
 fn obstacle(
     ledger: &Ledger,
@@ -194,15 +221,7 @@ fn obstacle(
     vswitch: Option<&VSwitchName>,
 ) -> Option<Obstacle> {
     let missing = |reason| Some(Obstacle::Missing(reason));
-    let usable: Vec<&Arc<VSwitch>> = match vswitch {
-        Some(name) => ledger.vswitch_named(name).into_iter().collect(),
-        None => ledger
-            .vswitches()
-            .filter(|vswitch| {
-                vswitch.zone == *zone || zone.as_str().is_empty() && !vswitch.zone.is_load_test()
-            })
-            .collect(),
-    };
+    let usable = usable(ledger, zone, vswitch);
     match (usable.is_empty(), vswitch) {
         (true, Some(name)) => return missing(format!("vSwitch {name} does not exist")),
         (true, None) => {

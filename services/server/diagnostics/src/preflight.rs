@@ -1,0 +1,73 @@
+//! Lists the subnets and peers that a node must check before Berth displaces its other plugin.
+
+use berth_domain::Ledger;
+use berth_domain::address::NetworkKind;
+use berth_domain::id::NodeName;
+use berth_domain::row::{Node, VSwitch};
+use berth_proto::v1::Preflight;
+use berthd_facts::Facts;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// One round of probes covers so many. Each node takes those after its own name, so that every node is somebody's peer.
+const PEERS_MAX: usize = 64;
+
+/// The Ready Nodes of the node's Kubernetes cluster that can run an agent; none = no operator has reported the node.
+pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>> {
+    facts.pod_networks().iter().find_map(|network| {
+        let supported = BTreeSet::from_iter(network.nodes.values().map(String::as_str));
+        let mut nodes = facts.scheduling_nodes(&network.cluster);
+        let is_member = nodes.iter().any(|one| one.name == *node);
+        nodes.retain(|one| one.is_ready && supported.contains(one.name.as_str()));
+        is_member.then(|| nodes.into_iter().map(|one| one.name).collect())
+    })
+}
+
+/// The checks for a node whose pods use these vSwitches; none = a cloud carries their packets.
+pub fn checks(
+    ledger: &Ledger,
+    node: &NodeName,
+    vswitches: &[&Arc<VSwitch>],
+    ready: Option<&BTreeSet<NodeName>>,
+) -> Option<Preflight> {
+    let own = ledger.node_named(node)?;
+    let routed = vswitches
+        .iter()
+        .filter(|row| row.kind == NetworkKind::Routed && !row.is_managed());
+    let subnets = Vec::from_iter(
+        routed
+            .flat_map(|row| row.subnets())
+            .map(|subnet| subnet.cidr.to_string()),
+    );
+    if subnets.is_empty() || own.pool.is_some() {
+        return None;
+    }
+    let has_agent = |row: &Node| row.endpoint.is_some() && ledger.open_session(row.id).is_some();
+    // Without a tunnel, another zone is behind a router, where no probe reaches.
+    let can_be_probed = |row: &Node| {
+        row.zone == own.zone
+            || row
+                .endpoint
+                .as_ref()
+                .is_some_and(|endpoint| endpoint.vxlan_port != 0)
+    };
+    let peers = ledger
+        .nodes()
+        .filter(|row| row.id != own.id && has_agent(row) && can_be_probed(row));
+    let mut peers = Vec::from_iter(peers.map(|row| &row.name));
+    peers.retain(|name| ready.is_none_or(|ready| ready.contains(*name)));
+    peers.sort_by_key(|name| (*name < node, *name));
+    let lacks_agent = |name: &&NodeName| {
+        *name != node && !ledger.node_named(name).is_some_and(|row| has_agent(row))
+    };
+    let awaited = ready.into_iter().flatten().find(lacks_agent);
+    Some(Preflight {
+        subnets,
+        peers: peers
+            .iter()
+            .take(PEERS_MAX)
+            .map(ToString::to_string)
+            .collect(),
+        awaited_node: awaited.map(NodeName::to_string).unwrap_or_default(),
+    })
+}
