@@ -6,6 +6,8 @@ use serde_json::Value;
 
 /// The reference plugins that users chain. Releases that kept no copy of their own part may have installed these.
 const USUALLY_CHAINED: [&str; 6] = ["bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"];
+/// The names of the runtimes' default networks.
+const RUNTIME_NETWORKS: [&str; 3] = ["containerd-net", "crio", "podman"];
 
 /// Its plugins, the main one first.
 pub fn plugins(conflist: &Value) -> &[Value] {
@@ -38,6 +40,28 @@ pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Opt
         list.extend(added.into_iter().map(|(_, plugin)| plugin.clone()));
     }
     Some(updated)
+}
+
+/// The installed file with only our key `beside` changed; none = that changes nothing.
+pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
+    let wanted = &ours["plugins"][0];
+    let beside = wanted.get("beside")?;
+    let main = installed.pointer_mut("/plugins/0")?;
+    if main["type"] != wanted["type"] || main["beside"] == *beside {
+        return None;
+    }
+    main.as_object_mut()?
+        .insert("beside".into(), beside.clone());
+    Some(installed)
+}
+
+/// Whether the configuration is a cluster's network. Runtimes ship default ones, which reach no other node.
+pub fn is_cluster_network(other: &Value) -> bool {
+    let main = plugins(other).first().unwrap_or(other);
+    main["type"]
+        .as_str()
+        .is_some_and(|plugin| plugin != "loopback")
+        && !RUNTIME_NETWORKS.iter().any(|name| other["name"] == *name)
 }
 
 /// Whether pods of the configuration `other` end up in our network: it holds a copy of our main plugin, or is Multus' and names

@@ -4,9 +4,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use berth_client::beside::{Beside, Serve};
+use serde_json::Value;
 use tokio::time::Instant;
 use tracing::warn;
 
+use super::install::PLUGIN;
 use super::{conflist, reference};
 use crate::events::{warn_once, warning};
 use crate::files::read_json;
@@ -19,7 +22,7 @@ const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
 pub struct Foreign {
     node: String,
     kubeconfig: Option<PathBuf>,
-    said: Option<(PathBuf, Instant)>,
+    said: Option<(String, Instant)>,
 }
 
 // === impl Foreign ===
@@ -35,26 +38,15 @@ impl Foreign {
 
     /// Says it in the log and as an event of the node: at once, and again while it lasts.
     pub async fn look(&mut self, ours: &Path) {
-        let folder = ours.parent().unwrap_or(ours);
-        let is_foreign = |first: &PathBuf| {
-            first != ours && !conflist::leads_to(&read_json(first), &read_json(ours), ours)
-        };
-        let Some(first) = first_of(folder).filter(is_foreign) else {
+        let Some(note) = note(ours) else {
             self.said = None;
             return;
         };
-        let is_said = |(file, at): &(PathBuf, Instant)| *file == first && at.elapsed() < SAY_EVERY;
+        let is_said = |(said, at): &(String, Instant)| *said == note && at.elapsed() < SAY_EVERY;
         if self.said.as_ref().is_some_and(is_said) {
             return;
         }
-        let name = |path: &Path| path.file_name().unwrap_or_default().display().to_string();
-        let note = format!(
-            "pods on this node use the CNI configuration {}, because it sorts before Berth's {}; remove that file, \
-             or set the Helm value network.file to a name that sorts first",
-            name(&first),
-            name(ours)
-        );
-        self.said = Some((first, Instant::now()));
+        self.said = Some((note.clone(), Instant::now()));
         let event = warning(reference(&self.node), ("Install", "OtherNetwork"), &note);
         match cluster::client(self.kubeconfig.as_deref()).await {
             Ok(kubernetes) => warn_once(&kubernetes, event).await,
@@ -63,15 +55,64 @@ impl Foreign {
     }
 }
 
-/// The configuration that runtimes use.
-fn first_of(folder: &Path) -> Option<PathBuf> {
-    let files = fs::read_dir(folder).ok()?.flatten();
-    let files = files.map(|entry| entry.path());
-    let configurations = files.filter(|path| {
+/// The reason why pods may not get the installed configuration.
+fn note(file: &Path) -> Option<String> {
+    let ours = read_json(file);
+    let all = configurations(file.parent()?);
+    let first = all.first()?;
+    if first != file && !conflist::leads_to(&read_json(first), &ours, file) {
+        return Some(format!(
+            "pods on this node use the CNI configuration {}, because it sorts before Berth's {}; remove that file, \
+             or set the Helm value network.file to a name that sorts first",
+            name(first),
+            name(file)
+        ));
+    }
+    let beside = Beside::parse(&ours["plugins"][0]["beside"]).ok()?;
+    let has_other = all
+        .iter()
+        .any(|other| other != file && conflist::is_cluster_network(&read_json(other)));
+    (beside.serve != Serve::All && !has_other).then(|| {
+        "network.beside is set, but this node's CNI folder has no other network; start that network, or set the Helm values \
+         network.confDir and network.binDir to the runtime's folders (with k3s's own Flannel: \
+         /var/lib/rancher/k3s/agent/etc/cni/net.d and /var/lib/rancher/k3s/data/cni)".to_owned()
+    })
+}
+
+/// The name of the other plugin's file that serves the node, unless Berth serves it already. `target` is the place for `ours`.
+pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
+    let all = configurations(target.parent()?);
+    if all
+        .iter()
+        .any(|file| file.with_added_extension("own").exists() || file == target && uses_berth(file))
+    {
+        return None;
+    }
+    let first = all
+        .iter()
+        .find(|file| conflist::is_cluster_network(&read_json(file)))?;
+    (!uses_berth(first) && !conflist::leads_to(&read_json(first), ours, target))
+        .then(|| name(first))
+}
+
+fn uses_berth(file: &Path) -> bool {
+    fs::read_to_string(file).is_ok_and(|text| text.contains(PLUGIN))
+}
+
+fn name(file: &Path) -> String {
+    file.file_name().unwrap_or_default().display().to_string()
+}
+
+/// The files that runtimes read, in their order.
+pub fn configurations(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
+    files.retain(|path| {
         let ending = path.extension().and_then(|ending| ending.to_str());
         ending.is_some_and(|ending| ENDINGS.contains(&ending))
     });
-    configurations.min()
+    files.sort();
+    files
 }
 
 #[cfg(test)]
@@ -80,7 +121,61 @@ mod tests {
 
     use tempfile::TempDir;
 
-    use super::{Foreign, first_of};
+    use super::{Foreign, configurations, displaced, note};
+
+    /// Promise: only another cluster network makes the first install wait, and an upgrade never does.
+    #[test]
+    fn only_another_cluster_network_is_displaced() {
+        let folder = TempDir::new().expect("a folder");
+        let target = folder.path().join("10-berth.conflist");
+        let ours = serde_json::json!({"name": "pods", "plugins": [{"type": "berth-cni"}]});
+        for (name, content, expected) in [
+            ("99-loopback.conf", r#"{"type": "loopback"}"#, None),
+            (
+                "10-crio.conf",
+                r#"{"name": "crio", "type": "bridge"}"#,
+                None,
+            ),
+            (
+                "10-flannel.conf",
+                r#"{"type": "flannel"}"#,
+                Some("10-flannel.conf"),
+            ),
+            (
+                "00-multus.conf",
+                r#"{"type": "multus", "clusterNetwork": "pods"}"#,
+                None,
+            ),
+            (
+                "00-multus.conf",
+                r#"{"type": "multus", "clusterNetwork": "cbr0"}"#,
+                Some("00-multus.conf"),
+            ),
+            ("10-berth.conflist", &ours.to_string(), None),
+        ] {
+            fs::write(folder.path().join(name), content).expect("written");
+            assert_eq!(displaced(&ours, &target).as_deref(), expected, "{content}");
+        }
+    }
+
+    /// Promise: a folder without the other network is named as the likely mistake.
+    #[test]
+    fn a_missing_other_network_is_noticed() {
+        let folder = TempDir::new().expect("a folder");
+        let ours = folder.path().join("10-berth.conflist");
+        fs::write(
+            &ours,
+            r#"{"plugins": [{"type": "berth-cni", "beside": {}}]}"#,
+        )
+        .expect("written");
+        assert!(note(&ours).expect("a note").contains("k3s"));
+        fs::write(
+            ours.with_file_name("10-flannel.conf"),
+            r#"{"type": "flannel"}"#,
+        )
+        .expect("written");
+        assert_eq!(note(&ours), None);
+    }
 
     /// Promise: a file that comes before ours is noticed whenever it appears, and not any more when it is gone.
     #[tokio::test]
@@ -98,7 +193,7 @@ mod tests {
         fs::write(path("05-other.conf"), "{}").expect("written");
         foreign.look(&ours).await;
         assert!(foreign.said.is_some());
-        assert_eq!(first_of(folder.path()), Some(path("05-other.conf")));
+        assert_eq!(configurations(folder.path())[0], path("05-other.conf"));
         fs::remove_file(path("05-other.conf")).expect("removed");
         foreign.look(&ours).await;
         assert!(foreign.said.is_none());

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::{Client, Options};
-use berth_proto::v1::StatusRequest;
+use berth_proto::v1::{Displacement, StatusRequest};
 use serde_json::Value;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::foreign::Foreign;
+use super::foreign::{Foreign, configurations, displaced};
 use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
-const PLUGIN: &str = "berth-cni";
+pub const PLUGIN: &str = "berth-cni";
 /// The plugin reads the cluster's name from this file beside it, for network definitions that name none.
 const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// containerd runs it for every pod, and berth-cni can serve as it.
@@ -25,7 +25,7 @@ const LOOPBACK: &str = "loopback";
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// While pods wait for the first one.
 const TRY_EVERY: Duration = Duration::from_secs(1);
-const STATUS_WITHIN: Duration = Duration::from_secs(3);
+const STATUS_WITHIN: Duration = Duration::from_secs(5);
 const PROGRAM_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
 
@@ -102,23 +102,12 @@ impl Installation {
 
     /// After a change of the file's name, or to secondary networks only, the runtime might go on choosing the old file.
     fn remove_earlier_conflists(&self) -> Result<(), String> {
-        let entries = fs::read_dir(&self.node.conf_dir)
-            .into_iter()
-            .flatten()
-            .flatten();
-        let is_read = |path: &PathBuf| {
-            matches!(
-                path.extension().and_then(|ending| ending.to_str()),
-                Some("conf" | "conflist" | "json")
-            )
-        };
         let is_earlier = |path: &PathBuf| {
             let copy = fs::read_to_string(path.with_added_extension("own"));
             Some(path) != self.target().as_ref() && copy.is_ok_and(|copy| copy.contains(PLUGIN))
         };
-        let (earlier, others): (Vec<PathBuf>, Vec<PathBuf>) = entries
-            .map(|entry| entry.path())
-            .filter(is_read)
+        let (earlier, others): (Vec<PathBuf>, Vec<PathBuf>) = configurations(&self.node.conf_dir)
+            .into_iter()
             .partition(is_earlier);
         // A runtime without any configuration cannot end a pod.
         for path in earlier.iter().filter(|_| !others.is_empty()) {
@@ -150,13 +139,18 @@ impl Installation {
             .into_bytes();
         let ours: Value = serde_json::from_slice(&content)
             .map_err(|error| format!("{} is not valid JSON: {error}", source.display()))?;
+        self.check_beside(&ours)?;
         // Our part alone, under an ending that no runtime reads.
         let copy = target.with_added_extension("own");
         let previous = Some(read_json(&copy)).filter(Value::is_object);
         let updated = || conflist::updated(&read_json(target), previous.as_ref(), &ours);
+        // The way back to the other network must not depend on the agent or the servers.
+        if let Some(changed) = conflist::with_beside(read_json(target), &ours) {
+            put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
+        }
         if updated().is_some() {
             self.check_overlay(&ours)?;
-            self.check_ready(&ours).await?;
+            self.check_ready(&ours, target).await?;
             // Read again: a mesh's installer may have written while the agent was asked.
             match updated() {
                 Some(whole) if whole == ours => put(target, &content, FILE_MODE)?,
@@ -170,13 +164,21 @@ impl Installation {
 
     /// Otherwise the agent would learn of a new Service CIDR only from the next ADD.
     fn install_node_cidrs(&self, network: &Value) -> Result<(), String> {
-        let listed = network["plugins"][0]["node_cidrs"].as_array();
-        let cidrs = Vec::from_iter(listed.into_iter().flatten().filter_map(Value::as_str));
+        let cidrs = node_cidrs(network);
         let file = self.node.socket.with_file_name("node-cidrs");
         match cidrs.is_empty() && !file.exists() {
             true => Ok(()),
             false => put(&file, cidrs.join("\n").as_bytes(), FILE_MODE),
         }
+    }
+
+    /// A new pod may mount the record before the operator has added `beside`, and that conflist would take all pods over.
+    fn check_beside(&self, network: &Value) -> Result<(), String> {
+        if self.node.beside_cidrs.is_some() && network["plugins"][0]["beside"].is_null() {
+            return Err("this pod runs with --beside-cidrs, but the CNI configuration lacks the key beside; wait two minutes \
+                for the operator and the rollout, then restart this pod".to_owned());
+        }
+        Ok(())
     }
 
     /// In a rolling update the configuration reaches a node before its new agent does.
@@ -191,7 +193,7 @@ impl Installation {
     }
 
     /// Whether a pod would get an address now. A full subnet is no reason to keep pods waiting that need none of it.
-    async fn check_ready(&self, network: &Value) -> Result<(), String> {
+    async fn check_ready(&self, network: &Value, target: &Path) -> Result<(), String> {
         let options = Options {
             deadline: STATUS_WITHIN,
             wait_for_server: false,
@@ -201,6 +203,7 @@ impl Installation {
         let status = StatusRequest {
             node: self.node.name.clone(),
             vswitch: vswitch(network).to_owned(),
+            displacement: displacement(network, target)?,
         };
         match agent.status(status).await {
             Ok(status) if status.ready || status.exhausted => Ok(()),
@@ -208,6 +211,33 @@ impl Installation {
             Err(error) => Err(format!("cannot get the status of berth-agent: {error}")),
         }
     }
+}
+
+/// The question for the agent before another plugin loses the node. The agent cannot judge the links of another main plugin than Berth's.
+fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, String> {
+    let main = &network["plugins"][0];
+    let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {
+        return Ok(None);
+    };
+    if main["beside"].is_object() && conflist::is_cluster_network(&read_json(target)) {
+        return Err(format!(
+            "{} belongs to the other network; set the Helm value network.file to another name that sorts first",
+            target.display()
+        ));
+    }
+    let mtu = main["mtu"].as_u64().and_then(|mtu| mtu.try_into().ok());
+    Ok(Some(Displacement {
+        file,
+        mtu: mtu.unwrap_or_default(),
+        uplink: main["uplink"].as_str().unwrap_or_default().to_owned(),
+        node_cidrs: node_cidrs(network),
+    }))
+}
+
+fn node_cidrs(network: &Value) -> Vec<String> {
+    let listed = network["plugins"][0]["node_cidrs"].as_array();
+    let cidrs = listed.into_iter().flatten().filter_map(Value::as_str);
+    cidrs.map(str::to_owned).collect()
 }
 
 /// The subnet that the network names for all its pods.
@@ -240,9 +270,10 @@ fn put(path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
 mod tests {
     use std::fs;
 
+    use serde_json::json;
     use tempfile::TempDir;
 
-    use super::{Installation, Node, PLUGIN};
+    use super::{Installation, Node, PLUGIN, read_json};
 
     fn installation(conflist: &str) -> (TempDir, Installation) {
         let folder = TempDir::new().expect("a folder");
@@ -255,6 +286,7 @@ mod tests {
             socket: path("agent.sock"),
             conflist: Some(path("10-berth.conflist")),
             overlay: "off".to_owned(),
+            beside_cidrs: None,
             secondary_only: false,
             conf_dir: path("conf"),
             bin_dir: path("bin"),
@@ -283,6 +315,36 @@ mod tests {
         assert_eq!(installation.install().await, Ok(()));
         let plugin = fs::read_to_string(path("bin/berth-cni"));
         assert_eq!(plugin.expect("there"), "a program");
+    }
+
+    /// Promise: the way back reaches a node without its agent, while other changes wait (the control). The other network's file stays.
+    #[tokio::test]
+    async fn the_way_back_needs_no_agent() {
+        let conflist = |serve: &str, mtu: u32| json!({"plugins": [{"type": PLUGIN, "mtu": mtu, "beside": {"serve": serve}}]});
+        let (folder, installation) = installation(&conflist("none", 1400).to_string());
+        let target = folder.path().join("conf/10-berth.conflist");
+        fs::create_dir(folder.path().join("conf")).expect("made");
+        let flannel = json!({"plugins": [{"type": "flannel"}]});
+        for (before, after, words) in [
+            (flannel.clone(), flannel, "network.file"),
+            (conflist("all", 1300), conflist("none", 1300), "berth-agent"),
+        ] {
+            fs::write(&target, before.to_string()).expect("written");
+            let refused = installation.install().await.expect_err("no agent");
+            assert!(refused.contains(words), "{refused}");
+            assert_eq!(read_json(&target), after);
+        }
+    }
+
+    /// Promise: an outdated conflist takes no pods from the other network. Without the ranges it goes on to the agent (the control).
+    #[tokio::test]
+    async fn a_conflist_without_beside_waits() {
+        let (_folder, mut installation) = installation("{}");
+        for (cidrs, words) in [(Some("10.244.0.0/16"), "beside"), (None, "berth-agent")] {
+            installation.node.beside_cidrs = cidrs.map(str::to_owned);
+            let refused = installation.install().await.expect_err("it waits");
+            assert!(refused.contains(words), "{refused}");
+        }
     }
 
     /// Promise: the agent gets the Service CIDRs without waiting for an ADD.
