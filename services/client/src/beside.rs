@@ -116,10 +116,13 @@ impl Beside {
 /// Whether the annotations ask Berth for the pod's own address. A request for a secondary network must not move `eth0`.
 pub fn opts_in(annotations: &BTreeMap<String, String>) -> bool {
     let mut own = annotations.keys().filter_map(|key| key.strip_prefix(OWN));
-    own.any(|key| {
-        let (name, link) = key.split_once('.').unwrap_or((key, "eth0"));
-        let name = name.to_lowercase().replace(['-', '_'], "");
-        REQUESTS.contains(&name.as_str()) && (link == "eth0" || !annotations.contains_key(NETWORKS))
+    let is_request =
+        |name: &str| REQUESTS.contains(&&*name.to_lowercase().replace(['-', '_', '.'], ""));
+    own.any(|key| match key.split_once('.') {
+        Some((name, link)) if is_request(name) => {
+            link == "eth0" || !annotations.contains_key(NETWORKS)
+        }
+        _ => is_request(key),
     })
 }
 
