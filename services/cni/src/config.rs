@@ -23,6 +23,7 @@ use std::io::{self, Read};
 
 use berth_client::annotations::is_read;
 use berth_client::input::text;
+use berth_client::output::note;
 use berth_proto::v1::{LinkOptions, PodAnnotations};
 use serde_json::Value;
 
@@ -38,7 +39,7 @@ const NETWORK_BYTES_MAX: usize = 63;
 const WHOLE_LIST: &str = "the input has the key plugins, so it is a whole conflist; pass only one plugin's entry, with the list's \
     cniVersion and name added, as a container runtime does";
 /// This program's name in a configuration.
-const PLUGIN_TYPE: &str = "berth-cni";
+pub const PLUGIN_TYPE: &str = "berth-cni";
 
 /// Where the node's agent is if nobody says otherwise.
 pub const AGENT_SOCKET: &str = "/run/berth/agent.sock";
@@ -162,9 +163,9 @@ impl Config {
             ipam,
             above: Above::read(&top),
             requested: requested(&top)?,
-            annotations: annotations(&top)?,
+            annotations: annotations(input),
             previous_result: top.value("prevResult").cloned(),
-            valid_attachments: valid_attachments(&top),
+            valid_attachments: valid_attachments(input),
             beyond_limits,
         })
     }
@@ -186,8 +187,8 @@ impl Config {
 }
 
 /// Whether an agent has run since the node booted: its socket and its folder for DELs stay when it stops.
-pub fn has_agent() -> bool {
-    std::path::Path::new(AGENT_SOCKET).exists() || crate::spool::is_there(AGENT_SOCKET)
+pub fn has_agent(socket: &str) -> bool {
+    std::path::Path::new(socket).exists() || crate::spool::is_there(socket)
 }
 
 fn network_name(top: &Section<'_>) -> Result<String, Error> {
@@ -206,7 +207,14 @@ fn network_name(top: &Section<'_>) -> Result<String, Error> {
 fn requested(top: &Section<'_>) -> Result<Option<Requested>, Error> {
     let runtime = top.section("runtimeConfig")?;
     if let Some(runtime) = &runtime {
-        if let Some(ranges) = runtime.value("ipRanges") {
+        // Beside another network, the conflist declares capabilities for that network's sake.
+        let is_beside = top.value("beside").is_some();
+        if is_beside && runtime.value("mac").is_some() {
+            note(
+                "berth-cni: Berth does not set the requested MAC address; if the pod needs it, leave the pod in the other network",
+            );
+        }
+        if !is_beside && let Some(ranges) = runtime.value("ipRanges") {
             let message = format!(
                 "runtimeConfig.ipRanges is not supported (got {ranges}); define the range as a vSwitch with `berthctl vswitch create`"
             );
@@ -231,24 +239,24 @@ fn requested(top: &Section<'_>) -> Result<Option<Requested>, Error> {
 }
 
 /// containerd and CRI-O give them to plugins that declare this capability.
-const POD_ANNOTATIONS: &str = "io.kubernetes.cri.pod-annotations";
+pub const POD_ANNOTATIONS: &str = "io.kubernetes.cri.pod-annotations";
 
-/// What is no text was written by nobody.
-fn annotations(top: &Section<'_>) -> Result<Option<PodAnnotations>, Error> {
-    let runtime = top.section("runtimeConfig")?;
-    let said = runtime.and_then(|runtime| runtime.value(POD_ANNOTATIONS).cloned());
-    let Some(Value::Object(said)) = said else {
-        return Ok(None);
-    };
-    let own = said.into_iter().filter(|(key, _)| is_read(key));
-    let text = |(key, value): (String, Value)| Some((key, value.as_str()?.to_owned()));
+/// The annotations that Berth reads; none = the runtime does not say. A value that is no text was written by nobody.
+pub fn annotations(input: &Value) -> Option<PodAnnotations> {
+    let said = input["runtimeConfig"][POD_ANNOTATIONS].as_object()?;
+    let own = said.iter().filter(|(key, _)| is_read(key));
+    let text = |(key, value): (&String, &Value)| Some((key.clone(), value.as_str()?.to_owned()));
     let own = own.filter_map(text).collect();
-    Ok(Some(PodAnnotations { own }))
+    Some(PodAnnotations { own })
 }
 
-/// Two names: libcni also gives the one that an earlier text of the specification had. It writes an empty list as `null`.
-fn valid_attachments(top: &Section<'_>) -> Option<Value> {
-    let keys = ["cni.dev/valid-attachments", "cni.dev/attachments"];
+/// Two names: libcni also gives the one that an earlier text of the specification had.
+pub const VALID_ATTACHMENTS: [&str; 2] = ["cni.dev/valid-attachments", "cni.dev/attachments"];
+
+/// The list of a GC. libcni writes an empty one as `null`.
+pub fn valid_attachments(input: &Value) -> Option<Value> {
+    let top = Section::new("", input).ok()?;
+    let keys = VALID_ATTACHMENTS;
     let listed = keys.iter().find_map(|key| top.value(key)).cloned();
     let is_null = || top.keys().any(|key| keys.contains(&key));
     listed.or_else(|| is_null().then(|| Value::Array(Vec::new())))

@@ -99,7 +99,7 @@ impl Verb {
         })
     }
 
-    /// The variables that must be set and not empty. `CNI_PATH` is not among them: nobody is delegated to.
+    /// The variables that must be set and not empty. `CNI_PATH` is not among them: only another network's pods need it.
     fn required(self) -> &'static [&'static str] {
         match self {
             Self::Add | Self::Check => &["CNI_CONTAINERID", "CNI_NETNS", "CNI_IFNAME"],

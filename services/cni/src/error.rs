@@ -60,6 +60,8 @@ pub enum Code {
 pub struct Error {
     /// For the runtime.
     pub code: Code,
+    /// Another plugin's code, which the runtime gets in place of `code`.
+    pub foreign_code: Option<u32>,
     /// One sentence for people: what, the limit, what to do next. The kubelet shows it in the pod's events.
     pub message: String,
     /// For programs, as JSON: reason, field, holder, retry_after_ms, causes. Empty if there is no more to say.
@@ -73,6 +75,7 @@ impl Error {
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self {
             code,
+            foreign_code: None,
             message: message.into(),
             details: None,
         }
@@ -87,20 +90,28 @@ impl Error {
     pub fn refused(refusal: &Refusal) -> Self {
         Self {
             code: code_of(refusal),
+            foreign_code: None,
             message: sentence(refusal),
             details: Some(details(refusal)),
         }
+    }
+
+    fn number(&self) -> u32 {
+        self.foreign_code.unwrap_or(self.code as u32)
     }
 
     /// The error result (CNI spec 1.1 §5). `details` is a string there, so ours is JSON in a string.
     pub fn to_json(&self, cni_version: &str) -> Value {
         let mut object = json!({
             "cniVersion": cni_version,
-            "code": self.code as u32,
+            "code": self.number(),
             "msg": self.message,
         });
         if let Some(details) = &self.details {
-            object["details"] = Value::String(details.to_string());
+            object["details"] = match details {
+                Value::String(_) => details.clone(),
+                _ => details.to_string().into(),
+            };
         }
         object
     }
@@ -108,7 +119,7 @@ impl Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} (CNI code {})", self.message, self.code as u32)
+        write!(f, "{} (CNI code {})", self.message, self.number())
     }
 }
 

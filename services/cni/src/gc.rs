@@ -34,7 +34,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-fn valid_attachments(list: Option<&Value>) -> Result<Vec<ValidAttachment>, Error> {
+pub fn valid_attachments(list: Option<&Value>) -> Result<Vec<ValidAttachment>, Error> {
     let items = match list {
         Some(Value::Array(items)) => items,
         Some(_) => return Err(Error::config(format!("{KEY} must be a list"))),

@@ -1,7 +1,8 @@
 //! `berth-cni`: the CNI plugin. Environment and JSON in, one call to Berth, JSON out.
 //!
-//! Keeps no state and knows nothing of addresses, interfaces or who leads: it says what the runtime said, and gives
+//! Knows nothing of addresses, interfaces or who leads: it says what the runtime said, and gives
 //! back what it is told. It must start in a millisecond, so there is one thread, and one call.
+//! The pods of another network go to that network's plugins instead: see [`beside`].
 //! The modules stand in the order in which a request meets them. The result or the error goes to stdout as JSON,
 //! words for people go to stderr.
 
@@ -13,6 +14,8 @@ mod environment;
 mod config;
 
 mod arguments;
+
+mod beside;
 
 mod request;
 
@@ -46,7 +49,7 @@ use std::process::ExitCode;
 
 use serde_json::Value;
 
-use crate::config::Config;
+use crate::config::{Config, Server};
 use crate::environment::{Environment, Started, Verb};
 use crate::error::{Code, Error};
 use crate::request::Request;
@@ -62,15 +65,19 @@ fn main() -> ExitCode {
     };
     let decoded = input.and_then(|bytes| config::decode(&bytes));
     let nothing = Value::Null;
-    let cni_version = config::version_to_echo(decoded.as_ref().unwrap_or(&nothing)).to_owned();
+    let input = decoded.as_ref().unwrap_or(&nothing);
+    let cni_version = config::version_to_echo(input).to_owned();
     let outcome = environment.and_then(|environment| match environment.verb {
         Verb::Version => Ok(Some(version::run(&cni_version))),
-        _ if decoded.as_ref().is_ok_and(loopback::is_asked) => {
-            loopback::run(&environment, &decoded?)
-        }
+        _ if decoded.as_ref().is_ok_and(loopback::is_asked) => loopback::run(&environment, input),
         // What cannot be read says nothing, and its sandbox is gone all the same.
-        Verb::Del => release(environment, decoded, started),
-        _ => answer(environment, Config::read(&decoded?)?, started),
+        Verb::Del => beside::route(&environment, input, || {
+            release(environment.clone(), &decoded, started)
+        }),
+        _ => beside::route(&environment, input, || {
+            let config = Config::read(decoded.as_ref().map_err(Error::clone)?)?;
+            answer(environment.clone(), config, started)
+        }),
     });
     finish(outcome, &cni_version)
 }
@@ -78,13 +85,17 @@ fn main() -> ExitCode {
 /// DEL needs the sandbox's id and somebody to ask.
 fn release(
     environment: Environment,
-    decoded: Result<Value, Error>,
+    decoded: &Result<Value, Error>,
     started: Started,
 ) -> Result<Option<Value>, Error> {
     let nothing = Value::Null;
     let input = decoded.as_ref().unwrap_or(&nothing);
     match Config::read_patiently(input) {
-        read if Config::is_main_plugin(input) && !read.as_ref().is_ok_and(may_have_link) => {
+        read if Config::is_main_plugin(input)
+            && !read
+                .as_ref()
+                .is_ok_and(|config| may_have_link(config, input)) =>
+        {
             note(
                 "berth-cni: nothing to release: berth-agent, which creates the pods' interfaces, has not run on this node since it booted",
             );
@@ -97,13 +108,19 @@ fn release(
             );
             Ok(None)
         }
-        Err(error) => Err(decoded.err().unwrap_or(error)),
+        Err(error) => Err(decoded.clone().err().unwrap_or(error)),
     }
 }
 
-/// False if no agent has run since the node booted.
-fn may_have_link(config: &Config) -> bool {
-    config.ipam.server != config::Server::Socket(config::AGENT_SOCKET.into()) || config::has_agent()
+/// False if no agent has run since the node booted. An unusual socket may be misspelt, so its absence counts only beside another
+/// network, whose pods' repeated DELs arrive here.
+fn may_have_link(config: &Config, input: &Value) -> bool {
+    match &config.ipam.server {
+        Server::Socket(socket) if socket == config::AGENT_SOCKET || input["beside"].is_object() => {
+            config::has_agent(socket)
+        }
+        _ => true,
+    }
 }
 
 /// The verbs that need the configuration.

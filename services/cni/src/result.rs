@@ -67,6 +67,32 @@ pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
     Ok(result)
 }
 
+/// Another network's result, an object, in the version that the runtime asked for.
+pub fn convert(mut result: Value, version: SpecVersion) -> Value {
+    let [mut ips, mut routes] =
+        ["ips", "routes"].map(|key| result[key].as_array().cloned().unwrap_or_default());
+    // Versions before 0.3.0 have one object for each family.
+    for key in ["ip4", "ip6"] {
+        let old = result.as_object_mut().and_then(|all| all.remove(key));
+        if let Some(old) = old.filter(Value::is_object) {
+            ips.push(json!({"address": old["ip"], "gateway": old["gateway"]}));
+            routes.extend(old["routes"].as_array().cloned().unwrap_or_default());
+        }
+    }
+    for ip in ips.iter_mut().filter_map(Value::as_object_mut) {
+        ip.retain(|key, value| key != "version" && !value.is_null());
+        if version < SpecVersion::V1_0_0 {
+            let address = ip.get("address").and_then(Value::as_str);
+            let is_ipv6 = address.is_some_and(|text| text.contains(':'));
+            ip.insert("version".into(), if is_ipv6 { "6" } else { "4" }.into());
+        }
+    }
+    result["cniVersion"] = version.as_str().into();
+    result["ips"] = ips.into();
+    result["routes"] = routes.into();
+    result
+}
+
 fn ip(version: SpecVersion, assigned: &AssignedAddress) -> Result<Value, Error> {
     let address: IpAddr = parse::address(&assigned.address).map_err(|_| {
         let message = format!(
@@ -91,7 +117,7 @@ mod tests {
     use berth_proto::v1::AssignedAddress;
     use serde_json::json;
 
-    use super::success;
+    use super::{convert, success};
     use crate::config::SpecVersion;
 
     fn pair() -> Vec<AssignedAddress> {
@@ -122,6 +148,20 @@ mod tests {
             { "address": "fd00::7/64" },
         ] });
         assert_eq!(new, expected);
+    }
+
+    /// Promise: another network's result keeps its addresses and routes in any version, also from before 0.3.0.
+    #[test]
+    fn a_foreign_result_is_converted() {
+        let routes = json!([{"dst": "0.0.0.0/0"}]);
+        let mut result = json!({"cniVersion": "0.2.0", "ip6": {"ip": "fd00::7/64"},
+            "ip4": {"ip": "10.0.3.7/24", "gateway": "10.0.3.1", "routes": routes}});
+        for version in [SpecVersion::V0_3_1, SpecVersion::V1_1_0] {
+            result = convert(result, version);
+            let mut expected = success(version, &pair(), &[]).expect("a result");
+            expected["routes"] = routes.clone();
+            assert_eq!(result, expected);
+        }
     }
 
     /// Promise: an answer without an address is an error, never a success without one.

@@ -95,11 +95,9 @@ impl From<berth_client::Error> for Error {
             }
             E::Protocol { .. } => (Code::Internal, json!({ "reason": "PROTOCOL" })),
         };
-        let details = Some(details);
         Self {
-            code,
-            message,
-            details,
+            details: Some(details),
+            ..Self::new(code, message)
         }
     }
 }

@@ -15,6 +15,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let status = StatusRequest {
         node: config.ipam.node.clone(),
         vswitch: config.ipam.vswitch.clone(),
+        displacement: None,
     };
     match client.status(status).await {
         Ok(response) if response.ready => Ok(()),

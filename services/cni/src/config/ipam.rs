@@ -125,7 +125,7 @@ impl Server {
             (Some(_), Some(_)) => Err(Error::config(
                 "ipam.endpoints and ipam.socket are both set; remove one",
             )),
-            (None, None) if is_main || super::has_agent() => {
+            (None, None) if is_main || super::has_agent(super::AGENT_SOCKET) => {
                 Ok(Self::Socket(super::AGENT_SOCKET.to_owned()))
             }
             (None, None) => Err(Error::config(format!(

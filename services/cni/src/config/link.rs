@@ -9,7 +9,8 @@ use super::section::Section;
 use super::{Ipam, PLUGIN_TYPE, Route, Server, ipam, spelling};
 use crate::error::Error;
 
-const KEYS: [&str; 7] = [
+const KEYS: [&str; 8] = [
+    "beside",
     "ipam",
     "mode",
     "mtu",

@@ -46,14 +46,18 @@ impl SpecVersion {
                 return Err(Error::config(message));
             }
         };
-        let known = SUPPORTED.iter().position(|known| *known == stated);
-        known.map(|at| ALL[at]).ok_or_else(|| {
+        Self::parse(stated).ok_or_else(|| {
             let message = format!(
                 "cniVersion is {stated:?}; berth-cni supports only {}",
                 SUPPORTED.join(", ")
             );
             Error::new(Code::IncompatibleVersion, message)
         })
+    }
+
+    /// The version with this number, if it is spoken.
+    pub fn parse(text: &str) -> Option<Self> {
+        ALL.into_iter().find(|known| known.as_str() == text)
     }
 
     /// "1.0.0"

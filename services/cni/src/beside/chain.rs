@@ -1,0 +1,176 @@
+//! Another network's list of plugins, run as libcni runs it (CNI spec 1.1 §3).
+
+use std::time::Duration;
+
+use berth_client::output::note;
+use serde_json::{Map, Value, json};
+
+use super::plugin;
+use crate::config::{Config, SpecVersion};
+use crate::environment::is_plain_name;
+use crate::error::{Code, Error};
+
+/// A network's configuration, always in the form of a conflist.
+pub struct Chain {
+    /// The conflist's keys beside `plugins`.
+    head: Value,
+    /// The plugins' configurations, the main one first.
+    pub plugins: Vec<Value>,
+}
+
+// === impl Chain ===
+
+impl Chain {
+    /// Takes a conflist, or a single plugin's configuration; none = it is neither.
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let mut head: Value = serde_json::from_slice(bytes).ok()?;
+        let plugins = match head.as_object_mut()?.remove("plugins") {
+            Some(Value::Array(plugins)) => plugins,
+            _ => Vec::from_iter(head.get("type").map(|_| head.clone())),
+        };
+        let listed = head["cniVersions"].as_array().into_iter().flatten();
+        let versions = listed.chain([&head["cniVersion"]]);
+        if let Some(newest) = versions
+            .filter_map(|one| SpecVersion::parse(one.as_str()?))
+            .max()
+        {
+            head["cniVersion"] = newest.as_str().into();
+        }
+        let is_valid = head["name"].as_str().is_some_and(is_plain_name)
+            && plugins.iter().all(|plugin| plugin["type"].is_string());
+        is_valid.then_some(Self { head, plugins })
+    }
+
+    pub fn to_json(&self) -> Value {
+        let mut conflist = self.head.clone();
+        conflist["plugins"] = self.plugins.clone().into();
+        conflist
+    }
+
+    pub fn name(&self) -> &str {
+        self.head["name"].as_str().unwrap_or_default()
+    }
+
+    pub fn main_type(&self) -> &str {
+        self.plugins.first().map_or("", plugin::type_of)
+    }
+
+    /// Whether running it may call Berth. Multus can name its network in the Kubernetes API, so it always counts.
+    pub fn leads_to_berth(&self) -> bool {
+        self.main_type().starts_with("multus") || self.plugins.iter().any(names_berth)
+    }
+
+    /// Whether a switch of the conflist is on. libcni also takes the word as a string.
+    pub fn is_set(&self, key: &str) -> bool {
+        let value = &self.head[key];
+        *value == true
+            || value
+                .as_str()
+                .is_some_and(|word| word.eq_ignore_ascii_case("true"))
+    }
+
+    /// The last plugin's result, in the chain's own version.
+    pub fn add(&self, capability_args: &Value) -> Result<Value, Error> {
+        let mut result = Value::Null;
+        for config in &self.plugins {
+            let output = plugin::run(
+                &self.input(config, capability_args, &json!({"prevResult": result})),
+                None,
+            )?;
+            let object: Option<Map<String, Value>> =
+                serde_json::from_slice(&output).map_err(|error| {
+                    let message = format!(
+                        "{} gave no valid result: {error}; see that plugin's log",
+                        plugin::type_of(config)
+                    );
+                    Error::new(Code::Decode, message)
+                })?;
+            result = object.unwrap_or_default().into();
+            if result["cniVersion"].as_str().is_none_or(str::is_empty) {
+                result["cniVersion"] = self.head["cniVersion"].clone();
+            }
+        }
+        Ok(result)
+    }
+
+    /// Unlike libcni, this goes on after a failure: a dead plugin must not keep the others' host ports and leases.
+    pub fn delete(
+        &self,
+        capability_args: &Value,
+        result: &Value,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let keys = json!({"prevResult": self.speaks(SpecVersion::V0_4_0).then_some(result)});
+        let mut outcome = Ok(());
+        for config in self.plugins.iter().rev() {
+            let input = self.input(config, capability_args, &keys);
+            match plugin::find(&input) {
+                Ok(_) => outcome = outcome.and(plugin::run(&input, timeout).map(drop)),
+                Err(error) => note(&format!("berth-cni: skipping a DEL: {error}")),
+            }
+        }
+        outcome
+    }
+
+    pub fn check(&self, capability_args: &Value, result: &Value) -> Result<(), Error> {
+        if self.speaks(SpecVersion::V0_4_0) && !self.is_set("disableCheck") {
+            for config in &self.plugins {
+                plugin::run(
+                    &self.input(config, capability_args, &json!({"prevResult": result})),
+                    None,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// GC, with the keys that list the valid attachments.
+    pub fn collect(&self, keys: &Value) -> Result<(), Error> {
+        let mut outcome = Ok(());
+        if self.speaks(SpecVersion::V1_1_0) && !self.is_set("disableGC") {
+            for config in &self.plugins {
+                outcome = outcome
+                    .and(plugin::run(&self.input(config, &Value::Null, keys), None).map(drop));
+            }
+        }
+        outcome
+    }
+
+    pub fn status(&self) -> Result<(), Error> {
+        if self.speaks(SpecVersion::V1_1_0) {
+            for config in &self.plugins {
+                plugin::run(&self.input(config, &Value::Null, &Value::Null), None)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn speaks(&self, since: SpecVersion) -> bool {
+        SpecVersion::read(&self.head).is_ok_and(|version| version >= since)
+    }
+
+    /// One plugin's stdin: its configuration, the arguments of the capabilities that it declares, and the verb's `keys`.
+    fn input(&self, config: &Value, capability_args: &Value, keys: &Value) -> Value {
+        let mut input = config.clone();
+        input["name"] = self.name().into();
+        input["cniVersion"] = self.head["cniVersion"].as_str().unwrap_or_default().into();
+        let mut runtime = capability_args.as_object().cloned().unwrap_or_default();
+        runtime.retain(|name, _| config["capabilities"][name] == true);
+        if !runtime.is_empty() {
+            input["runtimeConfig"] = runtime.into();
+        }
+        let keys = keys.as_object().into_iter().flatten();
+        for (key, value) in keys.filter(|(_, value)| !value.is_null()) {
+            input[key] = value.clone();
+        }
+        input
+    }
+}
+
+fn names_berth(value: &Value) -> bool {
+    match value {
+        Value::Object(object) => Config::is_main_plugin(value) || object.values().any(names_berth),
+        Value::Array(items) => items.iter().any(names_berth),
+        _ => false,
+    }
+}

@@ -1,0 +1,82 @@
+//! The runtime's folder of network configurations.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use berth_client::beside::{Beside, CONF_DIR};
+use serde_json::Value;
+
+use super::chain::Chain;
+use crate::config::PLUGIN_TYPE;
+use crate::error::{Code, Error};
+
+const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
+
+/// The network that the runtime would take without Berth.
+pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
+    let folder = folder(Some(beside));
+    let mut own: Option<Chain> = None;
+    for file in files(folder, &ENDINGS) {
+        // Skipping a half-written file would put the pod into some third network.
+        let mut chain = read(&file).ok_or_else(|| {
+            Error::config(format!(
+                "{} is no valid CNI configuration; correct or remove it",
+                file.display()
+            ))
+        })?;
+        if chain.main_type() == PLUGIN_TYPE {
+            own.get_or_insert(chain);
+        } else if !chain.leads_to_berth() && chain.main_type() != "loopback" {
+            // A mesh adds its plugin to both lists, and the runtime runs the one in Berth's.
+            let chained = own.map(|own| own.plugins).unwrap_or_default();
+            chain
+                .plugins
+                .retain(|plugin| chained.iter().all(|other| other["type"] != plugin["type"]));
+            return Ok(chain);
+        }
+    }
+    let message = format!(
+        "pods that are not chosen for Berth need another network, but {} has no configuration of one; check that its pod runs on this \
+         node, or set the Helm value network.beside.serve=all if it was uninstalled",
+        folder.display()
+    );
+    Err(Error::new(Code::TryAgainLater, message))
+}
+
+/// The file that still configures another network of this name.
+pub fn file_of(network: &str, beside: Option<&Beside>) -> Option<PathBuf> {
+    let mut files = files(folder(beside), &ENDINGS).into_iter();
+    files.find(|file| {
+        read(file).is_some_and(|chain| chain.name() == network && !chain.leads_to_berth())
+    })
+}
+
+fn folder(beside: Option<&Beside>) -> &Path {
+    let named = beside.and_then(|beside| beside.conf_dir.as_deref());
+    Path::new(named.filter(|path| !path.is_empty()).unwrap_or(CONF_DIR))
+}
+
+fn files(folder: &Path, endings: &[&str]) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
+    files.retain(|file| {
+        endings
+            .iter()
+            .any(|ending| file.extension() == Some(ending.as_ref()))
+            && !file.is_dir()
+    });
+    files.sort();
+    files
+}
+
+/// libcni appends to a conflist the plugins in the folder that has the network's name.
+fn read(file: &Path) -> Option<Chain> {
+    let mut chain = Chain::parse(&fs::read(file).ok()?)?;
+    if file.extension()? == "conflist" && !chain.is_set("loadOnlyInlinedPlugins") {
+        for file in files(&file.with_file_name(chain.name()), &["conf"]) {
+            let plugin = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
+            chain.plugins.push(Value::Object(plugin));
+        }
+    }
+    (!chain.plugins.is_empty()).then_some(chain)
+}

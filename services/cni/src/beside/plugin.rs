@@ -1,0 +1,109 @@
+//! One call of another plugin's program. The program inherits the environment, and with it the verb, the sandbox and `CNI_ARGS`.
+
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{env, thread};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::error::{Code, Error};
+
+/// This variable ends a circle through an unknown plugin that calls berth-cni in turn.
+const NESTED: &str = "BERTH_CNI_NESTED";
+/// A program cannot start while its installer writes it; libcni waits as long.
+const BUSY_SECONDS: usize = 5;
+
+/// Whether another berth-cni is among this program's callers.
+pub fn is_nested() -> bool {
+    env::var_os(NESTED).is_some()
+}
+
+pub fn type_of(config: &Value) -> &str {
+    config["type"].as_str().unwrap_or_default()
+}
+
+/// The plugin's program in `CNI_PATH`.
+pub fn find(input: &Value) -> Result<PathBuf, Error> {
+    let name = type_of(input);
+    let folders = env::var_os("CNI_PATH").unwrap_or_default();
+    let mut paths = env::split_paths(&folders).map(|folder| folder.join(name));
+    paths.find(|path| !name.contains('/') && path.is_file()).ok_or_else(|| {
+        failure(input, &format!("its program is not in CNI_PATH {folders:?}; install it if that network is still in use"))
+    })
+}
+
+/// The plugin's stdout, or its error with its own code and details.
+pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
+    let output = spawn(&find(input)?)
+        .and_then(|child| talk(child, input.to_string(), timeout))
+        .map_err(|error| {
+            failure(
+                input,
+                &format!("{error}; check that network's installation"),
+            )
+        })?;
+    // The plugin's log is no reason to fail.
+    let _ = io::stderr().write_all(&output.stderr);
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let said: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = format!(
+        "{}: {}",
+        output.status,
+        String::from_utf8_lossy(&printed).trim()
+    );
+    Err(Error {
+        foreign_code: said["code"].as_u64().and_then(|code| code.try_into().ok()),
+        details: said.get("details").cloned(),
+        ..failure(input, said["msg"].as_str().unwrap_or(&printed))
+    })
+}
+
+fn failure(input: &Value, reason: &str) -> Error {
+    let message = format!(
+        "plugin {} of the network {} failed: {reason}",
+        input["type"], input["name"]
+    );
+    Error::new(Code::Io, message)
+}
+
+fn spawn(program: &Path) -> io::Result<Child> {
+    let mut command = Command::new(program);
+    command.env(NESTED, "1").stdin(Stdio::piped());
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    for _ in 0..BUSY_SECONDS {
+        match command.spawn() {
+            Err(error) if error.kind() == ErrorKind::ExecutableFileBusy => {
+                thread::sleep(Duration::from_secs(1))
+            }
+            spawned => return spawned,
+        }
+    }
+    command.spawn()
+}
+
+fn talk(mut child: Child, input: String, timeout: Option<Duration>) -> io::Result<Output> {
+    let pid = Pid::from_child(&child);
+    let wait = move || {
+        if let Some(mut stdin) = child.stdin.take() {
+            // A plugin that ends without reading says why in its output.
+            let _ = stdin.write_all(input.as_bytes());
+        }
+        child.wait_with_output()
+    };
+    let Some(timeout) = timeout else {
+        return wait();
+    };
+    let (sender, receiver) = mpsc::channel();
+    thread::Builder::new().spawn(move || sender.send(wait()))?;
+    receiver.recv_timeout(timeout).unwrap_or_else(|_| {
+        kill_process(pid, Signal::KILL)?;
+        Err(ErrorKind::TimedOut.into())
+    })
+}

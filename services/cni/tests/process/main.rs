@@ -1,0 +1,4 @@
+//! The program as a process, without any server.
+
+mod beside;
+mod start;
