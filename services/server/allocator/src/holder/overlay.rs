@@ -104,7 +104,7 @@ impl Judge<'_> {
         node: &Node,
         vswitch: &VSwitch,
     ) -> Result<(), Obstacle> {
-        self.check_network(&row.pod.cluster, vswitch)?;
+        self.check_network(&row.key.cluster, vswitch)?;
         if self.is_virtual_machine(row) {
             Err(Obstacle::new("it belongs to a virtual machine", USE_TAINT))
         } else if !node.fences.is_tunnelled(row) {
