@@ -42,6 +42,9 @@ pub struct Node {
     /// The --overlay value that the agent runs with. While it is off, a CNI configuration with the mode overlay is not installed
     #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
     pub overlay: String,
+    /// The --beside-cidrs value that the agent runs with. While it is set, a CNI configuration without the key beside is not installed
+    #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_name = "CIDRS")]
+    pub beside_cidrs: Option<String>,
     /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary networks
     #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
     pub secondary_only: bool,
