@@ -19,6 +19,7 @@ pub struct Metadata {
     pub labels: HashMap<String, String>,
     /// All of them; see [`Metadata::annotations_of_berth`].
     pub annotations: HashMap<String, String>,
+    pub creation_timestamp: Option<String>,
     /// Set while it is being deleted.
     pub deletion_timestamp: Option<String>,
     /// Who made it, among others.

@@ -179,13 +179,9 @@ impl Pod {
                 .collect(),
             status,
             is_terminating: self.metadata.deletion_timestamp.is_some(),
-            grace_ends_wall_ms: self.grace_ends_wall_ms(),
+            grace_ends_wall_ms: wall_ms(self.metadata.deletion_timestamp.as_deref()),
+            created_wall_ms: wall_ms(self.metadata.creation_timestamp.as_deref()).unwrap_or(0),
         }
-    }
-
-    fn grace_ends_wall_ms(&self) -> Option<u64> {
-        let end: Timestamp = self.metadata.deletion_timestamp.as_ref()?.parse().ok()?;
-        end.as_millisecond().try_into().ok()
     }
 
     fn requests(&self) -> HashMap<String, u32> {
@@ -205,6 +201,11 @@ impl Pod {
     fn needs_no_address(&self) -> bool {
         self.spec.host_network || matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
     }
+}
+
+fn wall_ms(timestamp: Option<&str>) -> Option<u64> {
+    let time: Timestamp = timestamp?.parse().ok()?;
+    time.as_millisecond().try_into().ok()
 }
 
 impl Object for Pod {

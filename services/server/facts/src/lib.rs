@@ -16,6 +16,7 @@ pub use store::departure::Departure;
 pub use store::list::NamedPod;
 pub use store::network::ClusterNetwork;
 pub use store::place::{NodePlace, POOL_LABEL, TYPE_LABEL, ZONE_LABEL};
+pub use store::pod_ips::{PodIp, is_outside};
 pub use store::policies::{PolicyChanges, PolicyList};
 pub use store::scheduling::SchedulingNode;
 pub use store::services::ServiceLogs;

@@ -10,6 +10,7 @@ mod load_test;
 pub mod network;
 mod observed;
 pub mod place;
+pub mod pod_ips;
 pub mod policies;
 pub mod scheduling;
 pub mod services;
@@ -83,6 +84,8 @@ pub struct PodFact {
     pub is_terminating: bool,
     /// When a terminating pod's grace period ends, by the API server's clock.
     pub grace_ends_wall_ms: Option<u64>,
+    /// The pod's creation by the same clock; 0 = unknown.
+    pub created_wall_ms: u64,
 }
 
 /// What is known of a pod.
@@ -607,7 +610,7 @@ impl Session {
         ) || message.report.as_ref().is_some_and(vms::moves_a_guest);
         if let Some((journal, report)) = state.policy_journal.as_mut().zip(message.report.as_ref())
         {
-            journal.note(&self.cluster, report, known.coming.is_some());
+            journal.note(&self.cluster, report, known);
         }
         let names_nodes = matches!(message.report, Some(Report::Node(_) | Report::Synced(_)));
         known.take(message, now_ms)?;
@@ -748,6 +751,7 @@ impl Cluster {
                     list.follow(before);
                 }
                 list.synced_at_ms = now_ms;
+                list.is_synced = true;
                 self.current = Some(list);
             }
             return Ok(());

@@ -3,6 +3,7 @@
 use super::addresses::Addresses;
 use super::declared;
 use super::network::FailedSandbox;
+use super::pod_ips::PodIps;
 use super::vms::{self, Vms};
 use super::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;
@@ -30,6 +31,7 @@ pub(super) struct List {
     pub(super) heard_at_ms: u64,
     pub(super) pods: HashMap<(Namespace, PodName), Arc<PodFact>>,
     pub(super) addresses: Addresses,
+    pub(super) pod_ips: PodIps,
     /// Those that need an address, by their node.
     pub(super) scheduled: HashMap<String, BTreeSet<(Namespace, PodName)>>,
     pub(super) nodes: HashMap<String, v1::NodeFact>,
@@ -52,6 +54,7 @@ pub(super) struct List {
     pub(super) reports_policies: bool,
     pub(super) policy_mode: v1::NetworkPolicyMode,
     pub(super) synced_at_ms: u64,
+    pub(super) is_synced: bool,
 }
 
 /// A pod with all that a PodNetworking looks at.
@@ -101,6 +104,7 @@ impl List {
         self.gone_nodes.extend(gone.collect::<Vec<_>>());
         self.ended_pods.extend(before.ended_pods);
         self.declared.follow(before.declared);
+        self.pod_ips.follow(before.pod_ips);
     }
 
     /// Whether there is no such node. `is_ours` knows the nodes that Berth has: a source that names none of them speaks of other nodes, or of
@@ -266,6 +270,7 @@ impl List {
                 .collect(),
             is_terminating: shown.is_terminating,
             grace_ends_wall_ms: shown.grace_ends_wall_ms,
+            created_wall_ms: shown.created_wall_ms,
             uid: pod.uid,
             node: said(&pod.node),
             labels: Arc::new(pod.labels.into_iter().collect()),
@@ -293,7 +298,9 @@ impl List {
             self.declared.note_workload(&bare, pod.gone);
         }
         self.schedule(&key, pod.gone, &fact);
-        put(&mut self.pods, key, pod.gone, Arc::new(fact))
+        let fact = Arc::new(fact);
+        self.index_pod_ips(&key, (!pod.gone).then_some(&fact));
+        put(&mut self.pods, key, pod.gone, fact)
     }
 }
 

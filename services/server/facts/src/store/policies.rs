@@ -1,7 +1,7 @@
 //! The facts that NetworkPolicies need, and a journal of their changes. Under the store's lock this only copies names and pointers.
 
 use super::list::List;
-use super::{Facts, FactsState, PodFact};
+use super::{Cluster, Facts, FactsState, PodFact};
 use berth_domain::id::{ClusterName, Namespace, PodName};
 use berth_policy::{Labels, Pod};
 use berth_proto::v1::facts_report::Report;
@@ -39,7 +39,7 @@ pub struct PolicyChanges {
     pub is_complete: bool,
     /// The cluster has chosen not to enforce NetworkPolicies.
     pub is_switched_off: bool,
-    /// Also those without an address.
+    /// The pods, also those without an address. Each lacks the addresses that another pod has taken over.
     pub pods: Vec<(PodKey, Option<Arc<PodFact>>)>,
     /// Each changed namespace's name and labels.
     pub namespaces: Vec<(String, Option<Labels>)>,
@@ -78,9 +78,9 @@ impl PodFact {
 }
 
 impl Journal {
-    /// `is_listing`: the report is part of a list that is not complete yet.
-    pub(super) fn note(&mut self, cluster: &ClusterName, report: &Report, is_listing: bool) {
-        if is_listing != matches!(report, Report::Synced(_)) {
+    /// Notes a report that `known` has yet to take. A list counts only once it is complete.
+    pub(super) fn note(&mut self, cluster: &ClusterName, report: &Report, known: &Cluster) {
+        if known.coming.is_some() != matches!(report, Report::Synced(_)) {
             return;
         }
         let names = self.clusters.entry(cluster.clone()).or_default();
@@ -88,7 +88,12 @@ impl Journal {
             Report::Synced(_) => names.is_new_list = true,
             Report::Pod(pod) => {
                 let (namespace, name) = (Namespace::new(&pod.namespace), PodName::new(&pod.name));
-                names.pods.extend(namespace.ok().zip(name.ok()));
+                if let Some(key) = namespace.ok().zip(name.ok()) {
+                    names
+                        .pods
+                        .extend(known.current.iter().flat_map(|list| list.rivals(&key)));
+                    names.pods.insert(key);
+                }
             }
             Report::Namespace(one) => drop(names.namespaces.replace(one.name.clone())),
             Report::NetworkPolicy(one) => drop(
@@ -211,7 +216,8 @@ impl Facts {
     ) -> Option<(Arc<PodFact>, Option<Labels>)> {
         let state = self.state();
         let list = state.policy_list(cluster)?;
-        Some((Arc::clone(list.pods.get(key)?), list.labels(key.0.as_str())))
+        let fact = list.pod_ips.owned(key, Arc::clone(list.pods.get(key)?));
+        Some((fact, list.labels(key.0.as_str())))
     }
 
     /// Up to `limit` scheduled pods of such a list that need an address, and whose node and namespace are wanted.
@@ -270,11 +276,15 @@ impl List {
         let namespaces = select(&self.namespaces, names.namespaces, is_complete).into_iter();
         let labelled =
             namespaces.map(|(name, fact)| (name, fact.map(|one| one.labels.into_iter().collect())));
+        let mut pods = select(&self.pods, names.pods, is_complete);
+        for (key, fact) in &mut pods {
+            *fact = fact.take().map(|fact| self.pod_ips.owned(key, fact));
+        }
         PolicyChanges {
             cluster,
             is_complete,
             is_switched_off: self.policy_mode == NetworkPolicyMode::Off,
-            pods: select(&self.pods, names.pods, is_complete),
+            pods,
             namespaces: labelled.collect(),
             policies: select(&self.policies, names.policies, is_complete),
         }

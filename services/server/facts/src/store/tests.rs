@@ -516,3 +516,41 @@ fn a_restart_is_short() {
         world.clock.advance(20_000);
     }
 }
+
+/// Promise: an address that two pods show is the later one's, and never returns to a terminating pod. A running pod regains it (control).
+#[test]
+fn a_shown_address_has_one_owner() {
+    let showing = |name: &str, is_terminating, created_wall_ms| {
+        Report::Pod(v1::PodFact {
+            namespace: "web".into(),
+            name: name.into(),
+            addresses: Some(v1::PodAddresses {
+                status: vec!["10.244.0.2".into()],
+                is_terminating,
+                created_wall_ms,
+                ..Default::default()
+            }),
+            ..Default::default()
+        })
+    };
+    let cluster = ClusterName::new("one").expect("a name");
+    for (is_terminating, heir) in [(true, ""), (false, "old")] {
+        let mut world = World::leading();
+        let mut session = world.begin(7).expect("begins");
+        for (report, expected) in [
+            (showing("new", false, 3), ""),
+            (showing("old", is_terminating, 2), ""),
+            (Report::Synced(v1::FactsSynced {}), "new"),
+            (showing("old", is_terminating, 2), "new"),
+            (pod("new", true), heir),
+            (showing("rebooted", false, 1), "rebooted"),
+        ] {
+            world.say(&mut session, report).expect("taken");
+            let owner = world.facts.pod_with_ip(&cluster, [10, 244, 0, 2].into());
+            assert_eq!(
+                owner.map(|(_, name)| name.to_string()).unwrap_or_default(),
+                expected
+            );
+        }
+    }
+}
