@@ -122,7 +122,8 @@ impl NetworkPolicies {
             let ledger = reads.read_stale(|ledger, _| ledger.clone()).await?;
             let now_wall_ms = berthd_leader::wall_clock::now_wall_ms();
             for denial in denials {
-                let denial = denials::named(denial, &report.node, &ledger, now_wall_ms);
+                let denial =
+                    denials::named(denial, &report.node, &ledger, reads.facts(), now_wall_ms);
                 lock(&self.0.denials).add(denial);
             }
         }

@@ -3,9 +3,11 @@
 use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClusterName, NodeId, NodePoolId, Revision};
-use berth_domain::row::{Allocation, Change, Node, NodePool};
+use berth_domain::row::{Allocation, Change, Node, NodePool, VSwitch};
 use berth_policy::{Binding, Model};
+use ipnet::IpNet;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,6 +42,8 @@ pub(super) struct Addresses {
     held_until: Option<Instant>,
     /// See [`Ledger::silent_nodes`].
     silent: HashSet<String>,
+    /// The CIDRs of all vSwitches, which never overlap.
+    pub subnets: BTreeSet<IpNet>,
 }
 
 impl Models {
@@ -61,6 +65,7 @@ impl Addresses {
     pub fn load(ledger: &Ledger, models: &mut Models, now: Instant) -> Self {
         let mut addresses = Self {
             revision: ledger.revision(),
+            subnets: ledger.vswitches().flat_map(|row| cidrs(row)).collect(),
             silent: ledger
                 .silent_nodes()
                 .map(|row| row.name.small().to_string())
@@ -125,6 +130,12 @@ impl Addresses {
         self.silent.contains(node)
     }
 
+    /// Whether the address lies in no subnet of Berth's.
+    pub(crate) fn is_outside(&self, address: IpAddr) -> bool {
+        let nearest = self.subnets.range(..=IpNet::from(address)).next_back();
+        nearest.is_none_or(|subnet| !subnet.contains(&address))
+    }
+
     pub(crate) fn has_node(&self, node: &str) -> bool {
         self.registered.contains(node)
     }
@@ -140,13 +151,15 @@ impl Addresses {
         if group.revision <= self.revision {
             return Ok(false);
         }
-        let is_recovery = |change: &Change| {
-            matches!(
-                change,
-                Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. }
-            )
+        let needs_reload = |change: &Change| match change {
+            Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
+            // The subnets decide for which addresses the kubelets are believed.
+            Change::VSwitch { before, after, .. } => {
+                before.as_deref().map(cidrs) != after.as_deref().map(cidrs)
+            }
+            _ => false,
         };
-        if !group.follows(self.revision) || group.changes.iter().any(is_recovery) {
+        if !group.follows(self.revision) || group.changes.iter().any(needs_reload) {
             return Err(Reload);
         }
         self.revision = group.revision;
@@ -220,6 +233,10 @@ impl Addresses {
             false => self.exempt_pools.remove(&id),
         }
     }
+}
+
+fn cidrs(row: &VSwitch) -> Vec<IpNet> {
+    row.subnets().map(|subnet| subnet.cidr).collect()
 }
 
 pub(super) fn binding(row: &Allocation, node: &str) -> Binding {

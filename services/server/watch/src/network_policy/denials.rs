@@ -2,6 +2,7 @@
 
 use berth_domain::Ledger;
 use berth_proto::v1::{Denial, ListDenialsRequest, ListDenialsResponse};
+use berthd_facts::{Facts, is_outside};
 use std::collections::{BTreeMap, HashMap};
 
 /// With the longest names they still fit one answer.
@@ -26,9 +27,20 @@ struct LogLimit {
 }
 
 /// Adds what only the leader knows. The pods are those that have the addresses now, a few seconds after the packets.
-pub(super) fn named(denial: Denial, node: &str, ledger: &Ledger, now_wall_ms: u64) -> Denial {
+pub(super) fn named(
+    denial: Denial,
+    node: &str,
+    ledger: &Ledger,
+    facts: &Facts,
+    now_wall_ms: u64,
+) -> Denial {
     let pod = |address: &str| {
-        let pod = &ledger.holder(address.parse().ok()?)?.pod;
+        let address = address.parse().ok()?;
+        if is_outside(ledger, address) {
+            let (namespace, name) = facts.pod_with_ip(&facts.policy_cluster_of(node)?, address)?;
+            return Some(format!("{namespace}/{name}"));
+        }
+        let pod = &ledger.holder(address)?.pod;
         (!pod.name.as_str().is_empty()).then(|| format!("{}/{}", pod.namespace, pod.name))
     };
     Denial {

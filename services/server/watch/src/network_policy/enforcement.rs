@@ -3,10 +3,10 @@
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
 use berth_domain::Ledger;
-use berth_domain::id::NodeName;
+use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_policy::{Direction, Pod, Policy};
 use berth_proto::v1::NetworkPolicyMode;
-use berthd_facts::PolicyList;
+use berthd_facts::{Facts, PolicyList};
 use berthd_replica::failure::Failure;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +30,15 @@ pub(super) struct Enforcement<'a> {
     pub list: &'a PolicyList,
     pub ledger: &'a Ledger,
     pub nodes: &'a HashMap<String, Status>,
+}
+
+/// The sentence for a pod that Berth does not filter. `side` is "ingress", "egress" or both.
+pub(super) fn other_network_note(pod: &Pod, side: impl std::fmt::Display) -> String {
+    format!(
+        "Pod {}/{} is on another plugin's network, so its {side} rules are that plugin's to enforce, not Berth's; \
+         check that the plugin supports NetworkPolicies.",
+        pod.namespace, pod.name
+    )
 }
 
 impl NetworkPolicies {
@@ -59,6 +68,22 @@ impl Enforcement<'_> {
             .pool_of(node)
             .filter(|pool| pool.network_policy_exempt)?;
         Some(pool.name.to_string())
+    }
+
+    /// Whether another plugin carries all of the pod's packets, so that Berth filters none.
+    pub(crate) fn is_on_other_network(&self, facts: &Facts, pod: &Pod) -> bool {
+        let Some(key) = Namespace::new(&pod.namespace)
+            .ok()
+            .zip(PodName::new(&pod.name).ok())
+        else {
+            return false;
+        };
+        let cluster = &self.list.cluster;
+        let rows = self.ledger.pod_allocations(cluster, &key.0, &key.1);
+        !rows.iter().any(|row| row.pod.uid.as_str() == pod.uid)
+            && facts
+                .policy_pod(cluster, &key)
+                .is_some_and(|(fact, _)| fact.is_on_other_network(self.ledger))
     }
 
     /// Does not look at the pod's policies, nor at its pool.

@@ -1,10 +1,11 @@
 //! Says which NetworkPolicies select a pod, and whether they hold for it.
 
 use super::NetworkPolicies;
-use super::enforcement::Enforcement;
+use super::enforcement::{Enforcement, other_network_note};
 use berth_domain::id::{ClusterName, Namespace, PodName};
 use berth_policy::{Direction, Pod, Policy};
 use berth_proto::v1::ExplainPodResponse;
+use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
 
 impl NetworkPolicies {
@@ -15,7 +16,7 @@ impl NetworkPolicies {
         key: (Namespace, PodName),
         explained: &mut ExplainPodResponse,
     ) -> Result<(), Failure> {
-        let facts = self.0.reads.facts();
+        let facts = self.0.reads.facts().clone();
         let known = facts
             .policy_pod(cluster, &key)
             .filter(|(fact, _)| !fact.no_address);
@@ -33,7 +34,7 @@ impl NetworkPolicies {
                 ledger,
                 nodes,
             }
-            .explain(&pod)
+            .explain(&facts, &pod)
         });
         let ([ingress, egress], findings) = found.await?;
         (explained.ingress_policies, explained.egress_policies) = (ingress, egress);
@@ -44,7 +45,7 @@ impl NetworkPolicies {
 
 impl Enforcement<'_> {
     /// The selecting policies by direction, and sentences about them.
-    fn explain(&self, pod: &Pod) -> ([Vec<String>; 2], Vec<String>) {
+    fn explain(&self, reported: &Facts, pod: &Pod) -> ([Vec<String>; 2], Vec<String>) {
         let facts = self
             .list
             .policies
@@ -60,6 +61,12 @@ impl Enforcement<'_> {
         });
         if selecting.iter().all(Vec::is_empty) {
             return (selecting, Vec::new());
+        }
+        if self.is_on_other_network(reported, pod) {
+            return (
+                selecting,
+                vec![other_network_note(pod, "ingress and egress")],
+            );
         }
         let sentence = |(direction, names): (Direction, &Vec<String>)| match names.is_empty() {
             true => format!("No NetworkPolicy limits its {direction}."),

@@ -94,8 +94,7 @@ impl Feed<'_> {
             .await
         {
             let mut hub = lock(&self.shared.hub);
-            hub.load(&ledger, Instant::now());
-            if ledger.silent_nodes().next().is_some() {
+            if hub.load(&ledger, Instant::now()) {
                 self.shared.reads.facts().repeat_policy_lists();
             }
             if !hub.stale_peers.has_taken_over() {

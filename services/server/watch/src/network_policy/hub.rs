@@ -126,7 +126,9 @@ impl Hub {
         }
     }
 
-    pub fn load(&mut self, ledger: &Ledger, now: Instant) {
+    /// Returns whether the pods' facts must be taken again, because other addresses in them count now.
+    pub fn load(&mut self, ledger: &Ledger, now: Instant) -> bool {
+        let subnets = std::mem::take(&mut self.addresses.subnets);
         self.addresses = Addresses::load(ledger, &mut self.models, now);
         self.note_removals(now);
         for stream in self.streams.values_mut() {
@@ -139,6 +141,7 @@ impl Hub {
             self.models.announce_revision(&stream.node);
         }
         self.update_exemptions();
+        subnets != self.addresses.subnets || ledger.silent_nodes().next().is_some()
     }
 
     pub fn follow(&mut self, group: &EventGroup, now: Instant) -> Result<(), Reload> {
@@ -165,21 +168,24 @@ impl Hub {
             false => self.switched_off.remove(&changes.cluster),
         };
         let model = self.models.of(&changes.cluster);
+        let mut pods = Vec::new();
         for (key, fact) in &changes.pods {
-            if let Some(fact) = fact.as_ref().filter(|fact| {
-                let is_unrecorded = fact.is_terways || self.addresses.is_silent(&fact.node);
-                is_unrecorded
-                    && !fact.addresses.is_empty()
-                    && !fact.no_address
-                    && !fact.is_terminating
-            }) {
-                model.bind_foreign(&fact.to_pod(key), &fact.addresses);
-            }
+            let Some(fact) = fact.as_ref().filter(|fact| !fact.no_address) else {
+                pods.push((key, None));
+                continue;
+            };
+            let pod = fact.to_pod(key);
+            let is_unrecorded = fact.is_terways || self.addresses.is_silent(&fact.node);
+            let mut foreign = fact.addresses.to_vec();
+            foreign.retain(|address| {
+                // A terminating pod may show an address that it has given back to Berth.
+                let is_current =
+                    !fact.is_terminating || model.holder(*address).is_some_and(|one| pod.owns(one));
+                self.addresses.is_outside(*address) || is_unrecorded && is_current
+            });
+            model.bind_foreign(&pod, &foreign);
+            pods.push((key, Some(pod)));
         }
-        let pods = changes.pods.iter().map(|(key, fact)| {
-            let fact = fact.as_ref().filter(|fact| !fact.no_address);
-            (key, fact.map(|fact| fact.to_pod(key)))
-        });
         let policies = changes.policies.iter();
         let policies = policies.map(|(key, fact)| (key, fact.as_deref().map(Policy::new)));
         let namespaces = changes.namespaces.into_iter();
@@ -188,7 +194,7 @@ impl Hub {
                 namespaces
                     .filter_map(|(name, labels)| Some((name, labels?)))
                     .collect(),
-                pods.filter_map(|(_, pod)| pod).collect(),
+                pods.into_iter().filter_map(|(_, pod)| pod).collect(),
                 policies.filter_map(|(_, policy)| policy).collect(),
             );
             self.models.with_facts.insert(changes.cluster);

@@ -22,6 +22,8 @@ pub(crate) fn revoked(ledger: &Ledger, held: &HeldPeers) -> Option<Vec<IpAddr>> 
         let holder = ledger.holder(address);
         holder.is_some_and(|row| was_bound_at(ledger, row, held.revision))
             || ledger.stray_holder(address).is_some()
+            // Only the facts can tell that another network's pod has ended.
+            || ledger.vswitch_containing(address).is_none()
     };
     let addresses = held.addresses.iter().flat_map(peer_addresses::decode);
     Some(addresses.filter(|address| !is_kept(*address)).collect())

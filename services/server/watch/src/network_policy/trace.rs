@@ -1,7 +1,7 @@
 //! Finds the two ends of a connection in the facts and the ledger, and asks the model for its verdict.
 
 use super::addresses::binding;
-use super::enforcement::Enforcement;
+use super::enforcement::{Enforcement, other_network_note};
 use super::service::{self, Frontend};
 use super::{NetworkPolicies, lock};
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
@@ -9,7 +9,7 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::Allocation;
 use berth_policy::{Connection, Direction, Endpoint, Owner, Pod, Policy};
 use berth_proto::v1::{IpProtocol, TraceResponse};
-use berthd_facts::{Facts, PolicyList};
+use berthd_facts::{Facts, PolicyList, is_outside};
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use tokio::time::Instant;
@@ -178,12 +178,14 @@ impl Tracer<'_> {
             ));
         }
         first.notes.extend(self.enforcement.cluster_notes());
-        for end in [from, to] {
-            if let Owner::Pod(pod, _) = &end.owner {
-                first
-                    .notes
-                    .extend(self.enforcement.pod_note(pod, &policies));
-            }
+        for (end, side) in [(from, Direction::Egress), (to, Direction::Ingress)] {
+            first.notes.extend(match &end.owner {
+                Owner::Pod(pod, _) if self.enforcement.is_on_other_network(self.facts, pod) => {
+                    Some(other_network_note(pod, side))
+                }
+                Owner::Pod(pod, _) => self.enforcement.pod_note(pod, &policies),
+                _ => None,
+            });
             first.notes.extend(end.note.clone());
         }
         first.notes.dedup();
@@ -227,7 +229,12 @@ impl Tracer<'_> {
         let pod = fact.to_pod(key);
         let rows = ledger.pod_allocations(&list.cluster, &key.0, &key.1);
         let own = rows.iter().filter(|row| self.owns(&pod, row));
-        let addresses: Vec<_> = own.flat_map(|row| row.addresses.iter().copied()).collect();
+        let mut addresses: Vec<_> = own.flat_map(|row| row.addresses.iter().copied()).collect();
+        addresses.extend(
+            fact.addresses
+                .iter()
+                .filter(|one| is_outside(ledger, **one)),
+        );
         Ok(End {
             note: addresses.is_empty().then(|| {
                 format!("{name} has no address from Berth, so no ipBlock matches it here.")
@@ -248,9 +255,10 @@ impl Tracer<'_> {
                     .as_ref()
                     .is_some_and(|one| one.addresses.contains(&address))
             });
-            return node.map_or(Owner::Outside, |node| {
-                Owner::Node(node.name.small().to_string())
-            });
+            return match node {
+                Some(node) => Owner::Node(node.name.small().to_string()),
+                None => self.pod_of_other_network(address).unwrap_or(Owner::Outside),
+            };
         };
         let key = (row.pod.namespace.clone(), row.pod.name.clone());
         let known = self
@@ -264,6 +272,13 @@ impl Tracer<'_> {
                 name: key.1.to_string(),
             },
         }
+    }
+
+    fn pod_of_other_network(&self, address: IpAddr) -> Option<Owner> {
+        let Enforcement { list, ledger, .. } = self.enforcement;
+        let key = self.facts.pod_with_ip(&list.cluster, address)?;
+        let (fact, labels) = self.facts.policy_pod(&list.cluster, &key)?;
+        is_outside(ledger, address).then(|| Owner::Pod(fact.to_pod(&key), labels))
     }
 
     fn owns(&self, pod: &Pod, row: &Allocation) -> bool {

@@ -135,7 +135,7 @@ impl Enforcement<'_> {
             let Some(Gap { reason, cause }) = self.gap(&pod) else {
                 continue;
             };
-            if !self.is_running(facts, &pod) {
+            if !self.is_running(facts, &pod) || self.is_on_other_network(facts, &pod) {
                 continue;
             }
             let own = policies.get(pod.namespace.as_str()).into_iter().flatten();
