@@ -1,6 +1,7 @@
 //! `berthctl connectivity`: starts pods in a temporary namespace, and tries every path between them.
 
 mod cluster;
+mod networks;
 pub mod paths;
 pub mod probe;
 mod report;
@@ -62,7 +63,7 @@ impl Connectivity {
         let cluster = Cluster::read(&kubectl, self.namespace.as_deref(), &self.nodes)?;
         // From here on a signal must not end the program before it has cleaned up.
         let interrupted = interruption()?;
-        let workload = Workload::new(kubectl);
+        let workload = Workload::new(kubectl, cluster.networks);
         let outcome = match workload.create_namespace() {
             Ok(()) => {
                 let (workload, (done, outcome)) = (workload.clone(), oneshot::channel());
@@ -73,6 +74,13 @@ impl Connectivity {
                     () = interrupted => Err(unfinished()),
                     outcome = outcome => outcome.unwrap_or_else(|_| Err(unfinished())),
                 }
+            }
+            // The namespace may be another test's, and must stay.
+            Err(error) if workload.namespace == networks::NAMESPACE => {
+                return Err(Error::with_remedy(
+                    error.sentence(),
+                    "if the namespace exists and no other test runs, run `kubectl delete namespace berth-connectivity`",
+                ));
             }
             Err(error) => Err(error),
         };

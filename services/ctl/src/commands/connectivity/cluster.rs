@@ -2,10 +2,13 @@
 
 use std::net::SocketAddr;
 
+use berth_client::beside::Beside;
+use ipnet::IpNet;
 use serde_json::Value;
 
+use super::networks::Networks;
 use crate::error::Error;
-use crate::kubernetes::json::{address, items};
+use crate::kubernetes::json::{address, items, text};
 use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
 
@@ -22,6 +25,9 @@ pub struct Cluster {
     /// The Service `kubernetes`.
     pub api_server: Option<SocketAddr>,
     pub has_dns: bool,
+    pub networks: Networks,
+    /// The other pod network's ranges.
+    pub other_cidrs: Vec<IpNet>,
 }
 
 impl Cluster {
@@ -49,7 +55,10 @@ impl Cluster {
             "--all-namespaces",
             "--selector=k8s-app in (kube-dns, coredns)",
         ])?;
+        let beside = beside(kubectl, text(&agents["metadata"]["namespace"]))?;
         Ok(Self {
+            networks: Networks::of(&beside),
+            other_cidrs: beside.cidrs.iter().flat_map(|cidr| cidr.parse()).collect(),
             agents,
             control_plane: control_plane.cloned(),
             first,
@@ -67,6 +76,19 @@ impl Cluster {
             .into_iter()
             .chain(&self.second)
             .chain(&self.control_plane)
+    }
+}
+
+/// The Helm value network.beside, which has no ranges if it is not set.
+fn beside(kubectl: &Kubectl, namespace: &str) -> Result<Beside, Error> {
+    let map = kubectl
+        .find("configmaps", "berth-node", Some(namespace))?
+        .pop()
+        .unwrap_or_default();
+    match serde_json::from_str(text(&map["data"]["beside.json"])) {
+        Ok(Value::Null) | Err(_) => Ok(Beside::default()),
+        Ok(setting) => Beside::parse(&setting)
+            .map_err(|why| Error::with_remedy(why, "correct the Helm value network.beside")),
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::Serialize;
 
 use super::cluster::Cluster;
+use super::networks::Networks;
 use super::probe::{Expect, Probe};
 use crate::kubernetes::node::Node;
 
@@ -25,6 +26,9 @@ pub(super) enum Pod {
     FirstHost,
     SecondHost,
     ControlPlaneHost,
+    /// These two pods are on the other pod network, on the first and the second node.
+    OtherNear,
+    OtherFar,
 }
 
 /// What Kubernetes has given to the pods and their Services.
@@ -41,6 +45,7 @@ pub(super) struct Addresses {
 enum Layer {
     SameNode,
     BetweenNodes,
+    BetweenNetworks,
     Mtu,
     Services,
     NodePorts,
@@ -90,7 +95,7 @@ pub struct Path {
 #[derive(Clone, Copy)]
 enum To {
     Pod(Pod),
-    Transfer,
+    Transfer(Pod),
     Service(Pod),
     NodePort(Pod),
     HostPort,
@@ -100,7 +105,7 @@ enum To {
 const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 14] = [
     ("pod to a pod of its node", Layer::SameNode, Pod::Client, To::Pod(Pod::Near)),
     ("pod to a pod of another node", Layer::BetweenNodes, Pod::Client, To::Pod(Pod::Far)),
-    ("1 MiB to a pod of another node and back", Layer::Mtu, Pod::Client, To::Transfer),
+    ("1 MiB to a pod of another node and back", Layer::Mtu, Pod::Client, To::Transfer(Pod::Far)),
     ("pod to a Service on its node", Layer::Services, Pod::Client, To::Service(Pod::Near)),
     ("pod to a Service on another node", Layer::Services, Pod::Client, To::Service(Pod::Far)),
     ("pod to its own Service", Layer::Services, Pod::Client, To::Service(Pod::Client)),
@@ -114,14 +119,27 @@ const IN_EACH_FAMILY: [(&str, Layer, Pod, To); 14] = [
     ("node to a host port", Layer::HostPorts, Pod::FirstHost, To::HostPort),
 ];
 
+#[rustfmt::skip]
+const BETWEEN_NETWORKS: [(&str, Layer, Pod, To); 7] = [
+    ("pod to the other network on its node", Layer::BetweenNetworks, Pod::Client, To::Pod(Pod::OtherNear)),
+    ("pod to the other network on another node", Layer::BetweenNetworks, Pod::Client, To::Pod(Pod::OtherFar)),
+    ("1 MiB to the other network and back", Layer::Mtu, Pod::Client, To::Transfer(Pod::OtherFar)),
+    ("pod to a Service on the other network", Layer::Services, Pod::Client, To::Service(Pod::OtherFar)),
+    ("other network to a pod of its node", Layer::BetweenNetworks, Pod::OtherNear, To::Pod(Pod::Near)),
+    ("other network to a pod of another node", Layer::BetweenNetworks, Pod::OtherNear, To::Pod(Pod::Far)),
+    ("other network to a Service", Layer::Services, Pod::OtherNear, To::Service(Pod::Far)),
+];
+
 impl Pod {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 8] = [
         Self::Client,
         Self::Near,
         Self::Far,
         Self::FirstHost,
         Self::SecondHost,
         Self::ControlPlaneHost,
+        Self::OtherNear,
+        Self::OtherFar,
     ];
 
     pub fn name(self) -> &'static str {
@@ -132,18 +150,28 @@ impl Pod {
             Self::FirstHost => "first-host",
             Self::SecondHost => "second-host",
             Self::ControlPlaneHost => "control-plane-host",
+            Self::OtherNear => "other-near",
+            Self::OtherFar => "other-far",
         }
     }
 
     pub fn is_on_host(self) -> bool {
-        !matches!(self, Self::Client | Self::Near | Self::Far)
+        matches!(
+            self,
+            Self::FirstHost | Self::SecondHost | Self::ControlPlaneHost
+        )
+    }
+
+    pub fn is_on_other_network(self) -> bool {
+        matches!(self, Self::OtherNear | Self::OtherFar)
     }
 
     /// None = the cluster has no node for it.
     pub fn node(self, cluster: &Cluster) -> Option<&Node> {
         match self {
-            Self::Client | Self::Near | Self::FirstHost => Some(&cluster.first),
-            Self::Far | Self::SecondHost => cluster.second.as_ref(),
+            _ if self.is_on_other_network() && !cluster.networks.has_both() => None,
+            Self::Client | Self::Near | Self::FirstHost | Self::OtherNear => Some(&cluster.first),
+            Self::Far | Self::SecondHost | Self::OtherFar => cluster.second.as_ref(),
             Self::ControlPlaneHost => cluster.control_plane.as_ref(),
         }
     }
@@ -163,13 +191,25 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
         probe: probe.ok(),
     };
     let mut paths = Vec::new();
+    let mut wanted = IN_EACH_FAMILY.to_vec();
+    if let Some(why) = untestable(cluster, addresses) {
+        paths.push(path(
+            "between the two pod networks",
+            Layer::BetweenNetworks,
+            Pod::Client,
+            None,
+            Err(why),
+        ));
+    } else if cluster.networks.has_both() {
+        wanted.extend(BETWEEN_NETWORKS);
+    }
     for own in addresses.pods.get(&Pod::Client).into_iter().flatten() {
         let family = Family {
             cluster,
             addresses,
             name: family_of(*own),
         };
-        for (name, layer, pod, to) in IN_EACH_FAMILY {
+        for &(name, layer, pod, to) in &wanted {
             paths.push(path(
                 name,
                 layer,
@@ -229,6 +269,22 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
     paths
 }
 
+/// The reason why the test pods cannot show that two networks reach each other.
+fn untestable(cluster: &Cluster, addresses: &Addresses) -> Option<String> {
+    match cluster.networks {
+        Networks::Only => return None,
+        Networks::OneOfTwo(why) => return Some(why.to_owned()),
+        Networks::Both | Networks::BothInNamespace => {}
+    }
+    addresses.pods.iter().find_map(|(pod, own)| {
+        let first = own.first().filter(|_| !pod.is_on_host())?;
+        let is_other = cluster.other_cidrs.iter().any(|cidr| own.iter().any(|one| cidr.contains(one)));
+        (is_other != pod.is_on_other_network()).then(|| {
+            format!("the test pod {} has {first}, which network.beside should not give it; see `kubectl berth check`", pod.name())
+        })
+    })
+}
+
 fn family_of(address: IpAddr) -> &'static str {
     if address.is_ipv6() { "IPv6" } else { "IPv4" }
 }
@@ -244,11 +300,17 @@ impl Family<'_> {
     fn probe(&self, from: Pod, to: To) -> Result<Probe, String> {
         if from.is_on_host() {
             self.node_address(from)?;
+        } else {
+            self.of(from, &self.addresses.pods, "pod")?;
+        }
+        // The other network may lack a family that its pod's Service has.
+        if let To::Service(pod) = to {
+            self.of(pod, &self.addresses.pods, "pod")?;
         }
         let addresses = self.addresses;
         let (target, answering) = match to {
             To::Pod(pod) => ((self.of(pod, &addresses.pods, "pod")?, PORT), Some(pod)),
-            To::Transfer => ((self.of(Pod::Far, &addresses.pods, "pod")?, PORT), None),
+            To::Transfer(pod) => ((self.of(pod, &addresses.pods, "pod")?, PORT), None),
             To::Service(pod) => (
                 (self.of(pod, &addresses.services, "Service")?, PORT),
                 Some(pod),
@@ -306,11 +368,12 @@ pub fn advice(paths: &[Path]) -> Vec<&'static str> {
     let mut layers: Vec<Layer> = failed.map(|path| path.layer).collect();
     layers.sort();
     layers.dedup();
-    if layers
+    if let Some(&lowest) = layers
         .first()
-        .is_some_and(|lowest| *lowest <= Layer::BetweenNodes)
+        .filter(|lowest| **lowest <= Layer::BetweenNetworks)
     {
-        layers.retain(|layer| *layer <= Layer::BetweenNodes || *layer == Layer::Outside);
+        layers
+            .retain(|layer| *layer <= lowest.max(Layer::BetweenNodes) || *layer == Layer::Outside);
     }
     layers.into_iter().map(Layer::advice).collect()
 }
@@ -323,6 +386,9 @@ impl Layer {
             }
             Self::BetweenNodes => {
                 "Pod traffic does not pass between the nodes. With the overlay, allow its UDP port (4789 by default) between all nodes; without it, the nodes' network must carry the pods' addresses. `kubectl berth check` shows problems that the agents have found."
+            }
+            Self::BetweenNetworks => {
+                "Berth's pods and the other network's do not reach each other. Check that the Helm value network.beside.cidrs has all of that network's ranges, and that none of its own policies drops Berth's subnets; see also `kubectl berth check`."
             }
             Self::Mtu => {
                 "Small packets pass between the nodes, but large ones do not. Lower the MTU of the nodes' uplinks, or the Helm value network.mtu (`mtu` in the CNI configuration), to fit the network between them."

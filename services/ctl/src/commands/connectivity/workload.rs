@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
+use super::networks::{NAMESPACE, Networks};
 use super::paths::{Addresses, Outcome, PORT, Path, Pod};
 use super::probe::Failures;
 use crate::error::Error;
@@ -29,19 +30,32 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// With a random name and host port, so that several tests can run at once.
-    pub fn new(kubectl: Kubectl) -> Self {
+    /// With a random name and host port, so that several tests can run at once, unless only one name may opt in.
+    pub fn new(kubectl: Kubectl, networks: Networks) -> Self {
         let random = blake3::hash(berth_client::request_id().as_bytes());
         let [high, low, ..] = *random.as_bytes();
         Self {
             kubectl,
-            namespace: format!("{NAME}-{}", &random.to_hex()[..8]),
+            namespace: match networks {
+                Networks::BothInNamespace => NAMESPACE.to_owned(),
+                _ => format!("{NAME}-{}", &random.to_hex()[..8]),
+            },
             host_port: HOST_PORTS.start
                 + u16::from_be_bytes([high, low]) % (HOST_PORTS.end - HOST_PORTS.start),
         }
     }
 
     pub fn create_namespace(&self) -> Result<(), Error> {
+        if self.namespace == NAMESPACE {
+            // The last test's namespace may still be ending. If it stays, the creation says so.
+            drop(self.kubectl.run(&[
+                "wait",
+                "--for=delete",
+                "--timeout=60s",
+                "namespace",
+                NAMESPACE,
+            ]));
+        }
         self.kubectl.create(&json!({
             "apiVersion": "v1",
             "kind": "Namespace",
@@ -76,7 +90,12 @@ impl Workload {
             let Some(node) = pod.node(cluster) else {
                 continue;
             };
-            objects.push(self.pod(pod, node, agent));
+            let mut object = self.pod(pod, node, agent);
+            if cluster.networks.has_both() && !pod.is_on_host() && !pod.is_on_other_network() {
+                // This request chooses the pod without naming a subnet, and its claim ends with the pod.
+                object["metadata"]["annotations"] = json!({"berth.io/static-address": "delete"});
+            }
+            objects.push(object);
             objects.extend((!pod.is_on_host()).then(|| self.service(pod)));
         }
         self.kubectl

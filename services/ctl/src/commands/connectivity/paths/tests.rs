@@ -1,6 +1,11 @@
 use std::net::IpAddr;
 
-use super::{Addresses, Cluster, Layer, Node, ONE_NODE, Outcome, Path, Pod, advice, plan};
+use berth_client::beside::Beside;
+use serde_json::json;
+
+use super::{
+    Addresses, Cluster, Layer, Networks, Node, ONE_NODE, Outcome, Path, Pod, advice, plan,
+};
 use crate::commands::connectivity::report::Report;
 use crate::output::Document;
 
@@ -11,6 +16,10 @@ fn both(subnet: u8, last: u8) -> Vec<IpAddr> {
 
 /// Of a dual-stack cluster with so many nodes, up to three.
 fn planned(nodes: u8, outside: &[String]) -> Vec<Path> {
+    planned_beside(nodes, outside, &Beside::default())
+}
+
+fn planned_beside(nodes: u8, outside: &[String], beside: &Beside) -> Vec<Path> {
     let node = |number: u8| Node {
         name: format!("n{number}"),
         addresses: both(0, number),
@@ -23,6 +32,8 @@ fn planned(nodes: u8, outside: &[String]) -> Vec<Path> {
         control_plane: (nodes > 2).then(|| node(3)),
         api_server: Some(([10, 96, 0, 1], 443).into()),
         has_dns: nodes > 1,
+        networks: Networks::of(beside),
+        other_cidrs: beside.cidrs.iter().flat_map(|cidr| cidr.parse()).collect(),
     };
     let numbered = |subnet| {
         Pod::ALL
@@ -93,4 +104,26 @@ fn the_advice_names_the_lowest_cause() {
     assert_eq!(failing(&apart), (apart.map(Layer::advice).to_vec(), false));
     let blocked = failing(&[Layer::BetweenNodes, Layer::Mtu, Layer::Services]);
     assert_eq!(blocked, (vec![Layer::BetweenNodes.advice()], false));
+}
+
+/// Promise: the paths between two networks are tried only if test pods are on both, and are otherwise skipped with the reason.
+#[test]
+fn both_networks_are_tested_where_pods_can_be_chosen() {
+    let others = "10.0.88.7/32, 10.0.88.8/32";
+    for (serve, opt_in, cidrs, reason) in [
+        ("chosen", "*", others, ""),
+        ("chosen", "berth-connectivity", others, ""),
+        ("chosen", "shop", others, "optInNamespaces"),
+        ("chosen", "*", "10.0.88.0/24", "test pod client"),
+        ("none", "*", others, "is none"),
+        ("all", "*", others, "all new pods"),
+    ] {
+        let setting = json!({"serve": serve, "optInNamespaces": opt_in, "cidrs": cidrs});
+        let beside = Beside::parse(&setting).expect("valid");
+        let paths = planned_beside(3, &["203.0.113.9:443".into()], &beside);
+        let tried = paths.iter().filter(|path| path.probe.is_some()).count();
+        assert_eq!(tried, if reason.is_empty() { 45 } else { 31 }, "{setting}");
+        let said = String::from_iter(paths.into_iter().filter_map(|path| path.reason));
+        assert!(said.contains(reason), "{said}");
+    }
 }
