@@ -13,6 +13,7 @@ Examples:
   berthctl status
   berthctl status --watch
   berthctl status -o json | jq .warnings
+  berthctl status -o json | jq -r '.beside[].pods_to_restart[]'
 
 The exit status is 0 if nothing needs attention, and 1 otherwise. `berthctl check` is more thorough: it compares all replicas.";
 
@@ -72,6 +73,7 @@ async fn overview(
         subnets,
         warnings: warnings.warnings,
         acknowledged: warnings.acknowledged,
+        beside: warnings.beside,
     })
 }
 

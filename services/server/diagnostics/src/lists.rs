@@ -113,6 +113,8 @@ fn listed_max(reason: &Reason) -> usize {
         | Reason::ClaimLost
         | Reason::NodeSilent
         | Reason::NotCompared
+        | Reason::PodNotChosen
+        | Reason::PodNotMoved
         | Reason::PodOnOtherNetwork
         | Reason::ReservationEnding => 50,
         _ => 1_000,

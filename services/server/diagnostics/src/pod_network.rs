@@ -1,11 +1,13 @@
 //! Finds out whether pods can start on Berth's network, and which pods run on another.
 
 use crate::finding::{Finding, Subject};
+use crate::moving::{self, has_allocation};
 use crate::overlaps::Surroundings;
 use crate::reason::Reason;
+use berth_client::beside::Beside;
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimName, ClusterName, NodeName};
-use berth_domain::row::{AddressState, Node, VSwitch};
+use berth_domain::id::{ClaimName, ClusterName};
+use berth_domain::row::{Node, VSwitch};
 use berth_proto::v1::DeclaredState;
 use berthd_facts::declared::VSWITCH;
 use berthd_facts::{Facts, NamedPod, ZONE_LABEL};
@@ -58,19 +60,25 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
         let Some(pods) = facts.current_pods(&network.cluster) else {
             continue;
         };
+        let beside = moving::setting(&network);
         if let Some(cause) = obstacle(ledger, facts, &network.cluster, &usable, causes) {
+            let scope = if beside.is_some() {
+                " on Berth's network"
+            } else {
+                ""
+            };
             let finding = Finding::new(
                 Reason::NoPodCanStart,
                 Subject::cluster(ledger),
-                format!("no pod can start: {cause}"),
+                format!("no pod can start{scope}: {cause}"),
             );
             found.push(finding.about(&network.cluster));
         }
         let mut failing = BTreeMap::new();
         for pod in pods.iter().filter(|pod| !pod.fact.is_terminating) {
             if pod.fact.has_address {
-                found.extend(on_other_network(ledger, pod));
-            } else if let Some(finding) = setup_failed(ledger, facts, pod) {
+                found.extend(moving::finding(ledger, facts, beside.as_ref(), pod));
+            } else if let Some(finding) = setup_failed(ledger, facts, beside.as_ref(), pod) {
                 failing.insert(&pod.fact.node, finding);
             }
         }
@@ -127,13 +135,15 @@ fn obstacle(
     })
 }
 
-fn has_allocation(ledger: &Ledger, pod: &NamedPod) -> bool {
-    let rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
-    rows.iter().any(|row| row.pod.uid.as_str() == pod.fact.uid)
-}
-
-fn setup_failed(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Finding> {
-    let failure = facts.sandbox_failure(pod, FAILS_FOR_MS)?;
+fn setup_failed(
+    ledger: &Ledger,
+    facts: &Facts,
+    beside: Option<&Beside>,
+    pod: &NamedPod,
+) -> Option<Finding> {
+    // No allocation shows that the other plugin's next try has worked.
+    let must_repeat = beside.is_some_and(|beside| !moving::is_chosen(beside, pod));
+    let failure = facts.sandbox_failure(pod, FAILS_FOR_MS, must_repeat)?;
     let place = ClaimName::of_pod(pod.cluster.clone(), pod.namespace.clone(), pod.name.clone());
     let is_refused = facts
         .waits(&place)
@@ -153,37 +163,6 @@ fn setup_failed(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Findin
     Some(Finding::new(
         Reason::PodSetupFailed,
         Subject::node(node),
-        message,
-    ))
-}
-
-fn on_other_network(ledger: &Ledger, pod: &NamedPod) -> Option<Finding> {
-    let address = *pod.fact.addresses.first()?;
-    // An earlier plugin may have had the same subnet. The audit then withholds the address.
-    let is_foreign = ledger.vswitch_containing(address).is_none()
-        || ledger.address_state(address) == Some(AddressState::Foreign)
-            && !has_allocation(ledger, pod);
-    // Terway's pods are in the same VPC, and have findings of their own.
-    if !is_foreign || pod.fact.is_terways {
-        return None;
-    }
-    // A new pod would be no better off on a node that Berth does not serve.
-    ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
-    let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
-    let remedy = match pod.fact.owner.split_once('/') {
-        None => {
-            format!("`kubectl get {object} --output yaml | kubectl replace --force --filename -`")
-        }
-        Some(("Node", _)) => "a change to its manifest on the node".into(),
-        Some(_) => format!("`kubectl delete {object}`"),
-    };
-    let message = format!(
-        "pod {}/{} has {address} from another network plugin, so Berth's pods may not reach it; re-create it with {remedy}",
-        pod.namespace, pod.name
-    );
-    Some(Finding::new(
-        Reason::PodOnOtherNetwork,
-        Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
         message,
     ))
 }

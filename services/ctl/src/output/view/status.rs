@@ -6,9 +6,10 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// With these, the text has 24 lines at most. JSON has everything.
+/// With these, the text has 24 lines at most, and a few more beside another network. JSON has everything.
 const SUBNETS_MAX: usize = 4;
 const REASONS_MAX: usize = 7;
+const NAMESPACES_MAX: usize = 8;
 
 /// What `berthctl status` shows.
 #[derive(Debug, Serialize)]
@@ -35,6 +36,32 @@ pub struct Overview {
     pub warnings: Vec<v1::Trouble>,
     /// What an administrator accepts for now.
     pub acknowledged: Vec<v1::Trouble>,
+    /// The clusters in which Berth runs beside another pod network.
+    pub beside: Vec<v1::BesideStatus>,
+}
+
+fn beside(status: &v1::BesideStatus) -> String {
+    let counts = status.berth_pods.zip(status.other_pods);
+    let pods =
+        counts.map(|(berth, other)| format!("{berth} on Berth's network, {other} on the other"));
+    let all = &status.namespaces_to_restart;
+    let mut namespaces = all[..all.len().min(NAMESPACES_MAX)].join(", ");
+    if all.len() > NAMESPACES_MAX {
+        namespaces += " and more";
+    }
+    if !all.is_empty() {
+        namespaces += "; `berthctl status -o yaml` lists the pods";
+    }
+    table::fields(&[
+        (
+            "beside",
+            format!("{} in cluster {}", status.cidrs.join(", "), status.cluster),
+        ),
+        ("serve", status.serve.clone()),
+        ("pods", pods.unwrap_or_default()),
+        ("next step", status.next_step.clone()),
+        ("in namespaces", namespaces),
+    ])
 }
 
 impl Overview {
@@ -139,6 +166,7 @@ impl Document for Overview {
             );
         }
         let mut parts = vec![verdict, self.warnings(), fields, self.subnets()];
+        parts.extend(self.beside.iter().map(beside));
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }

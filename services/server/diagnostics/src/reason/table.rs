@@ -115,7 +115,7 @@ reasons! {
             "the kubelet has failed for 20 s to give a pod its network, although the servers refuse nothing",
             "remove the cause that the plugin names";
         SubnetOverlaps(VSwitch: Warning) alert "",
-            "a stored subnet overlaps the Services, the nodes' network or the API server",
+            "a stored subnet overlaps the Services, the nodes' network, another pod network or the API server",
             "give the vSwitch another CIDR";
         OtherPoliciesNotEnforced(Cluster: Warning) alert "",
             "the other pod network has policies of its own kinds, which do not cover Berth's pods",
@@ -127,7 +127,13 @@ reasons! {
             "Calico has detected its node's address on Berth's tunnel device",
             "set its autodetection method to `skip-interface=berth`";
         PodOnOtherNetwork(Pod: Warning) alert "",
-            "the pod has its address from another network plugin",
+            "the pod has its address from another network plugin, whose range is not in `network.beside.cidrs`",
+            "re-create the pod, or name that range";
+        PodNotChosen(Pod: Warning) alert "",
+            "an annotation, claim or rule concerns the pod, but `network.beside` leaves it to the other network",
+            "choose the pod and re-create it, or remove the request";
+        PodNotMoved(Pod: Warning) alert "",
+            "the pod is chosen for Berth's network, but still runs on the other one",
             "re-create the pod";
     }
     "Pods that wait for an address" {
@@ -263,6 +269,9 @@ reasons! {
             "if the machine is gone, run `berthctl node remove --confirmed-dead`";
     }
     "Network problems" {
+        InstallBlocked(Node: Error) alert "BerthNetworkBroken",
+            "another plugin still serves the node, because Berth's pods would not work there",
+            "set the values that the message names";
         PeerUnreachable(Node: Error) alert "BerthNetworkBroken",
             "the UDP port is blocked, or nodes without a tunnel are not on one link",
             "open the overlay's port between the nodes, or use the tunnel";

@@ -18,6 +18,7 @@ pub struct ClusterNetwork {
 
 pub(super) struct FailedSandbox {
     since_ms: u64,
+    last_ms: u64,
     message: String,
 }
 
@@ -28,8 +29,14 @@ impl List {
         if !fact.gone && self.failed_sandboxes.len() < FACTS_MAX {
             let since_ms = before.map_or(self.heard_at_ms, |one| one.since_ms);
             let message = fact.sandbox_failure.unwrap_or_default();
-            self.failed_sandboxes
-                .insert(key, FailedSandbox { since_ms, message });
+            self.failed_sandboxes.insert(
+                key,
+                FailedSandbox {
+                    since_ms,
+                    last_ms: self.heard_at_ms,
+                    message,
+                },
+            );
         }
     }
 }
@@ -54,8 +61,22 @@ impl Facts {
         found.collect()
     }
 
+    /// Whether Berth runs beside another pod network in this cluster, however old the facts are.
+    pub fn has_other_network(&self, cluster: &ClusterName) -> bool {
+        let state = self.state();
+        let known = state.clusters.get(cluster);
+        let beside = known.and_then(|it| it.current.as_ref()?.network.as_ref()?.beside.as_ref());
+        beside.is_some_and(|beside| !beside.cidrs.is_empty())
+    }
+
     /// The kubelet's last message about the pod's network, if the first came at least `for_ms` ago.
-    pub fn sandbox_failure(&self, pod: &NamedPod, for_ms: u64) -> Option<String> {
+    /// With `must_repeat`, the messages themselves must span that time.
+    pub fn sandbox_failure(
+        &self,
+        pod: &NamedPod,
+        for_ms: u64,
+        must_repeat: bool,
+    ) -> Option<String> {
         let key = (
             pod.namespace.to_string(),
             format!("FailedSandbox/{}", pod.fact.uid),
@@ -63,6 +84,11 @@ impl Facts {
         let state = self.state();
         let list = state.clusters.get(&pod.cluster)?.current.as_ref()?;
         let failure = list.failed_sandboxes.get(&key)?;
-        (list.heard_at_ms >= failure.since_ms + for_ms).then(|| failure.message.clone())
+        let until_ms = if must_repeat {
+            failure.last_ms
+        } else {
+            list.heard_at_ms
+        };
+        (until_ms >= failure.since_ms + for_ms).then(|| failure.message.clone())
     }
 }

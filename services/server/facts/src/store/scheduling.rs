@@ -10,6 +10,8 @@ use berth_domain::id::{ClusterName, NodeName};
 pub struct SchedulingNode {
     pub name: NodeName,
     pub is_ready: bool,
+    /// False for a virtual or Windows node.
+    pub is_supported: bool,
     pub has_zone_label: bool,
     pub has_pool_label: bool,
 }
@@ -29,6 +31,7 @@ impl Facts {
                 Some(SchedulingNode {
                     name: NodeName::said(name).ok()?,
                     is_ready: node.ready,
+                    is_supported: list?.supports(name),
                     has_zone_label: node.labels.contains_key(ZONE_LABEL),
                     has_pool_label: node.labels.contains_key(POOL_LABEL),
                 })

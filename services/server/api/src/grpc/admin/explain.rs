@@ -8,8 +8,8 @@ use berth_domain::id::{ClaimId, ClaimName, ClusterName, Namespace, PodName, Sess
 use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::request::Pod;
-use berthd_diagnostics::mismatches;
 use berthd_diagnostics::outside::OutsideView;
+use berthd_diagnostics::{mismatches, moving};
 use berthd_facts::Lookup;
 use berthd_leader::scheduling;
 use berthd_leader::wall_clock::date;
@@ -57,6 +57,15 @@ pub(super) async fn pod(
         _ => None,
     };
     let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
+    let elsewhere = reported
+        .as_ref()
+        .and_then(|pod| moving::explain(&ledger, backend.reads.facts(), &pod.named));
+    let is_waiting = explained.allocations.is_empty() && elsewhere.is_none();
+    if let Some(sentences) = elsewhere {
+        // Without an allocation, the first sentence says that the pod has no address.
+        let replaced = usize::from(explained.allocations.is_empty());
+        explained.findings.splice(..replaced, sentences);
+    }
     if let Some(shown) = &mut explained.claim
         && let Some(claim) = ledger.claim(ClaimId(shown.id))
     {
@@ -88,7 +97,7 @@ pub(super) async fn pod(
     explained.findings.extend(heard(service, &explained));
     explained.findings.extend(waits(service, &pod, &explained));
     explained.waits_for = waits_for(service, &pod, &explained);
-    if let Some(waiting) = reported.filter(|_| explained.allocations.is_empty() && !request.stale) {
+    if let Some(waiting) = reported.filter(|_| is_waiting && !request.stale) {
         for one in scheduling::unserved(backend, vec![waiting.named]).await? {
             explained
                 .findings

@@ -10,7 +10,7 @@ use berth_domain::row::Acknowledgement;
 use berth_proto::v1;
 use berthd_diagnostics::finding::{Finding, encode_acknowledgement};
 use berthd_diagnostics::usage::warnings;
-use berthd_diagnostics::{audit, lists, objects};
+use berthd_diagnostics::{audit, lists, moving, objects};
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
@@ -42,6 +42,7 @@ pub(super) async fn list(
         Vec::new()
     };
     let ledger = service.look(true, Ledger::clone).await?;
+    let facts = service.backend.reads.facts().clone();
     blocking(move || {
         let mut unused = ledger.acknowledgements().clone();
         unused.retain(|_, row| row.is_in_force(now_wall_ms()));
@@ -52,6 +53,7 @@ pub(super) async fn list(
             complete: found.is_from_leader,
             reports_pending: found.is_from_leader && pending.is_some(),
             not_compared,
+            beside: moving::statuses(&ledger, &facts),
             unused_acknowledgements: unused
                 .values()
                 .map(|row| encode_acknowledgement(row))

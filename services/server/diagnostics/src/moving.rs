@@ -1,0 +1,286 @@
+//! Compares the network that each pod is on with the one that the setting `beside` gives it.
+
+#[cfg(test)]
+mod tests;
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_client::beside::{Beside, Serve, opts_in};
+use berth_domain::Ledger;
+use berth_domain::id::{ClusterName, NodeName};
+use berth_domain::row::AddressState;
+use berth_proto::v1::BesideStatus;
+use berthd_allocator::request::{AddressRequest, Part, Pod, joined};
+use berthd_facts::{ClusterNetwork, Facts, NamedPod, is_outside};
+use ipnet::IpNet;
+use std::collections::BTreeSet;
+
+/// Older facts may lack a pod that still needs the plugin which is about to be removed.
+const CURRENT_MS: u64 = 30_000;
+const LISTED_MAX: usize = 1_000;
+
+/// The setting as the operator reports it; none = Berth is the cluster's only pod network.
+pub(crate) fn setting(network: &ClusterNetwork) -> Option<Beside> {
+    let fact = network.fact.beside.as_ref()?;
+    Some(Beside {
+        cidrs: fact.cidrs.clone(),
+        serve: fact.serve.parse().unwrap_or_default(),
+        namespaces: fact.namespaces.clone(),
+        opt_in_namespaces: fact.opt_in_namespaces.clone(),
+        conf_dir: None,
+    })
+}
+
+pub(crate) fn is_chosen(beside: &Beside, pod: &NamedPod) -> bool {
+    beside.chooses(pod.namespace.as_str(), &pod.fact.annotations)
+}
+
+pub(crate) fn has_allocation(ledger: &Ledger, pod: &NamedPod) -> bool {
+    let rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
+    rows.iter().any(|row| row.pod.uid.as_str() == pod.fact.uid)
+}
+
+/// An earlier plugin may have had the same subnet. The audit then withholds the address.
+fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
+    let is_withheld = |address| ledger.address_state(address) == Some(AddressState::Foreign);
+    pod.fact.addresses.first().is_some_and(|address| {
+        is_outside(ledger, *address) || is_withheld(*address) && !has_allocation(ledger, pod)
+    })
+}
+
+/// The finding about a pod that runs on another network, unless it is meant to.
+pub(crate) fn finding(
+    ledger: &Ledger,
+    facts: &Facts,
+    beside: Option<&Beside>,
+    pod: &NamedPod,
+) -> Option<Finding> {
+    // Terway's pods are in the same VPC, and have findings of their own.
+    if !is_foreign(ledger, pod) || pod.fact.is_terways {
+        return None;
+    }
+    let (reason, rest) = match beside {
+        Some(beside) => misplaced(ledger, facts, beside, pod)?,
+        None => {
+            // A new pod would be no better off on a node that Berth does not serve.
+            ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
+            let rest = format!(
+                "so Berth's pods may not reach it; {}. To run both networks, name the other's range in the Helm value network.beside.cidrs",
+                re_create(pod)
+            );
+            (Reason::PodOnOtherNetwork, rest)
+        }
+    };
+    let message = format!(
+        "pod {}/{} has {} from another network plugin, {rest}",
+        pod.namespace,
+        pod.name,
+        pod.fact.addresses.first()?
+    );
+    Some(Finding::new(
+        reason,
+        Subject::pod(&pod.cluster, &pod.namespace, &pod.name),
+        message,
+    ))
+}
+
+/// The reason, and the end of the message.
+fn misplaced(
+    ledger: &Ledger,
+    facts: &Facts,
+    beside: &Beside,
+    pod: &NamedPod,
+) -> Option<(Reason, String)> {
+    let ranges = || beside.cidrs.iter().flat_map(|text| text.parse::<IpNet>());
+    // A family that Berth lacks has no calls between the networks.
+    let subnets = || ledger.vswitches().flat_map(|row| row.subnets());
+    let unnamed = pod.fact.addresses.iter().find(|address| {
+        !ranges().any(|range| range.contains(*address))
+            && subnets().any(|one| one.cidr.addr().is_ipv4() == address.is_ipv4())
+    });
+    if let Some(address) = unnamed {
+        let rest = format!(
+            "and Berth's pods may not reach it, because the Helm value network.beside.cidrs lacks {address}; add its range there, or {}",
+            re_create(pod)
+        );
+        return Some((Reason::PodOnOtherNetwork, rest));
+    }
+    let request = request(ledger, facts, pod);
+    if is_chosen(beside, pod) {
+        // During a whole move, ordinary pods are only counted.
+        return (beside.serve == Serve::Chosen || request.is_some()).then(|| {
+            (
+                Reason::PodNotMoved,
+                format!(
+                    "although it is chosen for Berth's network; {}",
+                    re_create(pod)
+                ),
+            )
+        });
+    }
+    let request = request?;
+    let namespace = &pod.namespace;
+    let remedy = if beside.serve == Serve::None {
+        "set the Helm value network.beside.serve to chosen or all".to_owned()
+    } else if opts_in(&pod.fact.annotations) {
+        format!("add {namespace} to the Helm value network.beside.optInNamespaces")
+    } else if beside.goes_by_annotations(namespace.as_str()) {
+        format!(
+            "give the pod the annotation berth.io/vswitch with its subnet's name, or add {namespace} to the Helm value network.beside.namespaces,"
+        )
+    } else {
+        format!("add {namespace} to the Helm value network.beside.namespaces")
+    };
+    let rest = format!(
+        "because it is not chosen for Berth's network, so {request} has no effect; {remedy} and then {}",
+        re_create(pod)
+    );
+    Some((Reason::PodNotChosen, rest))
+}
+
+/// The annotation, claim, template or rule that asks Berth for this pod's address.
+fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
+    // A secondary interface may have met the request.
+    if has_allocation(ledger, pod) {
+        return None;
+    }
+    if opts_in(&pod.fact.annotations) {
+        return Some("its berth.io annotation".into());
+    }
+    let request = AddressRequest::of_pod(&Pod::reported(pod.clone(), facts), ledger);
+    if let Part::Set(_, source) = &request.claim {
+        return Some(format!("its request for a static address ({source})"));
+    }
+    // A rule for all pods is only the default of those that Berth serves.
+    let rule = request.rule.filter(|rule| !rule.spec.selector.match_all)?;
+    Some(format!("PodNetworking {}", rule.name))
+}
+
+fn re_create(pod: &NamedPod) -> String {
+    let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
+    match pod.fact.owner.split_once('/') {
+        None => format!(
+            "re-create it with `kubectl get {object} --output yaml | kubectl replace --force --filename -`"
+        ),
+        Some(("Node", _)) => "re-create it with a change to its manifest on the node".into(),
+        Some(_) => format!("re-create it with `kubectl delete {object}`"),
+    }
+}
+
+/// The sentences for `berthctl explain`; none = the pod is on no other network.
+pub fn explain(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Vec<String>> {
+    if !pod.fact.is_on_other_network(ledger) {
+        return None;
+    }
+    let mut sentences = vec![format!(
+        "The pod has {} from another network plugin.",
+        joined(&pod.fact.addresses, " and ")
+    )];
+    let network = facts
+        .pod_networks()
+        .into_iter()
+        .find(|one| one.cluster == pod.cluster);
+    if let Some(beside) = network.as_ref().and_then(setting) {
+        sentences.push(match finding(ledger, facts, Some(&beside), pod) {
+            Some(found) => format!("At present {}.", found.message),
+            None if is_chosen(&beside, pod) => {
+                format!("To move the pod to Berth's network, {}.", re_create(pod))
+            }
+            None => {
+                "The Helm value network.beside does not choose the pod for Berth's network.".into()
+            }
+        });
+    }
+    Some(sentences)
+}
+
+/// The progress of each cluster that has the setting.
+pub fn statuses(ledger: &Ledger, facts: &Facts) -> Vec<BesideStatus> {
+    let mut networks = facts.pod_networks();
+    networks.sort_by(|one, other| one.cluster.cmp(&other.cluster));
+    let of = |network: &ClusterNetwork| {
+        Some(status(ledger, facts, &network.cluster, &setting(network)?))
+    };
+    networks.iter().filter_map(of).collect()
+}
+
+fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside) -> BesideStatus {
+    let with_step = |step: &str| BesideStatus {
+        cluster: cluster.to_string(),
+        cidrs: beside.cidrs.clone(),
+        serve: beside.serve.as_str().into(),
+        next_step: step.into(),
+        ..BesideStatus::default()
+    };
+    if ledger.is_recovering() {
+        return with_step("finish the recovery; the pods cannot be counted until then");
+    }
+    let is_current = facts
+        .live_age_ms(cluster)
+        .is_some_and(|age_ms| age_ms <= CURRENT_MS);
+    let Some(pods) = facts.current_pods(cluster).filter(|_| is_current) else {
+        return with_step(
+            "check that berth-operator runs; the pods cannot be counted without its reports",
+        );
+    };
+    let mut berth_pods = 0;
+    let mut other_pods = 0;
+    let mut starting = BTreeSet::new();
+    let mut to_restart = BTreeSet::new();
+    for pod in pods.iter().filter(|pod| !pod.fact.node.is_empty()) {
+        let is_other = is_foreign(ledger, pod);
+        // A pod with a secondary interface of Berth's needs both plugins.
+        let is_berths = pod.fact.has_address && !is_other || has_allocation(ledger, pod);
+        berth_pods += u32::from(is_berths);
+        other_pods += u32::from(is_other);
+        if !is_berths && !is_other {
+            starting.insert((&pod.namespace, &pod.name));
+        } else if is_other == is_chosen(beside, pod) && !pod.fact.is_terminating {
+            to_restart.insert((&pod.namespace, &pod.name));
+        }
+    }
+    let obstacle = match beside.serve {
+        _ if !to_restart.is_empty() => Some(format!("restart the pods that have yet to move ({} left)", to_restart.len())),
+        Serve::Chosen => Some("keep both networks, or set the Helm value network.beside.serve=all to move every pod".into()),
+        Serve::None => (berth_pods > 0).then(|| "wait until the last pods with an address from Berth have ended".into()),
+        Serve::All if other_pods > 0 => Some("wait until the other network's last pods have ended".into()),
+        // A sandbox has its address long before the status shows it, if the image is large.
+        Serve::All => starting.first().map(|(namespace, name)| {
+            format!("wait until pod {namespace}/{name} shows its address, or delete it; it may be on the other network")
+        }).or_else(|| unserved_node(ledger, facts, cluster)),
+    };
+    let done = if beside.serve == Serve::All {
+        "no pod is left on the other network, so its plugin can be removed once `berthctl check` passes"
+    } else {
+        "no pod is on Berth's network, so Berth can be uninstalled; to use it instead, set the Helm value network.beside.serve=chosen"
+    };
+    let namespaces = BTreeSet::from_iter(
+        to_restart
+            .iter()
+            .map(|(namespace, _)| namespace.to_string()),
+    );
+    let names = to_restart
+        .iter()
+        .map(|(namespace, name)| format!("{namespace}/{name}"));
+    BesideStatus {
+        berth_pods: Some(berth_pods),
+        other_pods: Some(other_pods),
+        pods_to_restart: names.take(LISTED_MAX).collect(),
+        namespaces_to_restart: namespaces.into_iter().take(LISTED_MAX).collect(),
+        can_remove_other_plugin: obstacle.is_none() && beside.serve == Serve::All,
+        can_uninstall_berth: obstacle.is_none() && beside.serve == Serve::None,
+        ..with_step(obstacle.as_deref().unwrap_or(done))
+    }
+}
+
+/// The next step for a node that would have no network without the other plugin.
+fn unserved_node(ledger: &Ledger, facts: &Facts, cluster: &ClusterName) -> Option<String> {
+    let nodes = facts.scheduling_nodes(cluster);
+    let node = nodes
+        .iter()
+        .find(|node| node.is_supported && ledger.node_named(&node.name).is_none())?;
+    Some(format!(
+        "run berth-agent on node {}, which still needs the other plugin",
+        node.name
+    ))
+}
