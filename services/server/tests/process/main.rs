@@ -36,6 +36,7 @@ mod network_policy_outage;
 mod network_policy_reports;
 mod network_problems;
 mod omitted_fields;
+mod other_network;
 mod outside;
 mod pod_network;
 mod policies;

@@ -10,7 +10,13 @@ use crate::output::Format;
 use crate::output::table;
 
 /// Fields that a released list has gained, oldest first. Scripts read CSV by position, so these go to the end.
-const ADDED_FIELDS: [&str; 3] = ["last_holding", "outside.routers", "endpoint.macs"];
+const ADDED_FIELDS: [&str; 5] = [
+    "last_holding",
+    "outside.routers",
+    "endpoint.macs",
+    "other_network",
+    "beside",
+];
 
 /// A list's table.
 #[derive(Debug, Default)]

@@ -45,6 +45,17 @@ impl Holder {
         if let Some(callers) = &self.answer.callers {
             return flow::callers(address, callers, &moment);
         }
+        if let Some(v1::Holding {
+            namespace,
+            pod,
+            node,
+            ..
+        }) = &self.answer.other_network
+        {
+            return format!(
+                "{address}: pod {namespace}/{pod} on node {node}, from another network plugin ({moment})"
+            );
+        }
         let state = state_name(self.answer.state);
         match (&self.answer.allocation, state) {
             (Some(allocation), _) => {

@@ -487,6 +487,7 @@ pub fn holder_then() -> impl Document {
         callers: None,
         reservation: None,
         last_holding: None,
+        other_network: None,
         vswitch_description: word("pods of the shop"),
         claim_description: word("orders database"),
         address: word("10.0.3.7"),

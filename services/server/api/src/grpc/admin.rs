@@ -26,6 +26,7 @@ mod mask;
 mod member;
 mod node;
 mod notes;
+mod other_network;
 mod planning;
 mod pod_networking;
 mod pool;

@@ -3,7 +3,7 @@
 pub(super) mod callers;
 mod listing;
 
-use super::{AdminService, holdings};
+use super::{AdminService, holdings, other_network};
 use crate::grpc::allocator::own_node;
 use crate::grpc::decode::name;
 use crate::grpc::network::Closing;
@@ -83,7 +83,7 @@ fn calling_node(caller: &Caller, said: &str) -> Result<NodeName, Failure> {
     Ok(node)
 }
 
-/// All pages of these listings, with the history's gaps.
+/// All pages of these listings, with the pods of another network, and the history's gaps.
 async fn holders(
     service: &AdminService,
     caller: &Caller,
@@ -92,6 +92,7 @@ async fn holders(
     let mut all = Vec::new();
     let mut gaps = Vec::new();
     for mut request in listings {
+        all.extend(other_network::list(service, &request).await?);
         request.page_size = PAGE_SIZE as u32;
         loop {
             let page = holdings::list(service, caller, request.clone()).await?;

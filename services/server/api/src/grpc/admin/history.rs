@@ -172,6 +172,10 @@ pub(super) async fn who_has(
     if others.contains(&answer.state()) {
         answer.callers = flows::callers::at(service, caller, &request).await?;
     }
+    if answer.vswitch.is_empty() && answer.callers.is_none() {
+        answer.other_network =
+            super::other_network::at(service, &answer.address, request.at_wall_ms).await?;
+    }
     Ok(answer)
 }
 
@@ -258,6 +262,7 @@ pub(super) async fn state(
         host,
         last_holding,
         callers: None,
+        other_network: None,
         reservation: vswitch
             .reservation_of(address)
             .map(|one| view::reservation(&vswitch, one)),

@@ -144,7 +144,7 @@ fn cursor(token: &str) -> Decoded<Option<Cursor>> {
     }
 }
 
-fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
+pub(super) fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
     let [cluster] = patterns("cluster", &request.cluster, "NAME")?;
     let [namespace] = patterns("namespace", &request.namespace, "NAME")?;
     let [node] = patterns("node", request.node.trim().trim_end_matches('.'), "NAME")?;

@@ -129,6 +129,11 @@ impl Addresses {
         (self.spans.get(place)?.first <= at).then_some(place)
     }
 
+    /// The period that is asked of an address; none = the address is not asked for.
+    pub fn period_of(&self, address: IpAddr) -> Option<Period> {
+        Some(self.spans[self.position(address)?].period)
+    }
+
     pub(super) fn periods_in(&self, range: AddressRange) -> impl Iterator<Item = Period> {
         let first = number(range.first);
         let last = number(range.last);
@@ -185,7 +190,7 @@ impl Query {
             && (self.with_nodes || !matches!(holder, Holder::Node(_)))
     }
 
-    fn admits_pod(&self, namespace: &str, pod: &str) -> bool {
+    pub fn admits_pod(&self, namespace: &str, pod: &str) -> bool {
         self.namespaces.iter().all(|one| one.admits(namespace)) && self.pod.admits(pod)
     }
 

@@ -56,6 +56,8 @@ pub(super) async fn list(
     let mut gaps = with_pods(service, caller, gaps).await?;
     if request.node.trim().is_empty() {
         let pods = holders.all().chain(wanted.iter().flat_map(Holders::all));
+        // Another network's pods have no known sandbox, and their nodes may never have been Berth's.
+        let pods = pods.filter(|one| one.kind != "pod" || !one.container_id.is_empty());
         gaps.extend(removed_nodes(pods, &nodes, &request));
     }
     blocking(move || {

@@ -1,0 +1,89 @@
+//! Names the addresses of another plugin's pods. The history lacks them, so they come from the leader's facts.
+
+use super::{AdminService, holdings};
+use berth_domain::Ledger;
+use berth_domain::id::ClusterName;
+use berth_domain::workload::split;
+use berth_proto::v1;
+use berthd_facts::{PodIp, is_outside};
+use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use berthd_replica::history::holdings::workload_of;
+use std::collections::HashMap;
+
+/// The holdings that match the request's addresses, period, pod, workload and node.
+pub(super) async fn list(
+    service: &AdminService,
+    request: &v1::ListHoldingsRequest,
+) -> Result<Vec<v1::Holding>, Failure> {
+    let query = holdings::query(request)?;
+    let ledger = service.look(true, Ledger::clone).await?;
+    let facts = service.backend.reads.facts().clone();
+    blocking(move || {
+        let wants =
+            |address| query.addresses.period_of(address).is_some() && is_outside(&ledger, address);
+        let mut last_ends = HashMap::new();
+        let mut found = Vec::new();
+        for (cluster, shown) in facts.pod_ips(wants) {
+            let mut one = holding(&cluster, &shown);
+            // A pod may be older than its address, which another pod had meanwhile.
+            let last_end = last_ends.insert((cluster, shown.address), one.until_wall_ms);
+            one.from_wall_ms = one.from_wall_ms.max(last_end.unwrap_or(0));
+            let is_in_period = query
+                .addresses
+                .period_of(shown.address)
+                .is_some_and(|period| {
+                    one.from_wall_ms <= period.until_wall_ms
+                        && (one.until_wall_ms == 0 || one.until_wall_ms > period.from_wall_ms)
+                });
+            if is_in_period
+                && query.admits_pod(&one.namespace, &one.pod)
+                && (query.workload.admits(&one.workload)
+                    || query.workload.admits(split(&shown.fact.owner).1))
+                && query.node.admits(&one.node)
+            {
+                found.push(one);
+            }
+        }
+        Ok(found)
+    })
+    .await
+}
+
+/// The holding of one address at one moment.
+pub(super) async fn at(
+    service: &AdminService,
+    address: &str,
+    at_wall_ms: u64,
+) -> Result<Option<v1::Holding>, Failure> {
+    let request = v1::ListHoldingsRequest {
+        address: address.to_owned(),
+        from_wall_ms: at_wall_ms,
+        until_wall_ms: at_wall_ms,
+        ..Default::default()
+    };
+    let mut all = list(service, &request).await?.into_iter();
+    Ok(all.find(|one| at_wall_ms != 0 || one.until_wall_ms == 0))
+}
+
+/// The holding begins with the pod's creation, because a pod calls others before its status shows an address.
+fn holding(cluster: &ClusterName, shown: &PodIp) -> v1::Holding {
+    let (namespace, name) = &shown.pod;
+    let workload = match shown.fact.workload() {
+        "" => workload_of(name.as_str(), None),
+        owner => split(owner).1,
+    };
+    v1::Holding {
+        address: shown.address.to_string(),
+        kind: "pod".into(),
+        from_wall_ms: shown.fact.created_wall_ms,
+        until_wall_ms: shown.until_wall_ms,
+        cluster: cluster.to_string(),
+        namespace: namespace.to_string(),
+        pod: name.to_string(),
+        pod_uid: shown.fact.uid.clone(),
+        workload: workload.to_owned(),
+        node: shown.fact.node.clone(),
+        ..Default::default()
+    }
+}
