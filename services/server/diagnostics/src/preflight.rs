@@ -15,10 +15,9 @@ const PEERS_MAX: usize = 64;
 /// The Ready Nodes of the node's Kubernetes cluster that can run an agent; none = no operator has reported the node.
 pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>> {
     facts.pod_networks().iter().find_map(|network| {
-        let supported = BTreeSet::from_iter(network.nodes.values().map(String::as_str));
         let mut nodes = facts.scheduling_nodes(&network.cluster);
         let is_member = nodes.iter().any(|one| one.name == *node);
-        nodes.retain(|one| one.is_ready && supported.contains(one.name.as_str()));
+        nodes.retain(|one| one.is_ready && one.is_supported);
         is_member.then(|| nodes.into_iter().map(|one| one.name).collect())
     })
 }
