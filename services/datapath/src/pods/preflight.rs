@@ -11,6 +11,8 @@ use crate::kernel::Kernel;
 use crate::model::settings::overlap;
 use crate::{DEVICE, Error, Host, Mode, Settings, Uplink};
 
+const UPGRADE: &str = "helm upgrade berth deploy/chart --namespace berth --reuse-values";
+
 /// A routed or overlay pod, as the servers and the CNI configuration would make it.
 #[derive(Debug)]
 pub struct FirstPod {
@@ -68,19 +70,53 @@ impl FirstPod {
             let theirs = IpNet::aggregate(&[other.cidrs(), settings.beside_cidrs.clone()].concat());
             let mut used = [&theirs[..], &self.subnets, &self.node_cidrs].concat();
             used.extend(host.addresses()?.iter().map(|(_, own)| own.trunc()));
-            let values = values(subnet, &theirs, &used);
+            let remedy = remedy(subnet, &self.subnets, &theirs, &used);
             return Err(Error::Config(format!(
-                "the subnet {subnet} overlaps {range}. Check these ranges against your network, and run `helm upgrade` with {values}"
+                "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"
             )));
         }
         Ok(())
     }
 }
 
-/// Helm's options for a free range in place of the subnet, beside the other plugin's ranges.
-fn values(subnet: IpNet, theirs: &[IpNet], used: &[IpNet]) -> String {
+/// The command that replaces the `refused` subnet. Helm replaces a list as a whole, so the command has both families.
+fn remedy(refused: IpNet, subnets: &[IpNet], theirs: &[IpNet], used: &[IpNet]) -> String {
+    let mut command = upgrade(theirs);
+    for &subnet in subnets {
+        let key = if subnet.addr().is_ipv6() {
+            "ipv6Cidr"
+        } else {
+            "cidr"
+        };
+        if command.contains(&format!("].{key}=")) {
+            let free = free(refused, used);
+            let command = upgrade(theirs);
+            return format!(
+                "replace {refused} with {free} in your values file's subnets; then run `{command} --values FILE`"
+            );
+        }
+        let is_taken = subnet == refused || theirs.iter().any(|range| overlap(*range, subnet));
+        let range = if is_taken {
+            free(subnet, used)
+        } else {
+            subnet.to_string()
+        };
+        command += &format!(" --set 'subnets[0].{key}={range}'");
+    }
+    format!("run `{command}`. Repeat all else that you have set in subnets, such as a name")
+}
+
+fn upgrade(theirs: &[IpNet]) -> String {
+    if theirs.is_empty() {
+        return UPGRADE.into();
+    }
+    let theirs = Vec::from_iter(theirs.iter().map(IpNet::to_string)).join(",");
+    format!("{UPGRADE} --set 'network.beside.cidrs={{{theirs}}}'")
+}
+
+fn free(subnet: IpNet, used: &[IpNet]) -> String {
     let is_ipv6 = subnet.addr().is_ipv6();
-    let free = (144..=239u8)
+    (144..=239u8)
         .map(|number| {
             if is_ipv6 {
                 IpNet::new_assert(
@@ -92,32 +128,39 @@ fn values(subnet: IpNet, theirs: &[IpNet], used: &[IpNet]) -> String {
             }
         })
         .find(|free| !used.iter().any(|range| overlap(*range, *free)))
-        .map_or("FREE_RANGE".into(), |free| free.to_string());
-    let key = if is_ipv6 { "ipv6Cidr" } else { "cidr" };
-    let mut values = format!("--set 'subnets[0].{key}={free}'");
-    if !theirs.is_empty() {
-        let theirs = Vec::from_iter(theirs.iter().map(IpNet::to_string)).join(",");
-        values += &format!(" --set 'network.beside.cidrs={{{theirs}}}'");
-    }
-    values
+        .map_or("FREE_RANGE".into(), |free| free.to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Promise: the advised range is of the subnet's family, and overlaps nothing that the node knows.
+    fn nets(text: &str) -> Vec<IpNet> {
+        text.split(' ').flat_map(str::parse).collect()
+    }
+
+    /// Promise: the advised range is free, and the command drops neither the other family nor another subnet.
     #[test]
     fn the_advised_range_is_free() {
-        let used =
-            ["10.144.0.0/15", "fd00:90::/48"].map(|text| text.parse::<IpNet>().expect("a network"));
-        assert_eq!(
-            values(used[0], &used, &used),
-            "--set 'subnets[0].cidr=10.146.0.0/16' --set 'network.beside.cidrs={10.144.0.0/15,fd00:90::/48}'"
-        );
-        assert_eq!(
-            values(used[1], &[], &used),
-            "--set 'subnets[0].ipv6Cidr=fd00:91::/64'"
-        );
+        let used = nets("10.144.0.0/15 fd00:90::/48");
+        for (subnets, words) in [
+            (
+                "10.144.0.0/16",
+                "--reuse-values --set 'network.beside.cidrs={10.144.0.0/15,fd00:90::/48}'",
+            ),
+            (
+                "10.144.0.0/16 fd00:1::/64",
+                "cidr=10.146.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:1::/64'",
+            ),
+            ("10.144.0.0/16 fd00:90::/64", "ipv6Cidr=fd00:91::/64"),
+            (
+                "10.144.0.0/16 10.1.0.0/16",
+                "replace 10.144.0.0/16 with 10.146.0.0/16",
+            ),
+        ] {
+            let subnets = nets(subnets);
+            let remedy = remedy(subnets[0], &subnets, &used, &used);
+            assert!(remedy.contains(words), "{remedy}");
+        }
     }
 }
