@@ -72,7 +72,7 @@ impl OtherPlugin {
         Ok(found)
     }
 
-    fn add(&mut self, range: IpNet, place: Option<String>) {
+    pub(crate) fn add(&mut self, range: IpNet, place: Option<String>) {
         let is_link_local = matches!(range.addr(), IpAddr::V6(ip) if ip.is_unicast_link_local());
         if let Some(place) = place.filter(|_| !is_link_local && range.prefix_len() >= LENGTH_MIN) {
             self.0.insert(range, place);

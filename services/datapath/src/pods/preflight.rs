@@ -31,7 +31,9 @@ pub struct FirstPod {
 impl FirstPod {
     /// Runs an ADD's checks, and refuses the other plugin's ranges. Returns the pod's MTU. Blocks, and changes nothing.
     pub fn check(&self, host: &Host, settings: &Settings) -> Result<u32, Error> {
-        self.check_ranges(host, settings)?;
+        let other = OtherPlugin::read(host, &self.subnets)?;
+        let lans = Vec::from_iter(host.addresses()?.iter().map(|(_, own)| own.trunc()));
+        self.check_ranges(&other, &settings.beside_cidrs, &lans)?;
         let kernel = &mut Kernel::open()?;
         let name = self.uplink.as_deref().or(settings.uplink.as_deref());
         let uplink = Uplink::choose(kernel, settings, name)?;
@@ -54,22 +56,30 @@ impl FirstPod {
         survey::mtu(self.mtu, has_ipv6, largest)
     }
 
-    fn check_ranges(&self, host: &Host, settings: &Settings) -> Result<(), Error> {
-        let other = OtherPlugin::read(host, &self.subnets)?;
+    fn check_ranges(
+        &self,
+        other: &OtherPlugin,
+        beside: &[IpNet],
+        lans: &[IpNet],
+    ) -> Result<(), Error> {
+        let estimate = other.cidrs();
         for &subnet in &self.subnets {
             let listed = |ranges: &[IpNet], key: &str| {
                 let range = ranges.iter().find(|range| overlap(**range, subnet))?;
                 Some(format!("{range} in {key}"))
             };
-            let Some(range) = listed(&settings.beside_cidrs, "network.beside.cidrs")
-                .or_else(|| Some(format!("that plugin's {}", other.overlap(subnet)?)))
+            let likely = listed(&estimate, "Berth's estimate").filter(|_| beside.is_empty());
+            let Some(range) = other
+                .overlap(subnet)
+                .or(likely)
+                .map(|range| format!("that plugin's {range}"))
+                .or_else(|| listed(beside, "network.beside.cidrs"))
                 .or_else(|| listed(&self.node_cidrs, "node_cidrs"))
             else {
                 continue;
             };
-            let theirs = IpNet::aggregate(&[other.cidrs(), settings.beside_cidrs.clone()].concat());
-            let mut used = [&theirs[..], &self.subnets, &self.node_cidrs].concat();
-            used.extend(host.addresses()?.iter().map(|(_, own)| own.trunc()));
+            let theirs = IpNet::aggregate(&[&estimate[..], beside].concat());
+            let used = [&theirs[..], &self.subnets, &self.node_cidrs, lans].concat();
             let remedy = remedy(subnet, &self.subnets, &theirs, &used);
             return Err(Error::Config(format!(
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"
@@ -161,6 +171,34 @@ mod tests {
             let subnets = nets(subnets);
             let remedy = remedy(subnets[0], &subnets, &used, &used);
             assert!(remedy.contains(words), "{remedy}");
+        }
+    }
+
+    /// Promise: a subnet passes only outside the other plugin's whole range.
+    #[test]
+    fn the_other_plugins_whole_range_counts() {
+        let mut other = OtherPlugin::default();
+        for block in nets("10.244.1.0/26 fd00:244::/122") {
+            other.add(block, Some("on tunl0".into()));
+        }
+        for (subnet, beside, words) in [
+            ("10.144.0.0/16", "", "Ok"),
+            ("10.244.128.0/20", "10.244.0.0/17", "Ok"),
+            (
+                "10.244.128.0/20",
+                "",
+                "subnet 10.244.128.0/20 overlaps that plugin",
+            ),
+        ] {
+            let pod = FirstPod {
+                subnets: nets(subnet),
+                shared: BTreeSet::new(),
+                node_cidrs: Vec::new(),
+                mtu: None,
+                uplink: None,
+            };
+            let outcome = format!("{:?}", pod.check_ranges(&other, &nets(beside), &[]));
+            assert!(outcome.contains(words), "{outcome}");
         }
     }
 }
