@@ -98,6 +98,16 @@ impl OtherPlugin {
         Some(format!("{range} {place}"))
     }
 
+    /// Names a range outside `cidrs`. A family that the `subnets` lack has no calls between the networks.
+    pub fn outside(&self, cidrs: &[IpNet], subnets: &[IpNet]) -> Option<String> {
+        let cidrs = IpNet::aggregate(&cidrs.to_vec());
+        let (range, place) = self.0.iter().find(|(range, _)| {
+            let is_like = |own: &IpNet| own.addr().is_ipv6() == range.addr().is_ipv6();
+            subnets.iter().any(is_like) && !cidrs.iter().any(|cidr| cidr.contains(*range))
+        })?;
+        Some(format!("{range} {place}"))
+    }
+
     /// Estimates the plugin's whole ranges, because the kernel shows only the nodes' blocks.
     pub fn cidrs(&self) -> Vec<IpNet> {
         let whole = self.0.iter().map(|(range, place)| {

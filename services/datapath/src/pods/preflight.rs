@@ -85,7 +85,13 @@ impl FirstPod {
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"
             )));
         }
-        Ok(())
+        match other.outside(beside, &self.subnets) {
+            Some(range) if !beside.is_empty() => Err(Error::Config(format!(
+                "network.beside.cidrs lacks that plugin's {range}. Check these ranges against your network, and run `{}`",
+                upgrade(&estimate)
+            ))),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -183,6 +189,7 @@ mod tests {
         }
         for (subnet, beside, words) in [
             ("10.144.0.0/16", "", "Ok"),
+            ("10.144.0.0/16", "10.224.0.0/16", "cidrs={10.244.0.0/16,"),
             ("10.244.128.0/20", "10.244.0.0/17", "Ok"),
             (
                 "10.244.128.0/20",
