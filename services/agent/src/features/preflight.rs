@@ -75,7 +75,7 @@ fn check(parts: &Parts, plan: &Displacement, checks: &Preflight) -> Result<(), S
         uplink: Some(plan.uplink.clone()).filter(|name| !name.is_empty()),
     };
     let mtu = pod
-        .check(parts.host, &cluster.settings)
+        .check(parts.host, &cluster.settings, crate::clock::boot_time_ms())
         .map_err(|error| error.to_string())?;
     if let Some(problem) = overlay::problems(cluster).into_iter().next() {
         return Err(problem.message);

@@ -11,6 +11,8 @@ use crate::kernel::Kernel;
 use crate::model::settings::overlap;
 use crate::{DEVICE, Error, Host, Mode, Settings, Uplink};
 
+/// A plugin that shows no range so long after the boot counts as gone.
+const STARTS_WITHIN_MS: u64 = 180_000;
 const UPGRADE: &str = "helm upgrade berth deploy/chart --namespace berth --reuse-values";
 
 /// A routed or overlay pod, as the servers and the CNI configuration would make it.
@@ -30,8 +32,9 @@ pub struct FirstPod {
 
 impl FirstPod {
     /// Runs an ADD's checks, and refuses the other plugin's ranges. Returns the pod's MTU. Blocks, and changes nothing.
-    pub fn check(&self, host: &Host, settings: &Settings) -> Result<u32, Error> {
+    pub fn check(&self, host: &Host, settings: &Settings, uptime_ms: u64) -> Result<u32, Error> {
         let other = OtherPlugin::read(host, &self.subnets)?;
+        check_started(&other, uptime_ms)?;
         let lans = Vec::from_iter(host.addresses()?.iter().map(|(_, own)| own.trunc()));
         self.check_ranges(&other, &settings.beside_cidrs, &lans)?;
         let kernel = &mut Kernel::open()?;
@@ -93,6 +96,15 @@ impl FirstPod {
             _ => Ok(()),
         }
     }
+}
+
+fn check_started(other: &OtherPlugin, uptime_ms: u64) -> Result<(), Error> {
+    if uptime_ms < STARTS_WITHIN_MS && other.cidrs().is_empty() {
+        return Err(Error::Config(
+            "that plugin has shown no range since the node booted; wait up to 3 minutes".into(),
+        ));
+    }
+    Ok(())
 }
 
 /// The command that replaces the `refused` subnet. Helm replaces a list as a whole, so the command has both families.
@@ -207,5 +219,15 @@ mod tests {
             let outcome = format!("{:?}", pod.check_ranges(&other, &nets(beside), &[]));
             assert!(outcome.contains(words), "{outcome}");
         }
+    }
+
+    /// Promise: after a boot the other plugin has time to show its range, but a stale file blocks no longer.
+    #[test]
+    fn a_booting_plugin_is_awaited() {
+        let mut other = OtherPlugin::default();
+        assert!(check_started(&other, 0).is_err());
+        assert!(check_started(&other, STARTS_WITHIN_MS).is_ok());
+        other.add(nets("10.244.1.0/24")[0], Some("on cni0".into()));
+        assert!(check_started(&other, 0).is_ok());
     }
 }

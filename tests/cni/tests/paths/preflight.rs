@@ -59,6 +59,8 @@ fn another_plugin_stays_until_a_pod_would_work() {
         assert!(!ip(&node.namespace, "rule").contains("10.244."));
         assert!(!ip(&node.namespace, "route").contains("unreachable"));
 
+        // A machine that has just booted would wait for the plugin to show a range.
+        ip(&node.namespace, "route add 10.244.1.1 dev cali1");
         let nft = |line: &str| world.outside.inside(|| run("nft", &[line]));
         nft(
             "table inet closed { chain forward { type filter hook forward priority 0; udp dport 4789 drop; }; }",
