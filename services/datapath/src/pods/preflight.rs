@@ -83,6 +83,7 @@ impl FirstPod {
             };
             let theirs = IpNet::aggregate(&[&estimate[..], beside].concat());
             let used = [&theirs[..], &self.subnets, &self.node_cidrs, lans].concat();
+            // The servers look for this message's first words, to hold the other nodes back.
             let remedy = remedy(subnet, &self.subnets, &theirs, &used);
             return Err(Error::Config(format!(
                 "the subnet {subnet} overlaps {range}. Check these ranges against your network, and {remedy}"

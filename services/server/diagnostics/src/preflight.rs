@@ -5,6 +5,7 @@ use berth_domain::address::NetworkKind;
 use berth_domain::id::NodeName;
 use berth_domain::row::{Node, VSwitch};
 use berth_proto::v1::Preflight;
+use berthd_allocator::sessions::Sessions;
 use berthd_facts::Facts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +20,32 @@ pub fn ready_nodes(facts: &Facts, node: &NodeName) -> Option<BTreeSet<NodeName>>
         let is_member = nodes.iter().any(|one| one.name == *node);
         nodes.retain(|one| one.is_ready && one.is_supported);
         is_member.then(|| nodes.into_iter().map(|one| one.name).collect())
+    })
+}
+
+/// Another node's overlap holds back the first pod, which would make all nodes divert the other plugin's packets.
+pub fn overlap_elsewhere(
+    ledger: &Ledger,
+    sessions: &Sessions,
+    node: &NodeName,
+    vswitches: &[&Arc<VSwitch>],
+) -> Option<String> {
+    let mut pods = ledger.allocations_unordered();
+    if pods.any(|pod| vswitches.iter().any(|row| row.id == pod.vswitch)) {
+        return None;
+    }
+    let mut others = ledger.nodes().filter(|row| row.name != *node);
+    others.find_map(|other| {
+        let problems = sessions.network_problems(ledger.open_session(other.id)?.epoch);
+        let subnets = vswitches.iter().flat_map(|row| row.subnets());
+        let cidr = subnets.map(|subnet| subnet.cidr).find(|cidr| {
+            let words = format!("subnet {cidr} overlaps that plugin");
+            problems.iter().any(|one| one.message.contains(&words))
+        })?;
+        Some(format!(
+            "another plugin uses {cidr} on node {}; run `berthctl check` for the values to set",
+            other.name
+        ))
     })
 }
 

@@ -139,6 +139,7 @@ pub(super) async fn status(
     let vswitch = optional_name("vswitch", &request.vswitch, VSwitchName::new)?;
     own_node(caller, &node)?;
     let zone = zone_of(backend, &node).await?;
+    let sessions = backend.sessions.sessions.clone();
     let displaces = request.displacement.is_some();
     let ready = request
         .displacement
@@ -151,7 +152,12 @@ pub(super) async fn status(
                 preflight::checks(ledger, &node, &vswitches, ready.as_ref())
             });
             let obstacle = match zone {
-                Ok(zone) => obstacle(ledger, &node, &zone, vswitch.as_ref()),
+                Ok(zone) => {
+                    let vswitches = usable(ledger, &zone, vswitch.as_ref());
+                    preflight::overlap_elsewhere(ledger, &sessions, &node, &vswitches)
+                        .map(Obstacle::Missing)
+                        .or_else(|| obstacle(ledger, &node, &zone, vswitch.as_ref()))
+                }
                 Err(obstacle) => Some(obstacle),
             };
             let exhausted = matches!(obstacle, Some(Obstacle::Exhausted(_)));
