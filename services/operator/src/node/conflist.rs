@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use berth_client::beside::{Beside, Serve};
 use serde_json::Value;
 
 /// The reference plugins that users chain. Releases that kept no copy of their own part may have installed these.
@@ -42,10 +43,18 @@ pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Opt
     Some(updated)
 }
 
-/// The installed file with only our key `beside` changed; none = that changes nothing.
+/// Whether `ours` has a wider `serve` than the installed file, and so takes pods from the other network.
+pub fn widens(installed: &Value, ours: &Value) -> bool {
+    let [old, new] = [installed, ours].map(|conflist| {
+        Beside::parse(&conflist["plugins"][0]["beside"]).map_or(Serve::All, |beside| beside.serve)
+    });
+    old != new && (old == Serve::None || new == Serve::All)
+}
+
+/// The installed file with only our key `beside` changed; none = that changes nothing, or needs the agent's checks.
 pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
     let wanted = &ours["plugins"][0];
-    let beside = wanted.get("beside")?;
+    let beside = wanted.get("beside").filter(|_| !widens(&installed, ours))?;
     let main = installed.pointer_mut("/plugins/0")?;
     if main["type"] != wanted["type"] || main["beside"] == *beside {
         return None;

@@ -79,9 +79,12 @@ fn note(file: &Path) -> Option<String> {
     })
 }
 
-/// The name of the other plugin's file that serves the node, unless Berth serves it already. `target` is the place for `ours`.
+/// The name of the other plugin's file that serves the node, unless Berth serves as many pods already. `target` is the place for `ours`.
 pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
-    let all = configurations(target.parent()?);
+    let mut all = configurations(target.parent()?);
+    if conflist::widens(&read_json(target), ours) {
+        all.retain(|file| !uses_berth(file) && !conflist::leads_to(&read_json(file), ours, target));
+    }
     if all
         .iter()
         .any(|file| file.with_added_extension("own").exists() || file == target && uses_berth(file))

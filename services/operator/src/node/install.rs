@@ -219,7 +219,9 @@ fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, 
     let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {
         return Ok(None);
     };
-    if main["beside"].is_object() && conflist::is_cluster_network(&read_json(target)) {
+    let installed = read_json(target);
+    let is_ours = installed["plugins"][0]["type"] == PLUGIN;
+    if main["beside"].is_object() && !is_ours && conflist::is_cluster_network(&installed) {
         return Err(format!(
             "{} belongs to the other network; set the Helm value network.file to another name that sorts first",
             target.display()
@@ -431,5 +433,27 @@ mod tests {
         installation.node.overlay = "vxlan".to_owned();
         let refused = installation.install().await.expect_err("no agent");
         assert!(refused.contains("status of berth-agent"), "{refused}");
+    }
+
+    /// Promise: a wider `serve` waits for the checks of a first install, and a narrower one does not (the control).
+    #[tokio::test]
+    async fn serving_more_pods_is_checked() {
+        let conflist =
+            |serve: &str| json!({"plugins": [{"type": PLUGIN, "beside": {"serve": serve}}]});
+        for (old, new, waits) in [
+            ("none", "chosen", true),
+            ("chosen", "all", true),
+            ("all", "chosen", false),
+        ] {
+            let (folder, installation) = installation(&conflist(new).to_string());
+            let path = |name: &str| folder.path().join("conf").join(name);
+            let target = path("10-berth.conflist");
+            fs::create_dir(path("")).expect("made");
+            fs::write(path("10-flannel.conf"), r#"{"type": "flannel"}"#).expect("written");
+            fs::write(&target, conflist(old).to_string()).expect("written");
+            assert_eq!(installation.install().await.is_err(), waits);
+            let question = super::displacement(&conflist(new), &target).expect("allowed");
+            assert_eq!(question.is_some(), waits);
+        }
     }
 }
