@@ -61,6 +61,9 @@ fn note(file: &Path) -> Option<String> {
     let all = configurations(file.parent()?);
     let first = all.first()?;
     if first != file && !conflist::leads_to(&read_json(first), &ours, file) {
+        if let Some(advice) = multus_advice(first, &ours) {
+            return Some(format!("no pod on this node gets Berth; {advice}"));
+        }
         return Some(format!(
             "pods on this node use the CNI configuration {}, because it sorts before Berth's {}; remove that file, \
              or set the Helm value network.file to a name that sorts first",
@@ -96,6 +99,27 @@ pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
         .find(|file| conflist::is_cluster_network(&read_json(file)))?;
     (!uses_berth(first) && !conflist::leads_to(&read_json(first), ours, target))
         .then(|| name(first))
+}
+
+/// Refuses a place before Multus, because berth-cni hands pods straight to the other network.
+pub fn check_order(ours: &Value, target: &Path) -> Result<(), String> {
+    let all = configurations(target.parent().unwrap_or(target));
+    let mut others = all.iter().filter(|file| *file != target);
+    let bypassed = others.next().filter(|file| file.as_path() > target);
+    match bypassed.and_then(|file| multus_advice(file, ours)) {
+        Some(advice) => Err(format!(
+            "pods would lose their secondary interfaces; {advice}"
+        )),
+        None => Ok(()),
+    }
+}
+
+fn multus_advice(file: &Path, ours: &Value) -> Option<String> {
+    let other = read_json(file);
+    let plugin = conflist::plugins(&other).first().unwrap_or(&other)["type"].as_str()?;
+    (plugin.starts_with("multus") && ours["plugins"][0]["beside"].is_object()).then(|| {
+        format!("let the Helm value network.file sort after {}, and set Multus' clusterNetwork to the path of Berth's file", name(file))
+    })
 }
 
 fn uses_berth(file: &Path) -> bool {
@@ -200,5 +224,23 @@ mod tests {
         fs::remove_file(path("05-other.conf")).expect("removed");
         foreign.look(&ours).await;
         assert!(foreign.said.is_none());
+    }
+
+    /// Promise: beside another network, Berth never goes before Multus. Alone, it may (the control).
+    #[test]
+    fn multus_stays_first() {
+        let folder = TempDir::new().expect("a folder");
+        let path = |name: &str| folder.path().join(name);
+        let ours = serde_json::json!({"plugins": [{"type": "berth-cni", "beside": {}}]});
+        fs::write(path("00-multus.conf"), r#"{"type": "multus-shim"}"#).expect("written");
+        fs::write(path("10-berth.conflist"), ours.to_string()).expect("written");
+        assert!(
+            note(&path("10-berth.conflist"))
+                .expect("a note")
+                .contains("clusterNetwork")
+        );
+        assert!(super::check_order(&ours, &path("10-berth.conflist")).is_ok());
+        assert!(super::check_order(&ours, &path("00-berth.conflist")).is_err());
+        assert!(super::check_order(&serde_json::json!({}), &path("00-berth.conflist")).is_ok());
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::foreign::{Foreign, configurations, displaced};
+use super::foreign::{Foreign, check_order, configurations, displaced};
 use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
@@ -149,6 +149,7 @@ impl Installation {
             put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
         }
         if updated().is_some() {
+            check_order(&ours, target)?;
             self.check_overlay(&ours)?;
             self.check_ready(&ours, target).await?;
             // Read again: a mesh's installer may have written while the agent was asked.
