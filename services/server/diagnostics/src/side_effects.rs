@@ -8,6 +8,8 @@ use berthd_facts::Facts;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
+const CALICO_VXLAN_PORT: u16 = 4789;
+
 pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for network in facts.pod_networks() {
@@ -16,6 +18,8 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
             let lans = endpoints.flat_map(|endpoint| &endpoint.networks);
             let subject = Subject::named("Cluster", &network.cluster);
             found.extend(of_network(&subject, beside, &lans.copied().collect()));
+            let mut endpoints = ledger.nodes().filter_map(|node| node.endpoint.as_ref());
+            found.extend(endpoints.find_map(|one| of_port(&subject, beside, one.vxlan_port)));
         }
     }
     found
@@ -53,6 +57,17 @@ fn of_network(subject: &Subject, beside: &BesideFact, lans: &BTreeSet<IpNet>) ->
     found
 }
 
+fn of_port(subject: &Subject, beside: &BesideFact, port: u16) -> Option<Finding> {
+    (port == CALICO_VXLAN_PORT && !beside.calico_addresses.is_empty()).then(|| {
+        let message = format!(
+            "Calico with VXLAN drops UDP port {port} from hosts that it does not know, so nodes that join after its removal cannot reach \
+             Berth's pods; set the Helm value network.vxlanPort to another open port, or reboot each node after the removal. If Calico \
+             uses no VXLAN, acknowledge this finding"
+        );
+        Finding::new(Reason::CalicoFiltersTunnel, subject.clone(), message)
+    })
+}
+
 /// The tunnel has the node's address without its network. On some clouds the uplink has it so too, and then lies in no LAN.
 fn is_on_tunnel(address: &str, lans: &BTreeSet<IpNet>) -> bool {
     address.parse::<IpNet>().is_ok_and(|host| {
@@ -86,5 +101,17 @@ mod tests {
             .push("ciliumnetworkpolicies.cilium.io".into());
         fact.encryption = "Calico's WireGuard".into();
         assert_eq!(severities(&fact), [Severity::Warning; 3]);
+    }
+
+    /// Promise: only Calico together with its own port is warned of.
+    #[test]
+    fn calicos_port_is_a_finding() {
+        let subject = Subject::named("Cluster", "default");
+        let mut fact = BesideFact::default();
+        assert!(super::of_port(&subject, &fact, 4789).is_none());
+        fact.calico_addresses
+            .insert("192.0.2.7/24".into(), "a".into());
+        assert!(super::of_port(&subject, &fact, 4789).is_some());
+        assert!(super::of_port(&subject, &fact, 4790).is_none());
     }
 }

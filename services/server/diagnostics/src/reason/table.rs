@@ -123,6 +123,9 @@ reasons! {
         TrafficNotEncrypted(Cluster: Warning) alert "",
             "the other pod network encrypts, and Berth's does not",
             "use TLS for Berth's pods, and acknowledge the finding";
+        CalicoFiltersTunnel(Cluster: Warning) alert "",
+            "Berth's tunnel uses the port that Calico with VXLAN filters, even after its removal",
+            "set `network.vxlanPort` to another port";
         CalicoDetectsTunnel(Cluster: Warning) alert "",
             "Calico has detected its node's address on Berth's tunnel device",
             "set its autodetection method to `skip-interface=berth`";
