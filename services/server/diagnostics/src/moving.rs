@@ -250,7 +250,8 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
         }).or_else(|| unserved_node(ledger, facts, cluster)),
     };
     let done = if beside.serve == Serve::All {
-        "no pod is left on the other network, so its plugin can be removed once `berthctl check` passes"
+        "no pod is left on the other network, so its plugin can be removed once `berthctl check` passes; after that, set the Helm values \
+         network.beside.cidrs=none,network.beside.serve=all"
     } else {
         "no pod is on Berth's network, so Berth can be uninstalled; to use it instead, set the Helm value network.beside.serve=chosen"
     };

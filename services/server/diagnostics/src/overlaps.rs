@@ -105,7 +105,7 @@ impl Surroundings {
                 add(
                     *other,
                     format!("overlaps the other pod network's range {other}"),
-                    ", or set the Helm value network.beside.cidrs=none once that network is gone",
+                    ", or set the Helm values network.beside.cidrs=none,network.beside.serve=all once that network is gone",
                 );
             }
             let mut is_in_lan = false;
