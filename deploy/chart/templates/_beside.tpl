@@ -69,8 +69,10 @@
   {{- if eq (toString (include "berth.choice" $ | fromJson | default $recorded).overlay) "off" }}
     {{- fail (printf "network.beside needs Berth's tunnel; set network.mode to overlay or direct. %s" $orEnd) }}
   {{- end }}
-  {{- if and $.Values.network.chained (ne $beside.serve "all") }}
-    {{- fail "network.chained would also run for the other network's pods; remove it with --set network.chained=null, or set network.beside.serve=all" }}
+  {{- range $.Values.network.chained }}
+    {{- if and (ne (toString .type) "bandwidth") (ne $beside.serve "all") }}
+      {{- fail "network.chained would also run for the other network's pods, so it may have only bandwidth; remove it with --set network.chained=null, or set network.beside.serve=all" }}
+    {{- end }}
   {{- end }}
   {{- range $index, $subnet := $.Values.subnets }}
     {{- range $key, $cidr := pick $subnet "cidr" "ipv6Cidr" }}

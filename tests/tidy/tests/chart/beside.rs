@@ -25,6 +25,7 @@ fn a_choice_of_pods_restarts_nothing() {
 /// Promise: the end of the setting reaches the operator and the agents.
 #[test]
 fn the_setting_can_be_ended() {
+    beside("network.chained[0].type=bandwidth").expect("it renders");
     let ended = beside("network.beside.cidrs=none,network.beside.serve=all").expect("it renders");
     assert!(ended.contains("beside.json: |\n    null\n"));
     assert!(!ended.contains("BESIDE_CIDRS") && !ended.contains("cilium.io"));

@@ -17,7 +17,7 @@ const BYPASSES: &str = "its packets bypass the node. Remove the annotation, or r
 pub(super) fn find(ledger: &Ledger, sessions: &Sessions, pod: &NamedPod) -> Option<Mismatch> {
     let annotations = &pod.fact.annotations;
     let mut names = BANDWIDTH.iter().chain(&TERWAY_BANDWIDTH);
-    if !names.any(|name| annotations.contains_key(*name)) {
+    if !names.any(|name| annotations.contains_key(*name)) || pod.fact.is_on_other_network(ledger) {
         return None;
     }
     let rows = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
