@@ -112,7 +112,7 @@ fn release(
     }
 }
 
-/// False if no agent has run since the node booted. An unusual socket may be misspelt, so its absence counts only beside another
+/// A link needs an agent to have run since the boot. An unusual socket may be misspelt, so its absence counts only beside another
 /// network, whose pods' repeated DELs arrive here.
 fn may_have_link(config: &Config, input: &Value) -> bool {
     match &config.ipam.server {

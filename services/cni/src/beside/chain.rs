@@ -124,7 +124,7 @@ impl Chain {
         Ok(())
     }
 
-    /// GC, with the keys that list the valid attachments.
+    /// Sends GC to each plugin. The keys list the valid attachments.
     pub fn collect(&self, keys: &Value) -> Result<(), Error> {
         let mut outcome = Ok(());
         if self.speaks(SpecVersion::V1_1_0) && !self.is_set("disableGC") {

@@ -32,7 +32,7 @@ const LENGTH_MIN: u8 = 8;
 pub struct OtherPlugin(BTreeMap<IpNet, String>);
 
 impl OtherPlugin {
-    /// A cheap look, which spares most nodes the reading of their routes.
+    /// The links are cheap to list, which spares most nodes the reading of their routes.
     pub fn has_links(host: &Host) -> Result<bool, Error> {
         Ok(host.links()?.iter().any(is_plugins))
     }

@@ -10,7 +10,7 @@ use berthd_facts::Facts;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// One round of probes covers so many. Each node takes those after its own name, so that every node is somebody's peer.
+/// The peers must fit one round of probes. Each node takes those after its own name, so that every node is somebody's peer.
 const PEERS_MAX: usize = 64;
 
 /// The Ready Nodes of the node's Kubernetes cluster that can run an agent; none = no operator has reported the node.

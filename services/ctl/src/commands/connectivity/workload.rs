@@ -30,7 +30,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// With a random name and host port, so that several tests can run at once, unless only one name may opt in.
+    /// The name and host port are random, so that several tests can run at once, unless only one name may opt in.
     pub fn new(kubectl: Kubectl, networks: Networks) -> Self {
         let random = blake3::hash(berth_client::request_id().as_bytes());
         let [high, low, ..] = *random.as_bytes();

@@ -10,7 +10,7 @@ use berth_domain::id::{ClusterName, NodeName};
 pub struct SchedulingNode {
     pub name: NodeName,
     pub is_ready: bool,
-    /// False for a virtual or Windows node.
+    /// The node can run an agent, unlike a virtual or Windows node.
     pub is_supported: bool,
     pub has_zone_label: bool,
     pub has_pool_label: bool,

@@ -219,7 +219,7 @@ fn usable<'a>(
     }
 }
 
-/// None = an ADD would be served.
+/// The reason why an ADD would fail; none = it would be served.
 fn obstacle(
     ledger: &Ledger,
     node: &NodeName,
