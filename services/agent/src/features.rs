@@ -11,8 +11,8 @@ pub mod health;
 mod overlay;
 mod peers;
 pub mod policy;
-pub mod reverse_path;
 pub mod preflight;
+pub mod reverse_path;
 pub mod services;
 pub mod upkeep;
 

@@ -10,7 +10,7 @@ use ipnet::IpNet;
 
 use crate::kernel::nftables::{Chain, Field, Hook, Key, Rule, Set, SetKind, Step, Table, link_key};
 use crate::kernel::octets;
-use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, LOCAL, POD_LINKS};
+use crate::pods::netfilter::{DNAT, KEEP_SOURCE_PRIORITY, LOCAL, POD_LINKS, SIDE_LINKS};
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{PodRanges, Request};
 
@@ -47,6 +47,7 @@ impl PeerSources<'_> {
         let destination = |is_ipv6| Field::Destination { is_ipv6 };
         let mut first = self.if_pod(source, FROM_POD);
         first.extend(self.if_beside(Step::source, FROM_BESIDE));
+        first.extend(self.families().map(keep_outside_client));
         let mut from_pod = self.if_pod(destination, BETWEEN_PODS);
         from_pod.extend(self.if_beside(Step::destination, KEEP));
         table.chains.extend([
@@ -151,6 +152,21 @@ impl PeerSources<'_> {
             set(HAIRPINS, Key::LinkAndAddress { is_ipv6 }, hairpins),
         ]
     }
+}
+
+/// A host port, or a Service with `externalTrafficPolicy: Local`, shows its pod the client. Flannel's rules would hide it.
+fn keep_outside_client(is_ipv6: bool) -> Rule {
+    Rule::from([
+        Step::family(is_ipv6),
+        Field::OutputName.is_named(POD_LINKS),
+        Field::ConnectionStatus.has_any(DNAT),
+        // A program that needs masquerading asks for it with a mark.
+        !Field::Mark.has_any(u32::MAX),
+        !Field::InputName.is_named(POD_LINKS),
+        !Field::InputName.is_named(SIDE_LINKS),
+        !Field::SourceType.is(&LOCAL.to_ne_bytes()),
+        Step::KeepSource { is_ipv6 },
+    ])
 }
 
 fn goto(chain: &str) -> Step {

@@ -19,11 +19,11 @@ use serde_json::json;
 use crate::kube_proxy::service;
 use crate::policy::is_answered;
 
-/// The network masquerades whatever enters or leaves its ranges. The last two rules are leftovers for Berth's own subnets.
+/// The network masquerades whatever enters or leaves its ranges. The last three rules are leftovers for Berth's own subnets.
 const MASQUERADING: &str = "table inet other { chain out { type nat hook postrouting priority 101; \
     ip saddr 10.244.0.0/16 ip daddr != 10.244.0.0/16 masquerade; ip saddr != 10.244.0.0/16 ip daddr 10.244.0.0/16 masquerade; \
     ip6 saddr fd00:244::/32 ip6 daddr != fd00:244::/32 masquerade; ip6 saddr != fd00:244::/32 ip6 daddr fd00:244::/32 masquerade; \
-    ip saddr 10.88.0.0/22 masquerade; ip6 saddr fd00:88::/64 masquerade; }; }";
+    ip saddr 10.88.0.0/22 masquerade; ip6 saddr fd00:88::/64 masquerade; ip daddr 10.88.0.0/22 masquerade; }; }";
 const NODE_PORTS: u16 = 30_000;
 const HOST_PORT: u16 = 8001;
 
@@ -133,6 +133,11 @@ pub fn pods_of_both_networks_keep_their_addresses() {
         assert!(keeps_source(&db, &far, 2));
         assert!(!keeps_source(&near, &far, 2), "kube-proxy still decides");
         every_port_answers(&world, pods);
+        let node = addresses(&world.nodes[0].namespace)[0];
+        let seen_through = |port| talk(&world.outside, &db, (node, port));
+        let client = talk(&world.outside, &world.nodes[0].namespace, (node, PORT));
+        assert_eq!(seen_through(HOST_PORT), client);
+        assert_ne!(seen_through(NODE_PORTS), client, "kube-proxy still decides");
 
         ip(&world.nodes[1].namespace, "link del other.1");
         add_tunnel(&world, 1);
