@@ -73,6 +73,9 @@ pub struct Enrich {
     /// The column, JSON path or key with the time, or its number from 1. Several are a start and an end, or the parts of one time [default: detected]
     #[arg(long, alias = "time-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     time_field: Vec<String>,
+    /// The unit of a session's duration that is a plain number: s, ms, us or ns [default: only a known layout's]
+    #[arg(long, value_name = "UNIT", value_parser = duration_unit_ns, conflicts_with = "time_field")]
+    duration_unit: Option<u64>,
     /// Look for addresses only in these fields. A table gets a column for each [default: the whole line]
     #[arg(long, alias = "address-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     address_field: Vec<String>,
@@ -82,7 +85,7 @@ pub struct Enrich {
     /// How far the log's clock may differ from the servers'. Holders within it are named too
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = time::parse_distance)]
     margin: Duration,
-    /// What the lines' clients have called, if the log does not say, as in a web server's. It tells a node's masqueraded pods apart
+    /// The address and port that the lines' clients have called, whatever the lines say. It tells a node's masqueraded pods apart
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer: Option<Peer>,
     /// The first line's year, for times without one [default: the most recent that fits]
@@ -103,6 +106,10 @@ fn field(text: &str) -> Result<String, &'static str> {
         "" | "0" => Err("give a field's name, or its number from 1"),
         name => Ok(name.to_owned()),
     }
+}
+
+fn duration_unit_ns(text: &str) -> Result<u64, &'static str> {
+    session::unit_ns(text.trim().to_lowercase().as_bytes()).ok_or("write s, ms, us or ns")
 }
 
 impl Enrich {
@@ -127,10 +134,10 @@ impl Enrich {
             margin_ms,
         };
         servers.read_gaps(&mut cache).await?;
-        let mut summary = Summary::default();
+        let mut summary = Summary::new(self.peer.is_some());
         while let Some(batch) = input.batch().await {
             for (line, doubt) in &batch.doubts {
-                note_about(*line, &summary::explain(*doubt, &zone, &self.address_field));
+                note_about(*line, &summary::explain(doubt, &zone, &self.address_field));
             }
             let callers = self
                 .look_up(batch, &servers, &mut cache, &mut summary)
@@ -157,6 +164,7 @@ impl Enrich {
             year: self.year,
             date: self.date,
             date_order: self.date_order,
+            duration_unit_ns: self.duration_unit,
             ..Calendar::new(Timestamp::now(), zone)
         };
         let layout = Layout {

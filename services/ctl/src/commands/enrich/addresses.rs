@@ -39,6 +39,21 @@ pub fn scan(text: &[u8], mut found: impl FnMut(IpAddr)) {
     }
 }
 
+/// The first `limit` different addresses, without `0.0.0.0` and versions such as `Chrome/131.0.0.0`.
+pub fn hosts(text: &[u8], limit: usize) -> Vec<IpAddr> {
+    let mut hosts = Vec::new();
+    scan(text, |address| {
+        let is_host = match address {
+            IpAddr::V4(address) => !address.octets().ends_with(&[0; 3]),
+            IpAddr::V6(address) => !address.is_unspecified(),
+        };
+        if is_host && hosts.len() < limit && !hosts.contains(&address) {
+            hosts.push(address);
+        }
+    });
+    hosts
+}
+
 pub fn has_any(text: &[u8]) -> bool {
     let mut has = false;
     scan(text, |_| has = true);

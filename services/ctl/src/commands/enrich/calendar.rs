@@ -9,6 +9,8 @@ use super::stamp::{Civil, Day, Period, Stamp, Zone};
 
 /// How far a log's clock may be ahead of this machine's; less than any two zones differ.
 pub const AHEAD_MS: u64 = 10 * 60 * 1_000;
+/// Some doubts quote the log, so their number needs a limit.
+const DOUBTS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum DateOrder {
@@ -19,7 +21,7 @@ pub enum DateOrder {
 }
 
 /// What the user should know about how a line was read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Doubt {
     Zone,
     Year(i16),
@@ -31,6 +33,12 @@ pub enum Doubt {
     JsonDocument,
     /// By its place in `--address-field`.
     MissingField(usize),
+    /// The key that moved an event's beginning back.
+    SessionKey(String),
+    /// A start's key that did not count, because the layout is unknown.
+    UnusedStart(String),
+    /// A duration's key that did not count, because the layout is unknown.
+    UnusedDuration(String),
 }
 
 #[derive(Debug)]
@@ -44,6 +52,7 @@ pub struct Calendar {
     /// Of the first line.
     pub date: Option<Date>,
     pub date_order: Option<DateOrder>,
+    pub duration_unit_ns: Option<u64>,
     /// The last time that was completed from `year` or `date`.
     pub previous: Option<DateTime>,
     /// Each one once, in the order in which they arose.
@@ -59,13 +68,14 @@ impl Calendar {
             year: None,
             date: None,
             date_order: None,
+            duration_unit_ns: None,
             previous: None,
             doubts: Vec::new(),
         }
     }
 
     pub fn doubt(&mut self, doubt: Doubt) {
-        if !self.doubts.contains(&doubt) {
+        if self.doubts.len() < DOUBTS_MAX && !self.doubts.contains(&doubt) {
             self.doubts.push(doubt);
         }
     }

@@ -41,11 +41,12 @@ struct Caller {
 struct Sighting {
     address: IpAddr,
     period: Period,
+    is_start: bool,
     other_end: OtherEnd,
 }
 
 impl Callers {
-    /// `peer`: the other end of events that name none. The cache must have the batch's holders.
+    /// `peer`: what the user says that the clients have called. The cache must have the batch's holders.
     pub fn questions(batch: &Batch, cache: &Cache, peer: Peer) -> Self {
         let mut mentions: BTreeMap<Sighting, Vec<(u64, usize)>> = BTreeMap::new();
         let mut start = 0;
@@ -73,6 +74,7 @@ impl Callers {
                 address: sighting.address.to_string(),
                 from_wall_ms: sighting.period.from_ms,
                 until_wall_ms: sighting.period.until_ms,
+                is_start: sighting.is_start,
                 peers: sighting
                     .other_end
                     .addresses
@@ -139,16 +141,11 @@ impl Callers {
 fn sighting(text: &[u8], record: &Record, mention: &Mention, peer: Peer) -> Option<Sighting> {
     let event = &text[mention.event.clone()];
     let columns = record.table.as_ref().map(|table| table.fields(event));
-    let mut other_end = other_end(event, &columns.unwrap_or_default(), mention.address)?;
-    if other_end.ports.is_empty() {
-        other_end.ports.extend(peer.port);
-    }
-    if let Some(address) = peer.address {
-        other_end.addresses = vec![address];
-    }
+    let period = mention.period?;
     Some(Sighting {
         address: mention.address,
-        period: mention.period?,
-        other_end,
+        period: mention.start.map_or(period, |start| start.period),
+        is_start: mention.start.is_some_and(|start| start.is_handshake),
+        other_end: other_end(event, &columns.unwrap_or_default(), mention.address, peer)?,
     })
 }

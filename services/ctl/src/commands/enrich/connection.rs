@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 
 use super::addresses;
+use super::events::place;
 use super::fields::Field;
 use super::keys::{self, Key};
+use crate::commands::options::peer::Peer;
 
 /// The API's limit.
 const LISTED_MAX: usize = 8;
@@ -26,14 +28,41 @@ struct End {
     port: Option<u16>,
 }
 
-/// None if `own` is the connection's server, and so stands for no pod.
-pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr) -> Option<OtherEnd> {
-    let ends = [
-        by_keys(event, columns),
-        by_place(event),
-        of_palo_alto(event),
-    ]
-    .concat();
+/// The end that `own` has called; `peer` wins over the event. None if `own` is the server, and so stands for no pod.
+pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Option<OtherEnd> {
+    let keyed = by_keys(event, columns, own);
+    let destination = keyed[1];
+    let guessed = guess(event, keyed, own);
+    if peer == Peer::default() {
+        return guessed;
+    }
+    // A server's log names its client first, whose port may look like a server's, as with NFS.
+    let mut hosts = addresses::hosts(event, 2).into_iter();
+    let is_client = destination.address != Some(own)
+        && hosts.find(|host| Some(*host) != peer.address) == Some(own);
+    // Only a destination's key completes the peer, because other addresses and ports may be a backend's.
+    let is_same_end = destination.address != Some(own)
+        && agree(peer.address, destination.address)
+        && agree(peer.port, destination.port);
+    let logged = if is_same_end {
+        destination
+    } else {
+        End::default()
+    };
+    (is_client || guessed.is_some()).then(|| OtherEnd {
+        addresses: Vec::from_iter(peer.address.or(logged.address)),
+        ports: Vec::from_iter(peer.port.or(logged.port)),
+    })
+}
+
+fn agree<T: PartialEq>(given: Option<T>, logged: Option<T>) -> bool {
+    given
+        .zip(logged)
+        .is_none_or(|(given, logged)| given == logged)
+}
+
+fn guess(event: &[u8], keyed: Vec<End>, own: IpAddr) -> Option<OtherEnd> {
+    let ends = [keyed, by_place(event), of_palo_alto(event)].concat();
     let (own_ends, others): (Vec<&End>, Vec<&End>) =
         ends.iter().partition(|end| end.address == Some(own));
     let mut other = OtherEnd {
@@ -54,21 +83,18 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr) -> Option<OtherEn
     if !other.ports.is_empty()
         || !own_ends.is_empty() && others.iter().any(|end| end.address.is_some())
     {
-        addresses::scan(event, |address| {
-            let is_other =
-                address != own && address.is_ipv4() == own.is_ipv4() && !address.is_unspecified();
-            if is_other && !other.addresses.contains(&address) && other.addresses.len() < LISTED_MAX
-            {
-                other.addresses.push(address);
-            }
-        });
+        other.addresses = addresses::hosts(event, LISTED_MAX);
+        other
+            .addresses
+            .retain(|host| *host != own && host.is_ipv4() == own.is_ipv4());
     }
     Some(other)
 }
 
-fn by_keys(event: &[u8], columns: &[Field]) -> Vec<End> {
+/// The source, the destination, and then the ports that name no end.
+fn by_keys(event: &[u8], columns: &[Field], own: IpAddr) -> Vec<End> {
     let mut ends = vec![End::default(); 2];
-    keys::scan(event, columns, |key, value| {
+    keys::scan(event, columns, |key, Field { name, value, .. }| {
         let word = value
             .split(|byte| b" \t,;".contains(byte))
             .next()
@@ -84,6 +110,9 @@ fn by_keys(event: &[u8], columns: &[Field]) -> Vec<End> {
             Key::Destination => ends[1].address = ends[1].address.or_else(|| address(word)),
             Key::SourcePort => ends[0].port = ends[0].port.or_else(|| port(digits)),
             Key::DestinationPort => ends[1].port = ends[1].port.or_else(|| port(digits)),
+            Key::Port
+                if name.eq_ignore_ascii_case(b"port") && host_before(event, value) == Some(own) => {
+            }
             Key::Port => ends.push(End {
                 address: None,
                 port: port(digits),
@@ -92,6 +121,13 @@ fn by_keys(event: &[u8], columns: &[Field]) -> Vec<End> {
         }
     });
     ends
+}
+
+/// The address right before a bare `port`, whose port that is: sshd writes `from 10.0.3.7 port 40000`.
+fn host_before(event: &[u8], value: &[u8]) -> Option<IpAddr> {
+    let before = event.get(..place(event, value).start)?;
+    let mut words = before.rsplit(|byte| b" \t,;|=\"\\".contains(byte));
+    address(words.find(|word| !matches!(*word, b"" | b":" | b"port" | b"port:"))?)
 }
 
 /// A port at its address, or two addresses and two ports side by side, as in flow logs.

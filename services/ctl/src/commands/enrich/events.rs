@@ -5,6 +5,7 @@ use std::ops::Range;
 use super::calendar::Calendar;
 use super::event_time::{self, Role, role};
 use super::fields::{self, Field};
+use super::session::Start;
 use super::stamp::Period;
 use super::{addresses, session, times};
 
@@ -18,6 +19,7 @@ pub struct Part {
     /// The whole event, with any lists in it.
     pub event: Range<usize>,
     pub period: Option<Period>,
+    pub start: Option<Start>,
 }
 
 pub struct Splitter<'a> {
@@ -42,13 +44,9 @@ impl Splitter<'_> {
         columns: &[Field],
         logged: Option<Period>,
     ) -> Option<Period> {
-        let period = self.with_session(line, columns, logged);
-        let bytes = place(self.text, line);
-        self.parts.push(Part {
-            event: bytes.clone(),
-            bytes,
-            period,
-        });
+        let part = self.part(place(self.text, line), line, columns, logged);
+        let period = part.period;
+        self.parts.push(part);
         period
     }
 
@@ -70,25 +68,28 @@ impl Splitter<'_> {
                 .flat_map(|bytes| &self.text[bytes])
                 .copied(),
         );
-        let outer = Part {
-            bytes: 0..0,
-            event: place(self.text, object),
-            period: self.with_session(&own, &[], logged),
-        };
+        let outer = self.part(place(self.text, object), &own, &[], logged);
         self.add_object(object, &lists, &outer, depth);
         outer.period
     }
 
-    fn with_session(
+    /// The part for the whole event at `bytes`. Its session counts unless the user has named the time.
+    fn part(
         &mut self,
+        bytes: Range<usize>,
         event: &[u8],
         columns: &[Field],
         logged: Option<Period>,
-    ) -> Option<Period> {
-        if !self.time_fields.is_empty() {
-            return logged;
+    ) -> Part {
+        let span = logged
+            .filter(|_| self.time_fields.is_empty())
+            .and_then(|logged| session::span(event, columns, logged, self.calendar));
+        Part {
+            event: bytes.clone(),
+            bytes,
+            period: span.map(|span| span.period).or(logged),
+            start: span.and_then(|span| span.start),
         }
-        Some(session::period(event, columns, logged?, self.calendar))
     }
 
     /// What lies outside the lists belongs to `outer`, and so does an item without a time.

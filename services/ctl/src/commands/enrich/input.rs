@@ -170,7 +170,7 @@ pub fn take_chunk(
         let doubts = parser.calendar.doubts[known..].iter();
         chunk
             .doubts
-            .extend(doubts.map(|doubt| (record.line, *doubt)));
+            .extend(doubts.map(|doubt| (record.line, doubt.clone())));
         taken += record.length;
         chunk.records.push(record);
     }

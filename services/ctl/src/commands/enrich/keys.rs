@@ -21,13 +21,15 @@ pub enum Key {
     Event,
     /// Zeek's source. Zeek dates a connection by its start.
     Originator,
+    /// A key that firewalls write beside a session's ends, such as its action.
+    Firewall,
 }
 
 /// Calls `found` for each known key, in order. Outside a table, the value runs on to the end of the text.
-pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key, &'a [u8])) {
+pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key, Field<'a>)) {
     for column in columns {
         if let Some(key) = key(column.name) {
-            found(key, column.value);
+            found(key, *column);
         }
     }
     let mut at = 0;
@@ -43,7 +45,12 @@ pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key
             && let Some(value) = value(&text[start..at], &text[at..])
             && let Some(key) = key(&text[start..at])
         {
-            found(key, value);
+            found(key, Field::new(&text[start..at], value));
+        }
+        // A URL's parameters are the client's words, and say nothing about its connection.
+        if matches!(text.get(at), Some(b'?' | b'&')) {
+            let is_in_url = |byte: &&u8| !b" \t\",|".contains(byte);
+            at += text[at..].iter().take_while(is_in_url).count();
         }
         at += 1;
     }
@@ -92,6 +99,7 @@ fn by_letters(name: &[u8]) -> Option<Key> {
         | b"starttime"
         | b"starttimestamp"
         | b"startedat"
+        | b"startutc"
         | b"begin"
         | b"begintime"
         | b"stime"
@@ -132,11 +140,10 @@ fn by_letters(name: &[u8]) -> Option<Key> {
         | b"elapsedtime"
         | b"connectionduration"
         | b"sessionduration"
-        | b"flowduration"
-        | b"cdur" => Key::Duration(None),
+        | b"flowduration" => Key::Duration(None),
         b"durations" | b"durationsec" | b"durationseconds" | b"elapsedtimesec" | b"sessiontime"
         | b"acctsessiontime" | b"requesttime" => Key::Duration(Some(1_000_000_000)),
-        b"durationms" | b"durationmsec" | b"durationmillis" | b"elapsedms" => {
+        b"durationms" | b"durationmsec" | b"durationmillis" | b"elapsedms" | b"cdur" => {
             Key::Duration(Some(1_000_000))
         }
         b"durationns" | b"eventduration" => Key::Duration(Some(1)),
@@ -164,6 +171,7 @@ fn by_letters(name: &[u8]) -> Option<Key> {
         | b"destinationtransportport"
         | b"idrespp" => Key::DestinationPort,
         b"port" | b"serverport" | b"localport" | b"service" => Key::Port,
+        b"action" | b"act" | b"fw" | b"logid" | b"policyid" => Key::Firewall,
         b"event" => Key::Event,
         b"idorigh" => Key::Originator,
         _ => return None,

@@ -11,6 +11,7 @@ use clap::ValueEnum;
 use super::calendar::{AHEAD_MS, Calendar, Doubt};
 use super::events::{Part, Splitter, place};
 use super::fields::{self, Field};
+use super::session::Start;
 use super::stamp::Period;
 use super::table::{Dialect, Table};
 use super::{addresses, event_time};
@@ -68,6 +69,7 @@ pub struct Mention {
     pub field: usize,
     /// The period of the event that mentions the address.
     pub period: Option<Period>,
+    pub start: Option<Start>,
     /// The place of that event in the record's [`content`].
     pub event: Range<usize>,
 }
@@ -343,6 +345,7 @@ fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) ->
                     address,
                     field,
                     period: part.period,
+                    start: part.start,
                     event: part.event.clone(),
                 };
                 if !mentions[..mentions.len().min(COMPARED_MENTIONS_MAX)].contains(&mention) {

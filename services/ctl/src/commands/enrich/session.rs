@@ -1,6 +1,6 @@
 //! Firewalls and proxies log a session after its end. This finds when it began, because its pod may have gone by then.
 
-use super::calendar::Calendar;
+use super::calendar::{Calendar, Doubt};
 use super::fields::Field;
 use super::keys::{self, Key};
 use super::stamp::{Period, Stamp};
@@ -14,100 +14,227 @@ pub const LAG_MS_MAX: u64 = 10 * 60_000;
 /// A line with so many commas is a table's row, also behind syslog's header.
 const ROW_COMMAS_MIN: usize = 8;
 
-/// What the keys of one event say.
+/// Cisco's and Juniper's tags. Their lines count durations in seconds, and may have no key for either end.
+const FIREWALL_TAGS: [&str; 3] = ["%ASA-", "%FTD-", "RT_FLOW"];
+/// The marks of Cisco's, Juniper's and FortiGate's sessions, whose duration ends at the line's time. Others' may end earlier.
+const TEARDOWN_MARKS: [&str; 3] = ["Teardown ", "RT_FLOW_SESSION_CLOSE", "srcip="];
+const PALO_ALTO_MARKS: [&str; 1] = [",TRAFFIC,"];
+const TCP_MARKS: [&str; 4] = ["Teardown TCP", "protocol-id=\"6\"", "proto=6 ", ",tcp,"];
+
+/// The time in which a session's addresses were in use.
+#[derive(Clone, Copy)]
+pub struct Span {
+    pub period: Period,
+    pub start: Option<Start>,
+}
+
+/// A session's beginning, in a known layout. Its caller had a connection then, so later callers are ruled out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Start {
+    pub period: Period,
+    /// The connection began then. A request, or a firewall's UDP session, may begin on an older one.
+    pub is_handshake: bool,
+}
+
+/// The keys of one event.
 #[derive(Default)]
 struct Session<'a> {
-    start: Option<Stamp>,
+    event: &'a [u8],
+    start: Option<Field<'a>>,
     end: Option<Stamp>,
-    /// The duration's text, and the unit that its key or the schema gives it.
-    duration: Option<(&'a [u8], Option<u64>)>,
+    duration: Option<Field<'a>>,
+    /// The unit that the duration's key or the schema gives it.
+    unit_ns: Option<u64>,
     has_source: bool,
     has_destination: bool,
+    has_firewall_key: bool,
+    is_row: bool,
     is_dated_by_start: bool,
 }
 
-/// The period of an event that was logged at `logged`. `columns`: its cells, if it is a table's row.
-pub fn period(event: &[u8], columns: &[Field], logged: Period, calendar: &mut Calendar) -> Period {
+/// The span of an event that was logged at `logged`, if it tells one. `columns`: its cells, if it is a table's row.
+pub fn span(
+    event: &[u8],
+    columns: &[Field],
+    logged: Period,
+    calendar: &mut Calendar,
+) -> Option<Span> {
     let session = Session::of(event, columns);
     if session.is_dated_by_start {
-        return logged;
+        return None;
     }
-    let by_keys = session.period(event, logged, calendar);
-    let by_place = || {
-        let start = bracketed_start(event, calendar).filter(|start| start.from_ms < logged.from_ms);
-        let lag_ms = start.map(|start| logged.from_ms - start.from_ms);
-        reaching_back(
-            logged,
-            lag_ms
-                .or_else(|| row_lag_ms(event, columns))
-                .or_else(|| squid_ms(event))?,
-        )
-    };
-    by_keys.or_else(by_place).unwrap_or(logged)
+    session
+        .by_start(logged, calendar)
+        .or_else(|| session.by_duration(logged, calendar))
+        .or_else(|| by_place(event, columns, logged, calendar))
+}
+
+fn by_place(
+    event: &[u8],
+    columns: &[Field],
+    logged: Period,
+    calendar: &mut Calendar,
+) -> Option<Span> {
+    let start = bracketed_start(event, calendar).filter(|start| start.from_ms < logged.from_ms);
+    let request_ms = start.map(|start| logged.from_ms - start.from_ms);
+    if let Some(lag_ms) = request_ms.or_else(|| squid_ms(event)) {
+        return Some(Span::before(logged, lag_ms)?.with_start(logged, false));
+    }
+    let span = Span::before(logged, row_lag_ms(event, columns)?)?;
+    Some(span.with_marked_start(logged, event, &PALO_ALTO_MARKS))
 }
 
 impl<'a> Session<'a> {
     fn of(event: &'a [u8], columns: &[Field<'a>]) -> Self {
-        let mut session = Self::default();
-        let mut schema_unit_ns = None;
-        keys::scan(event, columns, |key, value| match key {
-            Key::Start => session.start = session.start.or_else(|| times::leading(value)),
-            Key::End => session.end = session.end.or_else(|| times::leading(value)),
-            Key::Duration(unit_ns) => {
-                session.duration = session
-                    .duration
-                    .or(Some((value, unit_ns.or(schema_unit_ns))))
+        let mut session = Self {
+            event,
+            is_row: !columns.is_empty(),
+            ..Self::default()
+        };
+        keys::scan(event, columns, |key, field| match key {
+            Key::Start if session.start.is_none() => {
+                session.start = times::leading(field.value).map(|_| field)
             }
-            Key::Event if value.starts_with(b"{") => schema_unit_ns = Some(1),
+            Key::End => session.end = session.end.or_else(|| times::leading(field.value)),
+            Key::Duration(unit_ns) if session.duration.is_none() => {
+                session.duration = Some(field);
+                session.unit_ns = unit_ns.or(session.unit_ns);
+            }
+            Key::Event if field.value.starts_with(b"{") && session.duration.is_none() => {
+                session.unit_ns = Some(1)
+            }
             Key::Source => session.has_source = true,
             Key::Destination => session.has_destination = true,
+            Key::Firewall => session.has_firewall_key = true,
             Key::Originator => session.is_dated_by_start = true,
             _ => {}
         });
         session
     }
 
-    /// None if the keys say nothing about the event's beginning.
-    fn period(&self, event: &[u8], logged: Period, calendar: &mut Calendar) -> Option<Period> {
-        if self.start.is_none() && self.duration.is_none() {
+    fn is_connection(&self) -> bool {
+        self.has_source && self.has_destination
+    }
+
+    fn is_firewall(&self) -> bool {
+        self.is_connection() && self.has_firewall_key || has_mark(self.event, &FIREWALL_TAGS)
+    }
+
+    fn by_start(&self, logged: Period, calendar: &mut Calendar) -> Option<Span> {
+        let key = self.start?;
+        // In an application's log, a start may be a query's or an object's.
+        if !self.is_connection() && addresses::hosts(self.event, 2).len() < 2 {
             return None;
         }
-        let is_connection = self.has_source && self.has_destination;
-        // In an application's log, a start may be a query's, and a plain duration is rarely in seconds.
-        let has_two_ends = is_connection || has_two_addresses(event);
-        let mut time = |stamp: Option<Stamp>| calendar.period(stamp.filter(|_| has_two_ends)?);
-        let start = time(self.start).filter(|start| start.from_ms <= logged.until_ms);
-        let end = time(self.end);
-        let duration_ms = self.duration.and_then(|(text, unit_ns)| {
-            duration_ms(text, unit_ns.or(has_two_ends.then_some(SECOND_NS)))
-        });
-        match (start, end) {
-            (Some(start), Some(end)) if is_connection => Some(start.hull(end)),
-            (Some(_), Some(end)) if end.until_ms + LAG_MS_MAX < logged.from_ms => None,
-            (Some(start), _) => reaching_back(logged, logged.from_ms.saturating_sub(start.from_ms)),
-            (None, end) => reaching_back(
-                end.filter(|_| is_connection).unwrap_or(logged),
-                duration_ms?,
-            ),
+        let start = calendar.period(times::leading(key.value)?)?;
+        let end = self.end.and_then(|end| calendar.period(end));
+        if start.from_ms > logged.until_ms {
+            return None;
         }
+        // A flow log's start is only that of its window, so the call may have come later.
+        if let Some(end) = end.filter(|_| self.is_connection()) {
+            return Span::before(start.hull(end), 0);
+        }
+        let lag_ms = logged.from_ms.saturating_sub(start.from_ms);
+        let span = Span::before(logged, lag_ms)?;
+        if lag_ms == 0 {
+            return Some(span);
+        }
+        let is_vague = matches!(key.name, b"start" | b"begin" | b"first")
+            && !self.is_row
+            && !self.is_connection();
+        if is_vague || end.is_some_and(|end| end.until_ms + LAG_MS_MAX < logged.from_ms) {
+            calendar.doubt(Doubt::UnusedStart(name(key)));
+            return None;
+        }
+        calendar.doubt(Doubt::SessionKey(name(key)));
+        let start = self.is_firewall().then(|| Start {
+            period: start,
+            is_handshake: has_mark(self.event, &PALO_ALTO_MARKS)
+                && has_mark(self.event, &TCP_MARKS),
+        });
+        Some(Span { start, ..span })
+    }
+
+    fn by_duration(&self, logged: Period, calendar: &mut Calendar) -> Option<Span> {
+        let key = self.duration?;
+        let is_firewall = self.is_firewall();
+        let unit_ns = calendar.duration_unit_ns.or(self.unit_ns);
+        let unit_ns = unit_ns.or(is_firewall.then_some(SECOND_NS));
+        // In an unknown layout, whole minutes are a setting, such as a ban's or a lease's.
+        let is_measured = |ms: &u64| unit_ns.is_some() || *ms == 0 || !ms.is_multiple_of(60_000);
+        let Some(lasted_ms) = duration_ms(key.value, unit_ns).filter(is_measured) else {
+            calendar.doubt(Doubt::UnusedDuration(name(key)));
+            return None;
+        };
+        let end = self.end.filter(|_| self.is_connection());
+        let end = end.and_then(|end| calendar.period(end)).unwrap_or(logged);
+        let span = Span::before(end, lasted_ms)?;
+        if lasted_ms > 0 {
+            calendar.doubt(Doubt::SessionKey(name(key)));
+        }
+        let marks: &[&str] = if is_firewall { &TEARDOWN_MARKS } else { &[] };
+        Some(span.with_marked_start(end, self.event, marks))
     }
 }
 
-fn reaching_back(period: Period, by_ms: u64) -> Option<Period> {
-    (by_ms <= SESSION_MS_MAX).then(|| Period {
-        from_ms: period.from_ms.saturating_sub(by_ms),
-        ..period
+impl Span {
+    fn before(end: Period, by_ms: u64) -> Option<Self> {
+        let from_ms = end.from_ms.saturating_sub(by_ms);
+        let period = Period { from_ms, ..end };
+        (by_ms <= SESSION_MS_MAX).then_some(Self {
+            period,
+            start: None,
+        })
+    }
+
+    /// A computed start is as vague as the `end` that it was computed from, and a second more for rounding.
+    fn with_start(mut self, end: Period, is_handshake: bool) -> Self {
+        let from_ms = self.period.from_ms;
+        let until_ms = from_ms + (end.until_ms - end.from_ms);
+        let period = Period { from_ms, until_ms }.widened(1_000);
+        // A session without a length may be one dropped packet of an old connection.
+        self.start = (from_ms < end.from_ms).then_some(Start {
+            period,
+            is_handshake,
+        });
+        self
+    }
+
+    /// Adds the start if the event has one of a firewall's `marks`.
+    fn with_marked_start(self, end: Period, event: &[u8], marks: &[&str]) -> Self {
+        if !has_mark(event, marks) {
+            return self;
+        }
+        self.with_start(end, has_mark(event, &TCP_MARKS))
+    }
+}
+
+fn has_mark(event: &[u8], marks: &[&str]) -> bool {
+    let text = String::from_utf8_lossy(event);
+    marks.iter().any(|mark| text.contains(mark))
+}
+
+fn name(key: Field) -> String {
+    format!("{:.64}", String::from_utf8_lossy(key.name))
+}
+
+/// The nanoseconds in a unit such as `ms`.
+pub fn unit_ns(unit: &[u8]) -> Option<u64> {
+    Some(match unit {
+        b"ns" => 1,
+        b"us" => 1_000,
+        b"ms" => 1_000_000,
+        b"s" | b"sec" => SECOND_NS,
+        b"m" | b"min" => 60 * SECOND_NS,
+        b"h" => 3_600 * SECOND_NS,
+        b"d" => 86_400 * SECOND_NS,
+        _ => return None,
     })
 }
 
-fn has_two_addresses(event: &[u8]) -> bool {
-    let mut count = 0;
-    addresses::scan(event, |_| count += 1);
-    count >= 2
-}
-
-/// `0:02:14`, `0h:02m:14s`, `2m14.5s` or `250ms`. A plain number needs `unit_ns`.
-fn duration_ms(mut text: &[u8], unit_ns: Option<u64>) -> Option<u64> {
+/// `0:02:14`, `0h:02m:14s`, `2m14.5s` or `250ms`. A plain number needs `plain_unit_ns`.
+fn duration_ms(mut text: &[u8], plain_unit_ns: Option<u64>) -> Option<u64> {
     let mut total_ns = 0.0;
     let mut is_clock = false;
     while let Some((number, rest)) = keys::number(text) {
@@ -125,15 +252,8 @@ fn duration_ms(mut text: &[u8], unit_ns: Option<u64>) -> Option<u64> {
             }
             b"" if rest.starts_with(b" ms") => 1_000_000,
             b"" if rest.starts_with("µs".as_bytes()) => 1_000,
-            b"" => unit_ns?,
-            b"ns" => 1,
-            b"us" => 1_000,
-            b"ms" => 1_000_000,
-            b"s" | b"sec" => SECOND_NS,
-            b"m" | b"min" => 60 * SECOND_NS,
-            b"h" => 3_600 * SECOND_NS,
-            b"d" => 86_400 * SECOND_NS,
-            _ => return None,
+            b"" => plain_unit_ns?,
+            unit => unit_ns(unit)?,
         };
         total_ns += number * unit_ns as f64;
     }

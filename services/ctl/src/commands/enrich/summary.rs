@@ -26,12 +26,20 @@ pub struct Summary {
     future: u64,
     unreadable: u64,
     first_unreadable_line: Option<u64>,
+    is_peer_given: bool,
     has_noted_missing_time: bool,
     noted_gaps: BTreeSet<u64>,
-    noted_flow_gaps: BTreeSet<String>,
+    noted_flow_gaps: BTreeSet<[String; 2]>,
 }
 
 impl Summary {
+    pub fn new(is_peer_given: bool) -> Self {
+        Self {
+            is_peer_given,
+            ..Self::default()
+        }
+    }
+
     /// Gives a note about the first line of its kind, because a followed log never ends.
     pub fn count(
         &mut self,
@@ -69,7 +77,14 @@ impl Summary {
         self.uncertain += u64::from(outcome == Outcome::Uncertain);
         self.masqueraded += u64::from(outcome == Outcome::Masqueraded);
         if outcome == Outcome::Masqueraded && self.masqueraded == 1 {
-            return Some("it has a node's address, which the node's masqueraded pods share, and several of them may have made this call. If the log does not name the called host or port, give that with --peer".into());
+            let advice = if self.is_peer_given {
+                "See their calls with `berthctl flows` and that address"
+            } else {
+                "If the log does not name the called host or port, give that with --peer"
+            };
+            return Some(format!(
+                "it has a node's address, which the node's masqueraded pods share, and several of them may have made this call. {advice}"
+            ));
         }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
         Some(format!(
@@ -78,10 +93,13 @@ impl Summary {
         ))
     }
 
-    /// Gives a note about the first gap of each cause.
+    /// Gives a note about the first gap of each node and cause.
     pub fn flow_gap(&mut self, gap: v1::FlowGap) -> Option<String> {
-        let is_news = self.noted_flow_gaps.insert(gap.cause);
-        is_news.then(|| {
+        let known = self.noted_flow_gaps.len();
+        let nodes = gap.nodes.into_iter().chain([String::new()]);
+        self.noted_flow_gaps
+            .extend(nodes.map(|node| [node, gap.cause.clone()]));
+        (self.noted_flow_gaps.len() > known).then(|| {
             format!(
                 "flows cannot tell all masqueraded pods apart: {}",
                 with_local_times(&gap.message)
@@ -127,7 +145,7 @@ impl Document for Summary {
     }
 }
 
-pub fn explain(doubt: Doubt, used: &TimeZone, address_fields: &[String]) -> String {
+pub fn explain(doubt: &Doubt, used: &TimeZone, address_fields: &[String]) -> String {
     match doubt {
         Doubt::Zone => {
             let now = Timestamp::now();
@@ -140,7 +158,10 @@ pub fn explain(doubt: Doubt, used: &TimeZone, address_fields: &[String]) -> Stri
         Doubt::DateOrder => "the date may have its day or its month first; say which with --date-order dmy or mdy".into(),
         Doubt::Abbreviation(name) => format!("{name} stands for several time zones; give the log's zone with --time-zone"),
         Doubt::ClockChange => "daylight saving time began or ended then, so the time has two meanings; naming all holders between them. To choose one, give an offset with --time-zone".into(),
-        Doubt::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[index]),
+        Doubt::MissingField(index) => format!("it has an address, but no field {:?}; check --address-field", address_fields[*index]),
+        Doubt::SessionKey(key) => format!("assuming that {key:?} tells when its session began; if it does not, name the line's time with --time-field"),
+        Doubt::UnusedStart(key) => format!("{key:?} does not count, because this layout is unknown; if the session began then, name it with --time-field"),
+        Doubt::UnusedDuration(key) => format!("{key:?} does not count, because this layout is unknown; if the session lasted that long, give its unit with --duration-unit"),
         Doubt::BareNumber => "assuming that a number in it is a Unix time; give the right field with --time-field".into(),
         Doubt::JsonDocument => "this JSON is not one whole object on one line, so it gets no names; split a document first, as with `jq -c .` or `jq -c '.[]'`".into(),
     }

@@ -14,6 +14,7 @@ use super::calendar::Calendar;
 use super::callers::Callers;
 use super::input::take_chunk;
 use super::parser::{Layout, Parser, RECORD_BYTES_MAX};
+use crate::commands::options::peer::Peer;
 
 /// 2026-01-31T14:02:11Z
 const THEN_MS: u64 = 1_769_868_131_000;
@@ -44,6 +45,7 @@ struct Run {
     cache: Cache,
     history: v1::ListHoldingsResponse,
     questions: usize,
+    peer: Peer,
     /// The answer to every sighting.
     callers: v1::Callers,
     sightings: Vec<v1::Sighting>,
@@ -66,6 +68,7 @@ impl Run {
                 ..Default::default()
             },
             questions: 0,
+            peer: Peer::default(),
             callers: v1::Callers::default(),
             sightings: Vec::new(),
         }
@@ -88,7 +91,7 @@ impl Run {
                 self.cache.store(asked, NOW_MS);
                 self.questions += 1;
             }
-            let mut callers = Callers::questions(&batch, &self.cache, Default::default());
+            let mut callers = Callers::questions(&batch, &self.cache, self.peer);
             for sighting in std::mem::take(&mut callers.sightings) {
                 callers.add(self.callers.clone());
                 self.sightings.push(sighting);

@@ -2,6 +2,7 @@
 
 use berth_proto::v1;
 
+use super::super::calendar::Doubt;
 use super::super::parser::Layout;
 use super::{Run, THEN_MS, pod};
 
@@ -25,6 +26,11 @@ Jan 31 14:07:11 lb haproxy[7]: 10.0.3.7:40000 [31/Jan/2026:14:02:11.250] in out/
 /// Each was logged five minutes after `web` had gone, and its other times and numbers say nothing about its address.
 const ON_TIME: &str = r#"2026-01-31T14:07:11Z level=info peer=10.0.3.7 duration=300
 2026-01-31T14:07:11Z srcip=10.0.3.7 dstip=192.0.2.1 duration=300ms
+2026-01-31T14:07:11Z src=10.0.3.7 dst=192.0.2.1 duration=300
+2026-01-31T14:07:11Z msg=ban ip=10.0.3.7 duration=4h
+2026-01-31T14:07:11Z 192.0.2.1 "GET /q?start_time=1769868131&duration=299s" 10.0.3.7:9090
+{"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","host":"192.0.2.1","params":{"start":1769868131}}
+{"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","agent":"Chrome/131.0.0.0","startTime":1769868131}
 {"ts":1769868431.2,"id.orig_h":"10.0.3.7","id.resp_h":"192.0.2.1","duration":300}
 {"time":"2026-01-31T14:07:11Z","client":"10.0.3.7","object":{"startTime":"2026-01-31T14:02:11Z"}}
 {"time":"2026-01-31T14:07:11Z","certificates":[{"address":"10.0.3.7","issued":"2026-01-31T14:02:11Z"}]}"#;
@@ -46,6 +52,21 @@ fn a_late_line_names_the_pod_that_began_its_session() {
             output.contains("shop/new") && !output.contains("shop/web"),
             "{output}"
         );
+    }
+}
+
+/// Promise: an unknown layout's duration counts in the unit that the user gives. Without one, a note names its key (control).
+#[test]
+fn the_user_gives_an_unknown_unit() {
+    for (unit_ns, doubt) in [
+        (Some(1_000_000), Doubt::SessionKey("elapsed".into())),
+        (None, Doubt::UnusedDuration("elapsed".into())),
+    ] {
+        let mut run = Run::new(Layout::default());
+        run.parser.calendar.duration_unit_ns = unit_ns;
+        let output = run.text("2026-01-31T14:07:11Z 10.0.3.7 192.0.2.1 elapsed=300000");
+        assert_eq!(output.contains("shop/web"), unit_ns.is_some(), "{output}");
+        assert_eq!(run.parser.calendar.doubts, [doubt]);
     }
 }
 
@@ -138,20 +159,98 @@ fn the_other_end_is_found() {
             "192.0.2.1 443",
         ),
         (r#"10.0.3.7 - - "GET /?host=192.0.2.1" 200 443"#, " "),
+        (
+            "from 10.0.3.7 port 40000 on 192.0.2.1 port 22",
+            "192.0.2.1 22",
+        ),
+        (r#"{"source":{"ip":"10.0.3.7","port":40000}}"#, " "),
         ("fw DROP SRC=192.0.2.1 DST=10.0.3.7 DPT=22", "the server"),
         ("192.0.2.1:40000 -> 10.0.3.7:10250", "the server"),
     ] {
-        let mut run = behind_a_node();
-        run.text(&format!("{THEN_MS} {line}"));
-        let asked = run.sightings.pop().map(|one| {
-            let ports = Vec::from_iter(one.ports.iter().map(ToString::to_string));
-            format!("{} {}", one.peers.join(","), ports.join(","))
-        });
-        assert_eq!(asked.as_deref().unwrap_or("the server"), expected, "{line}");
+        assert_eq!(asked_end(behind_a_node(), line), expected, "{line}");
     }
     let mut run = behind_a_node();
     run.text(&format!("time,dst_port,src_ip\n{THEN_MS},443,10.0.3.7"));
     assert_eq!(run.sightings[0].ports, [443]);
+}
+
+fn asked_end(mut run: Run, line: &str) -> String {
+    run.text(&format!("{THEN_MS} {line}"));
+    let Some(one) = run.sightings.pop() else {
+        return "the server".into();
+    };
+    let ports = Vec::from_iter(one.ports.iter().map(ToString::to_string));
+    format!("{} {}", one.peers.join(","), ports.join(","))
+}
+
+/// Promise: `--peer` wins over a line's addresses and ports. A node that was called stays the server (control).
+#[test]
+fn the_given_peer_wins() {
+    let proxy = "10.0.3.7 GET / upstream 10.7.0.4:8080";
+    for (peer, line, expected) in [
+        ("192.0.2.1:443", proxy, "192.0.2.1 443"),
+        ("192.0.2.1", proxy, "192.0.2.1 "),
+        ("443", proxy, " 443"),
+        ("192.0.2.1", "SRC=10.0.3.7 DPT=80", "192.0.2.1 80"),
+        ("2049", "mount request from 10.0.3.7:812", " 2049"),
+        ("443", "192.0.2.9 GET / upstream 10.0.3.7:80", "the server"),
+    ] {
+        let mut run = behind_a_node();
+        run.peer = peer.parse().expect("a peer");
+        assert_eq!(asked_end(run, line), expected, "{peer} {line}");
+    }
+}
+
+/// Promise: flows are asked only about a known start, and only a firewall's TCP session rules out older connections.
+/// A flow log's window and an unknown layout's duration are asked about as a whole (control).
+#[test]
+fn a_session_is_asked_about_by_its_start() {
+    for (keys, expected) in [
+        (
+            "srcip=10.0.3.7 dstip=192.0.2.1 proto=6 action=close duration=300",
+            "handshake",
+        ),
+        (
+            "srcip=10.0.3.7 dstip=192.0.2.1 proto=17 action=accept duration=300",
+            "start",
+        ),
+        (
+            "haproxy[7]: 10.0.3.7:40000 [31/Jan/2026:14:02:11.250]",
+            "start",
+        ),
+        (
+            "src=10.0.3.7 dst=192.0.2.1 start=1769868131 end=1769868431",
+            "whole",
+        ),
+        ("peer=10.0.3.7 duration=300.5s", "whole"),
+    ] {
+        let mut run = behind_a_node();
+        run.text(&format!("2026-01-31T14:07:11Z {keys}"));
+        let asked = &run.sightings[0];
+        assert!((asked.from_wall_ms..asked.until_wall_ms).contains(&THEN_MS));
+        assert_eq!(
+            asked.until_wall_ms > THEN_MS + 3_000,
+            expected == "whole",
+            "{keys}"
+        );
+        assert_eq!(asked.is_start, expected == "handshake", "{keys}");
+    }
+}
+
+/// Promise: no line gets the answer to another time, peer or port. Equal lines share one (control).
+#[test]
+fn each_call_has_its_own_answer() {
+    let line = |time_ms, peer| format!("{time_ms} 10.0.3.7:40000 > {peer}\n");
+    let log = [
+        line(THEN_MS, "192.0.2.1:80"),
+        line(THEN_MS, "192.0.2.1:80"),
+        line(THEN_MS, "192.0.2.1:81"),
+        line(THEN_MS, "192.0.2.2:80"),
+        line(THEN_MS + 1, "192.0.2.1:80"),
+    ];
+    let mut run = behind_a_node();
+    run.bytes(log.concat().as_bytes(), 4_096);
+    assert_eq!(run.sightings.len(), 4);
 }
 
 /// Promise: a line shows how many candidates are behind a node's address, also those that it does not list.
