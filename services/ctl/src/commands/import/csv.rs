@@ -80,6 +80,9 @@ pub struct Csv {
     /// The owner for new reservations whose CSV row names no owner
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
+    /// Leave an address free if its row has nothing else [default: only if the sheet lists its whole subnet]
+    #[arg(long)]
+    skip_bare_rows: bool,
     /// The Kubernetes cluster for claims whose CSV row names no cluster
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
@@ -114,7 +117,7 @@ impl Csv {
         let collected = self.collect()?;
         let freshness = Freshness { stale: false };
         let subnets = vswitch::list::List { freshness }.all(session).await?.items;
-        let mut all = collected.finish(&subnets, self.owner.is_some());
+        let mut all = collected.finish(&subnets, self.skip_bare_rows);
         let (reason, request_id) = (self.reason, None);
         let request = v1::ImportRowsRequest {
             reason: Change { reason, request_id }.reason_or_default(),

@@ -264,8 +264,8 @@ impl Collected {
         self.rows.push((row, entry));
     }
 
-    /// `has_default_owner`: the user has given `--owner`.
-    pub fn finish(mut self, existing: &[v1::VSwitch], has_default_owner: bool) -> Prepared {
+    /// `are_bare_rows_free`: the user has given `--skip-bare-rows`.
+    pub fn finish(mut self, existing: &[v1::VSwitch], are_bare_rows_free: bool) -> Prepared {
         if self.rows_outside > 0 {
             self.notes.push(format!(
                 "--within leaves out {} of {} rows",
@@ -279,7 +279,7 @@ impl Collected {
         self.notes
             .extend(self.implied.warnings(&self.rows, existing));
         self.notes
-            .extend(free::skip(&mut self.rows, existing, has_default_owner));
+            .extend(free::skip(&mut self.rows, existing, are_bare_rows_free));
         self.notes
             .extend(self.mentions.warnings(&self.rows, existing));
         let mut prepared = Prepared {

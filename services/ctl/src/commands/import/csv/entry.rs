@@ -53,6 +53,8 @@ pub(super) struct Reservation {
     pub is_link: bool,
     /// Whether the row has a single address, no status, and no text in a column that is not imported.
     pub is_bare: bool,
+    /// The row is from an export that lists only addresses in use.
+    pub is_exported_as_used: bool,
 }
 
 /// The program that wrote a file, where that matters.
@@ -61,6 +63,7 @@ enum Source {
     Berth,
     Aws,
     Infoblox(Object),
+    PhpIpam,
     Other,
 }
 
@@ -82,6 +85,11 @@ impl Reader {
             Some(object) => Source::Infoblox(object),
             None if has(Column::Name) && names("revision") => Source::Berth,
             None if names("availabilityzone") => Source::Aws,
+            None if names("ipaddress")
+                && (names("tag") || names("ipstate") || names("section")) =>
+            {
+                Source::PhpIpam
+            }
             None => Source::Other,
         };
         Self {
@@ -101,7 +109,10 @@ impl Reader {
         let networks: Vec<bool> = rows
             .filter_map(|cells| implied::is_network(&cells))
             .collect();
-        if self.source == Source::Other && !networks.is_empty() && !networks.contains(&false) {
+        if matches!(self.source, Source::Other | Source::PhpIpam)
+            && !networks.is_empty()
+            && !networks.contains(&false)
+        {
             for heading in self
                 .header
                 .iter_mut()

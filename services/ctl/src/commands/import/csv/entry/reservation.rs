@@ -89,7 +89,7 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
         .left
         .iter()
         .any(|(heading, cell)| heading.column == Column::Unknown && cell.parse::<u32>().is_err());
-    let is_bare = cells.source == Source::Other
+    let is_bare = matches!(cells.source, Source::Other | Source::PhpIpam)
         && status.is_empty()
         && !has_other_text
         && request.until_wall_ms.is_none();
@@ -105,6 +105,7 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
             is_dns_record,
             is_link,
             is_bare: is_bare && range.size() == 1,
+            is_exported_as_used: cells.source == Source::PhpIpam,
         })
     }));
     Ok(entries)

@@ -41,14 +41,14 @@ fn an_address_in_any_cell_is_named() {
     assert_eq!(named(&mapped), others);
 }
 
-/// Promise: the rows of free addresses reserve nothing, also with a default owner if the sheet lists its whole subnet. A list of
-/// nothing but addresses, and a row with a MAC, are still reserved (control).
+/// Promise: bare rows reserve nothing if the sheet lists its whole subnet, or the user says so. A shorter list, phpIPAM's
+/// export, a list of nothing but addresses, and a row with a MAC are still reserved (control).
 #[test]
 fn free_rows_stay_free() {
-    let import = |text: &str, has_owner| {
+    let import = |text: &str, is_told| {
         collect(text.as_bytes(), None, &[])
             .expect("readable")
-            .finish(&[], has_owner)
+            .finish(&[], is_told)
     };
     let sheet = |last: u8| {
         let free = String::from_iter((5..=last).map(|host| format!("{host},10.4.0.{host},,\n")));
@@ -56,8 +56,8 @@ fn free_rows_stay_free() {
             "10.4.0.0/24\nNo,IP,Hostname,MAC\n2,10.4.0.2,db1,\n3,10.4.0.3,,02:00:00:00:00:03\n4,10.4.0.4,Free,\n{free}"
         )
     };
-    for (last, has_owner) in [(254, false), (254, true), (6, false)] {
-        let all = import(&sheet(last), has_owner);
+    for (last, is_told) in [(254, false), (6, true)] {
+        let all = import(&sheet(last), is_told);
         assert_eq!(reserved(&all), ["10.4.0.2", "10.4.0.3"]);
         assert!(
             all.notes
@@ -67,7 +67,11 @@ fn free_rows_stay_free() {
             all.notes
         );
     }
-    assert_eq!(reserved(&import(&sheet(6), true)).len(), 4);
+    let shorter = import(&sheet(240), false);
+    assert_eq!(reserved(&shorter).len(), 238);
+    assert!(shorter.notes.concat().contains("--skip-bare-rows"));
+    let phpipam = sheet(254).replace("IP,Hostname,MAC", "ip address,hostname,tag");
+    assert_eq!(reserved(&import(&phpipam, false)).len(), 252);
     assert_eq!(
         reserved(&import("10.4.0.0/24\nIP\n10.4.0.2\n10.4.0.3\n", false)).len(),
         2
