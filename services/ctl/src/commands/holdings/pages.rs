@@ -27,6 +27,10 @@ pub fn sort(holdings: &mut [v1::Holding]) {
 
 /// "10.0.3.7/24" is one address, as in `whohas`. Any other text is the server's to judge.
 pub fn plain_address(text: String) -> String {
+    // The first address of a /31 or /127 is a host's too, but the text names both.
+    if parse::ranges(&text).is_ok_and(|ranges| ranges.iter().any(|range| range.size() > 1)) {
+        return text;
+    }
     parse::address(&text).map_or(text, |address| address.to_string())
 }
 
@@ -46,5 +50,17 @@ pub async fn hints(session: &Session, asked: v1::ListHintsRequest) -> Vec<String
     match session.client().list_hints(asked).await {
         Ok(answer) => answer.hints.iter().map(|hint| with_local_times(hint)).collect(),
         Err(_) => vec!["the server could not check the names in this question; check their spelling and letter case".into()],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::plain_address;
+
+    /// Promise: a network of two addresses stays a network. An address with host bits is one address (control).
+    #[test]
+    fn a_pair_is_a_network() {
+        assert_eq!(plain_address("10.0.3.6/31".into()), "10.0.3.6/31");
+        assert_eq!(plain_address("10.0.3.7/31".into()), "10.0.3.7");
     }
 }
