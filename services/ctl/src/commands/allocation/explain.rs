@@ -1,8 +1,11 @@
 //! `berthctl allocation explain`
 
+use std::collections::BTreeSet;
+
 use berth_proto::v1;
 use clap::Args;
 
+use super::list::all_pages;
 use super::pod::PodName;
 use crate::commands::options::freshness::Freshness;
 use crate::error::Error;
@@ -34,7 +37,30 @@ impl Explain {
             pod: self.pod.name,
             stale: self.freshness.stale,
         };
-        let answer = session.client().explain_pod(request).await?;
+        let mut answer = session.client().explain_pod(request.clone()).await?;
+        if answer.allocations.is_empty() {
+            answer.findings.extend(namesakes(session, request).await);
+        }
         Ok(Box::new(Explanation { pod, answer }))
     }
+}
+
+/// Names the other clusters that have such a pod. The explanation is true without them, so a failure names none.
+async fn namesakes(session: &Session, asked: v1::ExplainPodRequest) -> BTreeSet<String> {
+    let request = v1::ListAllocationsRequest {
+        namespace: asked.namespace,
+        pod: asked.pod,
+        stale: asked.stale,
+        ..Default::default()
+    };
+    let all = all_pages(session, request).await.unwrap_or_default().items;
+    all.into_iter()
+        .filter_map(|one| Some(one.attachment?.cluster))
+        .filter(|cluster| *cluster != asked.cluster)
+        .map(|cluster| {
+            format!(
+                "A pod of this name has an address in another cluster; add --cluster {cluster}."
+            )
+        })
+        .collect()
 }
