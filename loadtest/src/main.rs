@@ -47,7 +47,9 @@ fn main() -> ExitCode {
         }
         Command::Kubernetes(arguments) => run_real_pods(&arguments),
         Command::Report(arguments) => arguments.write_html().map(|()| ExitCode::SUCCESS),
-        Command::Scenarios { name } => Ok(shown(true, &scenario::describe(name.as_deref()))),
+        Command::Scenarios { name } => {
+            Ok(status(print(&scenario::describe(name.as_deref())).is_ok()))
+        }
         Command::Clean(arguments) => cleaned(&arguments),
         Command::Fill(arguments) => filled(&arguments),
         Command::HandOver(arguments) => handed_over(&arguments),
@@ -74,13 +76,11 @@ fn run_real_pods(arguments: &KubernetesArguments) -> Result<ExitCode, Error> {
 
 /// A file that cannot be written does not cost the other outputs.
 fn reported(report: &Report, output: &OutputArguments) -> Result<ExitCode, Error> {
-    let written = write(report, output.json.as_deref()).and(output.write_html(report));
-    let status = shown(report.holds(), &report.table());
-    written?;
+    write(report, &report.table(), output.json.as_deref()).and(output.write_html(report))?;
     if report.interrupted {
         return Err(Error::Interrupted);
     }
-    Ok(status)
+    Ok(status(report.holds()))
 }
 
 fn cleaned(arguments: &arguments::CleanArguments) -> Result<ExitCode, Error> {
@@ -98,14 +98,18 @@ fn cleaned(arguments: &arguments::CleanArguments) -> Result<ExitCode, Error> {
 
 fn filled(arguments: &FillArguments) -> Result<ExitCode, Error> {
     let filled = fill::fill(&arguments.plan(arguments.cluster.open()?))?;
-    write(&filled, arguments.json.as_deref())?;
-    Ok(shown(filled.holds(), &format!("{}\n", filled.line())))
+    write(
+        &filled,
+        &format!("{}\n", filled.line()),
+        arguments.json.as_deref(),
+    )?;
+    Ok(status(filled.holds()))
 }
 
 fn handed_over(arguments: &HandOverArguments) -> Result<ExitCode, Error> {
     let report = hand_over::measure(&arguments.plan(arguments.cluster.open()?))?;
-    write(&report, arguments.json.as_deref())?;
-    Ok(shown(report.holds(), &report.text()))
+    write(&report, &report.text(), arguments.json.as_deref())?;
+    Ok(status(report.holds()))
 }
 
 fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
@@ -116,40 +120,39 @@ fn asked(arguments: &arguments::HistoryArguments) -> Result<ExitCode, Error> {
         arguments.rate,
         arguments.berthctl.as_deref(),
     )?;
-    write(&report, arguments.json.as_deref())?;
-    Ok(shown(report.holds(), &report.text()))
+    write(&report, &report.text(), arguments.json.as_deref())?;
+    Ok(status(report.holds()))
 }
 
 fn stormed(arguments: &StormArguments) -> Result<ExitCode, Error> {
     let report = storm::measure(&arguments.plan(arguments.cluster.open()?))?;
-    write(&report, arguments.json.as_deref())?;
-    Ok(shown(report.holds(), &report.text()))
+    write(&report, &report.text(), arguments.json.as_deref())?;
+    Ok(status(report.holds()))
 }
 
 fn watched(arguments: &arguments::NetworkArguments) -> Result<ExitCode, Error> {
     let report = network::measure(&arguments.plan(arguments.cluster.open()?))?;
-    write(&report, arguments.json.as_deref())?;
-    Ok(shown(report.faults.is_empty(), &report.text()))
+    write(&report, &report.text(), arguments.json.as_deref())?;
+    Ok(status(report.faults.is_empty()))
 }
 
 fn plugged(arguments: &PluginsArguments) -> Result<ExitCode, Error> {
     let report = plugins::measure(&arguments.plan(arguments.cluster.open()?), |line| {
         note(&format!("  {line}"))
     })?;
-    write(&report, arguments.json.as_deref())?;
-    Ok(shown(report.holds(), &report.table()))
+    write(&report, &report.table(), arguments.json.as_deref())?;
+    Ok(status(report.holds()))
 }
 
 fn waited(arguments: &ReadyArguments) -> Result<ExitCode, Error> {
     let ready = ready::ready(&arguments.cluster.open()?, arguments.within())?;
-    write(&ready, arguments.json.as_deref())?;
     let (bound, revision) = (ready.bound, ready.revision);
     let line = format!("serving; {bound} addresses are bound at revision {revision}\n");
-    Ok(shown(true, &line))
+    write(&ready, &line, arguments.json.as_deref())?;
+    Ok(ExitCode::SUCCESS)
 }
 
-fn shown(holds: bool, text: &str) -> ExitCode {
-    let holds = print(text).is_ok() && holds;
+fn status(holds: bool) -> ExitCode {
     if holds {
         ExitCode::SUCCESS
     } else {
@@ -165,14 +168,22 @@ fn failed(error: &Error) -> ExitCode {
     }
 }
 
-fn write(report: &impl Serialize, path: Option<&Path>) -> Result<(), Error> {
-    let Some(path) = path else {
-        return Ok(());
-    };
-    let failed = |source| Error::File {
+/// Prints a report's text, and writes its JSON. With the path `-` the JSON takes stdout, so the text goes to stderr.
+fn write(report: &impl Serialize, text: &str, path: Option<&Path>) -> Result<(), Error> {
+    let stdout = Path::new("-");
+    let failed = |path: &Path, source| Error::File {
         path: path.to_owned(),
         source,
     };
-    let text = serde_json::to_string_pretty(report).map_err(|error| failed(error.into()))?;
-    std::fs::write(path, text + "\n").map_err(failed)
+    let show = |text: &str| print(text).map(drop).map_err(|error| failed(stdout, error));
+    let Some(path) = path else {
+        return show(text);
+    };
+    let json = serde_json::to_string_pretty(report).map_err(|error| failed(path, error.into()))?;
+    if path == stdout {
+        note(text);
+        return show(&json);
+    }
+    let written = std::fs::write(path, json + "\n").map_err(|error| failed(path, error));
+    written.and(show(text))
 }

@@ -19,7 +19,7 @@ pub struct FillArguments {
     /// Number of concurrent requests
     #[arg(long, default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: u32,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

@@ -21,7 +21,7 @@ pub struct HandOverArguments {
     /// Number of leader changes
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     cycles: u32,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

@@ -23,7 +23,7 @@ pub struct HistoryArguments {
     /// Also measure `enrich` of this program, on a log in $TMPDIR with a line for every ten events
     #[arg(long, value_name = "PROGRAM")]
     pub berthctl: Option<PathBuf>,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

@@ -41,7 +41,7 @@ pub struct NetworkArguments {
     /// A server's process, used to report the leader's CPU time; repeat it for each server
     #[arg(long, value_name = "ENDPOINT=PROCESS_ID", value_parser = Watched::parse)]
     watch: Vec<Watched>,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

@@ -43,7 +43,7 @@ pub struct PluginsArguments {
     /// Time limit of a round in seconds; its first five ADDs always run
     #[arg(long, default_value_t = 3)]
     seconds: u32,
-    /// Write the full report to this file as JSON
+    /// Write the full report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

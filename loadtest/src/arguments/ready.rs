@@ -15,7 +15,7 @@ pub struct ReadyArguments {
     /// Fail if the server is not ready within this time
     #[arg(long, default_value_t = 120, value_name = "SECONDS")]
     within: u64,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }

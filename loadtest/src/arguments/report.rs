@@ -23,7 +23,7 @@ pub struct ReportArguments {
 
 #[derive(Debug, Args)]
 pub struct OutputArguments {
-    /// Write the full report to this file as JSON
+    /// Write the full report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Write the report to this file as a self-contained page with charts

@@ -25,7 +25,7 @@ pub struct StormArguments {
     /// How the failed nodes are declared dead
     #[arg(long, value_enum, default_value_t = Says::Removed)]
     word: Says,
-    /// Write the report to this file as JSON
+    /// Write the report to this file as JSON; - is the standard output
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }
