@@ -113,6 +113,11 @@ fn number(message: &DynamicMessage, name: &str) -> u64 {
 
 /// gRPC's WhoHas answers a question about the future with the present, and has to go on doing so.
 fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
+    if (1_000_000_000..10_000_000_000).contains(&number(message, "at_wall_ms")) {
+        return Err(Status::invalid_argument(
+            "at_wall_ms looks like seconds; give milliseconds since 1970",
+        ));
+    }
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

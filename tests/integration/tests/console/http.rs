@@ -141,6 +141,11 @@ fn bad_input_is_named() {
             "retained history, which begins at",
         ),
         (
+            "Admin/WhoHas?address=10.0.3.7&at_wall_ms=1769868131",
+            400,
+            "give milliseconds",
+        ),
+        (
             "Admin/WhoHas?address=10.0.3.7&at_wall_ms=4000000000000",
             400,
             "in the future",
