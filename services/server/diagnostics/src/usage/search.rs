@@ -5,7 +5,7 @@ use berth_domain::address::parse;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::row::{Allocation, Node, Phase};
 use berth_proto::v1;
-use berthd_facts::Waiting;
+use berthd_facts::Facts;
 use berthd_replica::history::Words;
 use ipnet::IpNet;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ struct Search<'a> {
 /// What the text names: as an address, a network or a MAC if it is one, and as a part of a name.
 pub fn matches(
     ledger: &Ledger,
-    waiting: Vec<Waiting>,
+    facts: &Facts,
     text: &str,
     words: &Words,
 ) -> v1::ListMatchesResponse {
@@ -30,7 +30,7 @@ pub fn matches(
         answer: Default::default(),
     };
     match (parse::address(text), parse::network(text)) {
-        (Ok(address), _) => search.address(address),
+        (Ok(address), _) => search.address(address, facts),
         (_, Ok(network)) => search.network(network.trunc()),
         _ => search.mac(text),
     }
@@ -43,7 +43,8 @@ pub fn matches(
                 .is_empty()
         })
     };
-    let waiting = waiting
+    let waiting = facts
+        .waiting()
         .into_iter()
         .filter(|one| has_none(&one.pod))
         .map(|one| (one.pod.to_string(), one.wait.why));
@@ -68,14 +69,21 @@ impl Search<'_> {
         self.answer.more |= found.next().is_some();
     }
 
-    fn address(&mut self, address: IpAddr) {
-        let detail = match self.ledger.locate(address) {
-            Some(at) => format!(
+    fn address(&mut self, address: IpAddr, facts: &Facts) {
+        let ledger = self.ledger;
+        let node = ledger.nodes().find(|node| {
+            let endpoint = node.endpoint.as_ref();
+            endpoint.is_some_and(|endpoint| endpoint.addresses.contains(&address))
+                || facts.node_addresses(&node.name).contains(&address)
+        });
+        let detail = match (node, ledger.locate(address)) {
+            (Some(node), _) => format!("the address of node {}", node.name),
+            (None, Some(at)) => format!(
                 "{} in {}",
                 Phase::of(at.state.as_ref()).name(),
                 at.vswitch.name
             ),
-            None => "outside every subnet".into(),
+            (None, None) => "outside every subnet".into(),
         };
         self.add("address", &mut [(address.to_string(), detail)].into_iter());
     }

@@ -133,12 +133,7 @@ pub(super) async fn matches(
     })?;
     let facts = service.backend.reads.facts().clone();
     walk(service, request.stale, move |ledger| {
-        Ok(search::matches(
-            ledger,
-            facts.waiting(),
-            request.text.trim(),
-            &words,
-        ))
+        Ok(search::matches(ledger, &facts, request.text.trim(), &words))
     })
     .await
 }
