@@ -1,6 +1,7 @@
 // The list of a subnet's addresses and pods.
 import { h, link, podLink, say, swatch, time, utc } from "./dom.js";
 import { List } from "./list.js";
+import { settings } from "./query.js";
 
 const COLUMNS = {
   Address: ["first", (row) => (row.first === row.last ? link("address", row.address) : row.address)],
@@ -17,11 +18,13 @@ const searchable = ({ address, state, namespace, pod, node, claim, details }) =>
   [address, state, namespace && `${namespace}/${pod}`, node, claim, details].join(" ");
 
 export class AddressList {
-  state = h("select", { name: "state", onchange: () => this.list.select(0) }, h("option", { value: "" }, "All"));
+  state = h("select", { name: "state", onchange: () => this.chooseState() }, h("option", { value: "" }, "All"));
   missing = h("p.warn");
   readAt = h("small");
 
   constructor(fileName, typed) {
+    const { state } = settings();
+    if (state) this.state.append(h("option", { selected: true }, state));
     this.list = new List({
       fileName,
       typed,
@@ -35,6 +38,10 @@ export class AddressList {
       ranges: (row) => [row],
     });
     this.element = h("div", this.missing, this.list.element, this.readAt);
+  }
+
+  chooseState() {
+    this.list.change({ state: this.state.value || undefined });
   }
 
   show({ rows, bits, missing, readAt }) {

@@ -7,6 +7,7 @@ import { flows } from "./flows.js";
 import { historyPage } from "./history.js";
 import { holdingsPage } from "./holdings.js";
 import { attention, claims, cluster, nodes, search } from "./lists.js";
+import { markShown, settings } from "./query.js";
 import { reference } from "./reference.js";
 import { subnet } from "./subnet.js";
 import { subnets } from "./subnets.js";
@@ -17,7 +18,7 @@ const PAGES = {
   __proto__: null,
   "": subnets,
   vswitch: subnet,
-  cidr: ({ name }) => subnet({ cidr: name }),
+  cidr: ({ name, at, by }) => subnet({ cidr: name, at, by }),
   history: historyPage,
   holdings: holdingsPage,
   api: reference,
@@ -63,7 +64,7 @@ async function load(page, query) {
         section("", `${session.name} may not use the console. Use an admin's or an observer's certificate.`),
       ];
     if (!PAGES[page]) return ["No such page", section("", "Choose one of the pages above.")];
-    return await PAGES[page](Object.fromEntries(new URLSearchParams(query)));
+    return await PAGES[page](query);
   } catch (error) {
     const visit = visits;
     if (error.passes) pause(2000).then(() => visit === visits && show());
@@ -73,11 +74,12 @@ async function load(page, query) {
 
 async function show(event) {
   takeToken();
-  const [visit, [page, query]] = [++visits, location.hash.slice(2).split("?")];
-  const [title, ...content] = await load(page, query);
+  const [visit, [page]] = [++visits, location.hash.slice(2).split("?")];
+  const [title, ...content] = await load(page, settings());
   if (visit !== visits) return;
   document.title = `${title} · Berth`;
   fill(main, h("h1", title), content);
+  markShown();
   for (const one of document.querySelectorAll("header nav a"))
     one.ariaCurrent = one.hash === `#/${page}` ? "page" : null;
   if (!event) return;

@@ -1,15 +1,37 @@
 // Who calls whom in a namespace.
+import { rangeText, typedRange } from "./address.js";
 import { call, read } from "./api.js";
-import { count, field, fill, form, go, h, href, link, live, moment, section, time, timeField, utc } from "./dom.js";
-import { graph } from "./graph.js";
+import {
+  button,
+  count,
+  field,
+  fill,
+  form,
+  go,
+  h,
+  href,
+  link,
+  live,
+  moment,
+  say,
+  section,
+  time,
+  timeField,
+  utc,
+} from "./dom.js";
+import { graph, groupName } from "./graph.js";
 import { sentence } from "./hints.js";
-import { liveList, rangesOf } from "./list.js";
+import { everyPage } from "./inventory.js";
+import { List, rangesOf, wordsOf } from "./list.js";
+import { settings } from "./query.js";
 
 // Each question makes every node read its disk.
 const REFRESH_MS = 30_000;
 const TIMEOUT_MS = 35_000;
 const NAMESPACES_MAX = 100;
-const LEVELS = { allowed: "good", denied: "bad", audited: "warn" };
+const DNS_PORT = 53;
+// The worst verdict comes first.
+const LEVELS = { denied: "bad", audited: "warn", unknown: "muted", allowed: "good" };
 
 function name({ kind, namespace, workload, node, address }) {
   if (workload) return `${namespace}/${workload}`;
@@ -27,12 +49,15 @@ const LIST = {
     From: ["from", (one) => endLink(one.source)],
     To: ["to", (one) => endLink(one.destination)],
     Port: ["port", (one) => (one.port ? `${one.protocol}/${one.port}` : one.protocol)],
-    Verdict: ["verdict", (one) => h(`span.${LEVELS[one.verdict] ?? "muted"}`, one.verdict)],
+    Verdict: ["rank", (one) => h(`span.${LEVELS[one.verdict] ?? "muted"}`, one.verdict)],
     Calls: ["calls", (one) => count(one.calls)],
+    Open: ["open", (one) => one.open > 0 && count(one.open)],
     Last: ["last", (one) => time(one.last_wall_ms)],
   },
-  exported: ["from", "to", "protocol", "port", "verdict", "calls", "first", "last"],
-  text: ({ from, to, protocol, port, verdict }) => `${from} ${to} ${protocol}/${port} ${verdict}`,
+  key: "rank",
+  exported: ["from", "to", "protocol", "port", "verdict", "calls", "last", "first", "open"],
+  text: ({ from, to, protocol, port, verdict, open }) =>
+    `${from} ${to} ${protocol}/${port} ${verdict} ${open ? "open" : ""}`,
   none: "No call was recorded in this period.",
 };
 
@@ -41,21 +66,112 @@ const row = (flow) => ({
   from: name(flow.source),
   to: name(flow.destination),
   calls: +flow.calls,
+  open: +flow.open,
+  port: flow.port || "",
+  rank: Object.keys(LEVELS).indexOf(flow.verdict),
   first: utc(flow.first_wall_ms),
   last: utc(flow.last_wall_ms),
   ranges: rangesOf([flow.source.address, flow.destination.address]),
 });
 
-function calls(request) {
-  const drawing = h("div");
-  const load = async () => {
-    const { flows, gaps } = await call("Flows/ListFlows", { ...request, by_workload: true }, TIMEOUT_MS);
-    const lacking = gaps.map((gap) => sentence(gap.message));
-    const warnings = lacking.map((text) => h("p.warn", text));
-    fill(drawing, warnings, flows.length > 0 && graph(flows, request.namespace));
-    return { rows: flows.map(row), missing: lacking.join(" ") };
-  };
-  return [drawing, liveList(LIST, load, REFRESH_MS)];
+// A probe cannot be told from a node's other calls.
+const isRoutine = ({ source, port, verdict }) =>
+  (source.kind === "node" || port === DNS_PORT) && ["allowed", "unknown"].includes(verdict);
+
+// The list and its drawing, which the filter and the chosen box narrow together.
+class Calls {
+  chosen = settings().only;
+  showsRoutine = settings().probes === "shown";
+  // The workloads that held each address or CIDR of the filter. Sums by workload have no pods' addresses.
+  holders = new Map();
+  warnings = h("div");
+  drawing = h("div", { onkeydown: ({ key }) => key === "Escape" && this.choose() });
+  routine = button("Draw probes and DNS", () => this.toggleRoutine());
+  widen = button("", () => this.choose());
+
+  constructor(request) {
+    this.request = request;
+    this.widen.hidden = true;
+    const boxNames = (one) => [one.from, one.to, groupName(one.source), groupName(one.destination)];
+    this.list = new List({
+      ...LIST,
+      controls: [this.routine, this.widen],
+      figure: [this.warnings, this.drawing],
+      admits: (one) => !this.chosen || boxNames(one).includes(this.chosen),
+      holds: ({ from, to }, word) => [from, to].some((end) => this.holders.get(word)?.has(end)),
+      onSelect: (rows) => this.draw(rows),
+    });
+    this.list.filter.addEventListener("input", () => this.refilter());
+    this.element = this.list.live(() => this.load(), REFRESH_MS);
+  }
+
+  async load() {
+    const answer = await call("Flows/ListFlows", { ...this.request, by_workload: true }, TIMEOUT_MS);
+    const lacking = answer.gaps.map((gap) => sentence(gap.message));
+    fill(this.warnings, ...lacking.map((text) => h("p.warn", text)));
+    this.period = { from_wall_ms: answer.from_wall_ms, until_wall_ms: answer.until_wall_ms };
+    await this.findHolders(this.typedAddresses());
+    const rows = answer.flows
+      .map(row)
+      .sort(
+        (one, other) =>
+          isRoutine(one) - isRoutine(other) || one.from.localeCompare(other.from) || one.to.localeCompare(other.to),
+      );
+    return { rows, missing: lacking.join(" ") };
+  }
+
+  typedAddresses() {
+    return wordsOf(this.list.filter.value).filter(typedRange);
+  }
+
+  async findHolders(words) {
+    for (const word of words) {
+      const question = { ...this.period, address: rangeText(typedRange(word)) };
+      const pods = (await everyPage(read, "Usage/ListHoldings", question, "holdings")).filter(
+        ({ kind }) => kind === "pod",
+      );
+      this.holders.set(word, new Set(pods.map((one) => `${one.namespace}/${one.workload || one.pod}`)));
+    }
+  }
+
+  refilter() {
+    const words = this.typedAddresses().filter((word) => !this.holders.has(word));
+    if (!this.period || words.length === 0) return;
+    this.findHolders(words).then(
+      () => this.list.select(0),
+      (error) => say(this.list.refusal, error.message),
+    );
+  }
+
+  choose(name) {
+    this.chosen = name;
+    this.list.change({ only: name });
+    this.drawing.scrollIntoView({ block: "nearest" });
+  }
+
+  toggleRoutine() {
+    this.showsRoutine = !this.showsRoutine;
+    this.list.change({ probes: this.showsRoutine ? "shown" : undefined });
+  }
+
+  draw(rows) {
+    const { chosen, drawing } = this;
+    this.routine.ariaPressed = this.showsRoutine;
+    this.widen.hidden = !chosen;
+    say(this.widen, chosen ? `Show more than ${chosen}` : "");
+    const drawn = rows.filter((one) => this.showsRoutine || !isRoutine(one));
+    const hidden = rows.length - drawn.length;
+    const next = h(
+      "div",
+      drawn.length > 0 && graph(drawn, this.request.namespace, { chosen, choose: (name) => this.choose(name) }),
+      hidden > 0 &&
+        h("p.muted", `Not drawn: DNS, and probes and other calls from nodes (${count(hidden)} of the rows below).`),
+    );
+    if (next.isEqualNode(drawing)) return;
+    const focused = drawing.querySelector(":focus")?.dataset.id;
+    fill(drawing, [...next.childNodes]);
+    [...drawing.querySelectorAll(".box")].find((box) => box.dataset.id === focused)?.focus({ preventScroll: true });
+  }
 }
 
 async function namespaces() {
@@ -74,11 +190,16 @@ export function flows({ from, until, ...query }) {
     timeField("Until", "until", until),
   ];
   const question = form(fields, "Show", (said) =>
-    go("flows", { ...said, from: moment(said.from), until: moment(said.until) }),
+    go("flows", {
+      ...(said.namespace === namespace && settings()),
+      ...said,
+      from: moment(said.from),
+      until: moment(said.until),
+    }),
   );
   const title = from ? `Calls of ${namespace}` : `An hour of calls of ${namespace}`;
   const result = namespace
-    ? section(title, calls({ namespace, from_wall_ms: from, until_wall_ms: until }))
+    ? section(title, new Calls({ namespace, from_wall_ms: from, until_wall_ms: until }).element)
     : section("Choose a namespace", live(namespaces, REFRESH_MS));
   return ["Flows", section("", question), result];
 }

@@ -1,114 +1,137 @@
-// Draws a namespace's workloads as boxes, and their calls as arrows from left to right.
+// Draws workloads as boxes, and their calls as arrows. Ports are lines within the called box, so no labels collide.
 import { count, h } from "./dom.js";
+import { GUTTER_PX, layOut } from "./layout.js";
 
-const BOX = { width: 200, height: 30 };
-const STEP = { x: 290, y: 70 };
-const MARGIN = 12;
-// The namespace's own workloads take up to so many columns, between their callers and what they call.
-const OWN_COLUMNS = 3;
-const ARROWS_MAX = 80;
+const NAME_HEIGHT_PX = 24;
+const PORT_HEIGHT_PX = 17;
+const LETTER_WIDTH_PX = 7.3;
+const PADDING_PX = 7;
+const TIP_PX = 8;
+const ARROWS_MAX = 200;
 const OUTSIDE_BOXES_MAX = 6;
-const LABEL_LETTERS_MAX = 24;
+const NAME_LETTERS_MAX = 24;
 const PORTS_MAX = 3;
-const MARKS = { allowed: "", denied: "✕ ", audited: "! " };
+const MARKS = { allowed: "", unknown: "? ", audited: "! ", denied: "✕ " };
+const LEGEND = `Blue boxes are the namespace's workloads, with their called ports. Thick arrows had open connections.
+  Broken ones are denied (✕), audited (!) or unknown (?). Click a box to see only its calls.`;
 
-// Nodes share one box, because each probes its pods. So do outside hosts if they are many.
-function boxNamer(flows, namespace) {
+// The name of the box that an end may share with others of its kind.
+export const groupName = (end) => !end.workload && (end.kind === "node" ? "nodes" : "outside hosts");
+
+const shortened = (name) => (name.length > NAME_LETTERS_MAX ? `${name.slice(0, 13)}…${name.slice(-10)}` : name);
+
+// Nodes share one box, and so do outside hosts if they are many. Others' workloads get one box as callers and one as
+// destinations, because the calls between them are not known here.
+function boxFinder(flows, namespace) {
   const ends = flows.flatMap(({ source, destination }) => [source, destination]);
   const hosts = new Set(ends.filter((end) => !end.workload && end.kind !== "node").map((end) => end.address));
-  return (end) => {
-    if (end.workload && end.namespace === namespace) return { name: end.workload, isOwn: true };
-    if (end.workload) return { name: `${end.namespace}/${end.workload}` };
-    if (end.kind === "node") return { name: "nodes" };
-    return { name: hosts.size > OUTSIDE_BOXES_MAX ? "outside hosts" : end.address };
-  };
-}
-
-// One arrow for each two boxes and verdict. Those that are not allowed come first, and then the busiest.
-function arrowsOf(flows, namespace) {
-  const named = boxNamer(flows, namespace);
   const boxes = new Map();
-  const box = (end, side) => {
-    const { name, isOwn } = named(end);
+  return (end, side) => {
+    const host = end.kind === "node" || hosts.size > OUTSIDE_BOXES_MAX ? groupName(end) : end.address;
+    const name = end.workload ? `${end.namespace}/${end.workload}` : host;
+    const isOwn = end.namespace === namespace;
     const id = `${isOwn ? "own" : side} ${name}`;
-    if (!boxes.has(id)) boxes.set(id, { id, name, isOwn, column: isOwn ? 1 : side });
+    if (!boxes.has(id)) boxes.set(id, { id, name, isOwn, text: shortened(isOwn ? end.workload : name) });
     return boxes.get(id);
   };
-  const all = flows.map((flow) => ({ flow, from: box(flow.source, 0), to: box(flow.destination, OWN_COLUMNS + 1) }));
-  const groups = Map.groupBy(all, ({ flow, from, to }) => `${from.id}>${to.id}>${flow.verdict}`);
-  const arrows = [...groups.values()].map((group) => ({
-    from: group[0].from,
-    to: group[0].to,
-    verdict: group[0].flow.verdict,
-    calls: group.reduce((sum, { flow }) => sum + +flow.calls, 0),
-    ports: [...new Set(group.map(({ flow }) => flow.port || flow.protocol))],
-  }));
-  const isAllowed = ({ verdict }) => verdict === "allowed";
-  return arrows.sort((one, other) => isAllowed(one) - isAllowed(other) || other.calls - one.calls);
 }
 
-// A workload stands to the right of those that call it, as far as the columns and cycles allow. Returns the boxes with their places.
-function layOut(arrows) {
-  const isMutual = ({ from, to }) => arrows.some((other) => other.from === to && other.to === from);
-  const inner = arrows.filter((arrow) => arrow.from.isOwn && arrow.to.isOwn && !isMutual(arrow));
-  for (let round = 1; round < OWN_COLUMNS; round++) {
-    for (const { from, to } of inner) to.column = Math.max(to.column, Math.min(from.column + 1, OWN_COLUMNS));
-  }
-  const boxes = [...new Set(arrows.flatMap(({ from, to }) => [from, to]))];
-  boxes.sort((one, other) => one.column - other.column || one.name.localeCompare(other.name));
-  const columns = [...Map.groupBy(boxes, ({ column }) => column).values()];
-  for (const [place, column] of columns.entries()) {
-    // Every other column stands half a step lower, so that a long arrow passes between its boxes.
-    for (const [row, box] of column.entries())
-      Object.assign(box, { x: MARGIN + place * STEP.x, y: MARGIN + (row + (place % 2) / 2) * STEP.y });
-  }
-  return boxes;
-}
-
-function drawBox({ name, isOwn, x, y }) {
-  const label = name.length > LABEL_LETTERS_MAX ? `${name.slice(0, 14)}…${name.slice(-9)}` : name;
-  const text = h("text", { x: x + BOX.width / 2, y: y + 20, "text-anchor": "middle" }, label);
-  return h(isOwn ? "g.box.own" : "g.box", h("title", name), h("rect", { x, y, rx: 6, ...BOX }), text);
-}
-
-// An arrow that cannot go to the right ends on its box's right side. `turn` spreads those that end at one box.
-function drawArrow({ from, to, verdict, calls, ports }, turn) {
-  const goesRight = to.x > from.x;
-  const direction = goesRight ? 1 : -1;
-  const start = { x: from.x + BOX.width, y: from.y + BOX.height / 2 - (from === to ? 10 : 0) };
-  const end = { x: goesRight ? to.x : to.x + BOX.width, y: to.y + BOX.height / 2 + [0, 10, -10][turn % 3] };
-  const bend = (STEP.x - BOX.width) / 2;
-  const d = `M${start.x},${start.y} C${start.x + bend},${start.y} ${end.x - direction * bend},${end.y} ${end.x},${end.y}`;
-  const tail = end.x - direction * 8;
-  const listed = ports.slice(0, PORTS_MAX).join(", ") + (ports.length > PORTS_MAX ? ", …" : "");
-  const label = { x: tail - direction * 2, y: end.y - 3, "text-anchor": goesRight ? "end" : "start" };
-  return h(
-    `g.arrow.${verdict in MARKS ? verdict : "allowed"}`,
-    h("title", `${from.name} → ${to.name}: ${count(calls)} ${verdict}, port ${listed}`),
-    h("path", { d }),
-    h("polygon", { points: `${end.x},${end.y} ${tail},${end.y - 4} ${tail},${end.y + 4}` }),
-    h("text", label, MARKS[verdict], listed),
+// One arrow for each two boxes and verdict. The worst verdicts come first, and then the busiest arrows.
+function arrowsOf(flows, namespace) {
+  const box = boxFinder(flows, namespace);
+  const all = flows.map((flow) => ({ ...flow, from: box(flow.source, "from"), to: box(flow.destination, "to") }));
+  const groups = Map.groupBy(all, ({ from, to, verdict }) => `${from.id}>${to.id}>${verdict}`);
+  const arrows = [...groups.values()].map((group) => {
+    const [{ from, to, rank }] = group;
+    const verdict = group[0].verdict in MARKS ? group[0].verdict : "unknown";
+    const [calls, open] = ["calls", "open"].map((key) => group.reduce((sum, flow) => sum + flow[key], 0));
+    const ports = [...new Set(group.map((flow) => flow.port || flow.protocol))].sort((one, other) => one - other);
+    const listed = ports.slice(0, PORTS_MAX).join(", ") + (ports.length > PORTS_MAX ? ", …" : "");
+    const title = `${from.name} → ${to.name}: ${count(calls)} ${verdict}, ${open ? `${count(open)} open, ` : ""}port ${listed}`;
+    const style = open ? `${verdict}.open` : verdict;
+    return { from, to, rank, verdict, style, title, label: MARKS[verdict] + listed, weight: calls + open };
+  });
+  return arrows.sort(
+    (one, other) => one.rank - other.rank || other.weight - one.weight || one.title.localeCompare(other.title),
   );
 }
 
-// The flows are summed up by workload.
-export function graph(flows, namespace) {
+function sizedBoxes(arrows) {
+  const boxes = [...new Set(arrows.flatMap(({ from, to }) => [from, to]))];
+  for (const box of boxes) {
+    box.ports = [...new Map(arrows.filter(({ to }) => to === box).map((arrow) => [arrow.label, arrow])).values()];
+    const letters = Math.max(box.text.length, ...box.ports.map(({ label }) => label.length));
+    box.width = Math.ceil(letters * LETTER_WIDTH_PX) + 2 * PADDING_PX;
+    box.height = NAME_HEIGHT_PX + box.ports.length * PORT_HEIGHT_PX;
+  }
+  return boxes.sort((one, other) => one.id.localeCompare(other.id));
+}
+
+const portY = (box, label) =>
+  box.y + NAME_HEIGHT_PX + (box.ports.findIndex((port) => port.label === label) + 0.5) * PORT_HEIGHT_PX;
+
+function drawBox(box, { chosen, choose }) {
+  const { name, x, y, width, height } = box;
+  const onclick = () => choose(name === chosen ? undefined : name);
+  const onkeydown = (event) => {
+    if (event.key !== "Enter" && event.key !== " ") return;
+    event.preventDefault();
+    onclick();
+  };
+  return h(
+    box.isOwn ? "g.box.own" : "g.box",
+    { role: "button", tabindex: 0, "aria-pressed": `${name === chosen}`, "data-id": box.id, onclick, onkeydown },
+    h("title", name),
+    h("rect.frame", { x, y, width, height, rx: 4 }),
+    h("rect.name", { x, y, width, height: NAME_HEIGHT_PX, rx: 4 }),
+    h("text.name", { x: x + PADDING_PX, y: y + NAME_HEIGHT_PX / 2 }, box.text),
+    box.ports.map(({ label, verdict }) => h(`text.${verdict}`, { x: x + PADDING_PX, y: portY(box, label) }, label)),
+  );
+}
+
+// An arrow leaves beside its caller's name, and ends beside its port.
+function drawArrow({ from, to, lanes, label, style, title }) {
+  const leaving = to.x < from.x ? -1 : 1;
+  const arriving = to.x > from.x ? 1 : -1;
+  const edge = ({ x, width }, side) => (side > 0 ? x + width : x);
+  const bend = (GUTTER_PX - TIP_PX) / 2;
+  const curve = (x, y) => `c${leaving * bend},0 ${x - arriving * bend},${y} ${x},${y}`;
+  let pen = { x: edge(from, leaving), y: from.y + NAME_HEIGHT_PX / 2 };
+  let d = `M${pen.x},${pen.y}`;
+  for (const lane of lanes) {
+    d += `${curve(leaving * GUTTER_PX, lane.y - pen.y)}h${leaving * lane.width}`;
+    pen = { x: edge(lane, leaving), y: lane.y };
+  }
+  const tip = { x: edge(to, -arriving), y: portY(to, label) };
+  const tail = tip.x - arriving * TIP_PX;
+  return h(
+    `g.arrow.${style}`,
+    h("title", title),
+    h("path", { d: d + curve(tail - pen.x, tip.y - pen.y) }),
+    h("polygon", { points: `${tip.x},${tip.y} ${tail},${tip.y - 4} ${tail},${tip.y + 4}` }),
+  );
+}
+
+// The flows are rows of flows.js. `choice` has the name of the `chosen` box, and the function to `choose` another.
+export function graph(flows, namespace, choice) {
   const all = arrowsOf(flows, namespace);
-  const arrows = all.slice(0, ARROWS_MAX);
-  const boxes = layOut(arrows);
-  const width = Math.max(...boxes.map(({ x }) => x)) + STEP.x;
-  const height = Math.max(...boxes.map(({ y }) => y)) + BOX.height + MARGIN;
-  const drawn = [...Map.groupBy(arrows, ({ to }) => to).values()].map((toOneBox) => toOneBox.map(drawArrow));
+  const shown = all.slice(0, ARROWS_MAX);
+  const boxes = sizedBoxes(shown);
+  // Allowed calls come first, so they decide the layout and denials are drawn over them.
+  const arrows = shown.toSorted((one, other) => other.rank - one.rank);
+  const { width, height } = layOut(boxes, arrows);
   const image = {
     viewBox: `0 0 ${width} ${height}`,
-    role: "img",
+    role: "group",
     "aria-label": `The calls of namespace ${namespace}. The table below lists them.`,
     style: { maxWidth: `${width}px`, minWidth: `${0.75 * width}px` },
   };
-  const cut = all.length > ARROWS_MAX && ` The drawing has only ${ARROWS_MAX} of ${count(all.length)} arrows.`;
+  const drawn = boxes.sort((one, other) => one.x - other.x || one.y - other.y).map((box) => drawBox(box, choice));
+  const cut = `The drawing has only ${ARROWS_MAX} of ${count(all.length)} arrows. Narrow it with the filter.`;
   return h(
     "figure",
-    h("div.scroll", { tabindex: 0 }, h("svg.graph", image, drawn, boxes.map(drawBox))),
-    h("figcaption", "Blue boxes are the namespace's workloads. Dashed arrows are denied (✕) or audited (!).", cut),
+    all.length > ARROWS_MAX && h("p.warn", cut),
+    h("div.scroll", h("svg.graph", image, arrows.map(drawArrow), drawn)),
+    h("figcaption", LEGEND),
   );
 }

@@ -4,19 +4,22 @@ import { repeat } from "./api.js";
 import { download } from "./csv.js";
 import { button, count, field, fill, h, problem, say, tableRow } from "./dom.js";
 import { compare } from "./inventory.js";
+import { remember, settings } from "./query.js";
 
 const { compare: byName } = new Intl.Collator("en", { numeric: true });
 
 export const rangesOf = (texts) => texts.filter(Boolean).map(parseRange);
 
+export const wordsOf = (typed) => typed.toLowerCase().match(/[^\s,]+/g) ?? [];
+
 // Every word must match: an address or a CIDR by the numbers, anything else as a part of the row's text.
-function matcher(typed, { text, ranges }) {
-  const words = typed.toLowerCase().split(/\s+/).filter(Boolean);
-  const tests = words.map((word) => {
+// `holds` knows of addresses that are not in the row.
+function matcher(typed, { text, ranges, holds }) {
+  const tests = wordsOf(typed).map((word) => {
     const wanted = typedRange(word);
     if (!wanted) return (row) => text(row).toLowerCase().includes(word);
     const overlaps = ({ bits, first, last }) => bits === wanted.bits && first <= wanted.last && last >= wanted.first;
-    return (row) => ranges(row).some(overlaps);
+    return (row) => ranges(row).some(overlaps) || holds?.(row, word);
   });
   return (row) => tests.every((test) => test(row));
 }
@@ -31,33 +34,42 @@ function sorted(rows, key, direction) {
 
 export class List {
   start = 0;
-  export = button("Export CSV", () => this.save());
+  export = button("Export CSV", () => this.save().catch((error) => say(this.refusal, error.message)));
+  refusal = problem();
   previous = button("Previous", () => this.turn(this.start - this.options.pageSize));
   next = button("Next", () => this.turn(this.start + this.options.pageSize));
   status = h("span", { role: "status" }, "Reading…");
   body = h("tbody");
 
   // `columns` has each column's sort key and cell. `exported` names the rows' fields in the file, which the filter searches too.
+  // `moreFields` reads further fields for the file. `figure` stands above the table, and `onSelect` gets the matching rows.
   constructor(options) {
-    const { columns, exported, typed, controls } = options;
+    const { columns, exported, typed = "", controls, figure } = options;
     const text = (row) => exported.map((key) => row[key]).join(" ");
     this.options = { pageSize: 50, ranges: (row) => row.ranges, admits: () => true, text, ...options };
-    this.key = options.key ?? Object.values(columns)[0][0];
-    this.direction = options.direction ?? 1;
+    const keys = Object.values(columns).map(([key]) => key);
+    const saved = settings();
+    const order = keys.includes(saved.sort) ? { key: saved.sort, direction: saved.order === "desc" ? -1 : 1 } : options;
+    this.key = order.key ?? keys[0];
+    this.direction = order.direction ?? 1;
     this.cells = Object.fromEntries(Object.entries(columns).map(([name, [, cell]]) => [name, cell]));
     this.heads = Object.entries(columns).map(([name, [key]]) => {
       const sort = button(name, () => this.sortBy(key));
       return { key, element: h("th", { scope: "col" }, sort) };
     });
     const placeholder = "Name, address or CIDR";
-    const filter = field("Filter", "filter", { type: "search", size: 36, placeholder, value: typed });
+    const filter = field("Filter", "filter", { type: "search", size: 36, placeholder, value: saved.filter ?? typed });
     this.filter = filter.querySelector("input");
-    this.filter.addEventListener("input", () => this.select(0));
+    this.filter.addEventListener("input", ({ target: { value } }) =>
+      this.change({ filter: value === typed ? undefined : value }),
+    );
     this.export.disabled = this.previous.disabled = this.next.disabled = true;
     const heads = this.heads.map(({ element }) => element);
     this.element = h(
       "div",
+      this.refusal,
       h("div.row", filter, controls, this.export),
+      figure,
       h("div.scroll", { tabindex: 0 }, h("table.sortable", h("thead", h("tr", heads)), this.body)),
       h("div.row.pager", this.previous, this.next, this.status),
     );
@@ -73,7 +85,12 @@ export class List {
   sortBy(key) {
     this.direction = key === this.key ? -this.direction : 1;
     this.key = key;
+    this.change({ sort: key, order: this.direction > 0 ? undefined : "desc" });
+  }
+
+  change(changedSettings) {
     this.select(0);
+    remember(changedSettings);
   }
 
   select(start) {
@@ -86,6 +103,7 @@ export class List {
     this.export.disabled = rows.length === 0;
     say(this.export, `Export ${count(rows.length)} ${rows.length === 1 ? "row" : "rows"} as CSV`);
     this.turn(start < rows.length ? start : 0);
+    this.options.onSelect?.(rows);
   }
 
   turn(start) {
@@ -104,31 +122,32 @@ export class List {
   }
 
   // The file's name says if it lacks rows; so does its last row if that was not the user's choice.
-  save() {
-    const { exported, fileName } = this.options;
-    const lines = this.rows.map((row) => exported.map((key) => row[key]));
-    const name = [fileName, this.rows.length < this.all.length && "filtered", this.missing && "incomplete"];
-    const warning = this.missing ? [[...exported.slice(1).fill(""), `Incomplete. ${this.missing}`]] : [];
-    download(`${name.filter(Boolean).join("-")}.csv`, [exported, ...lines, ...warning]);
+  async save() {
+    const { exported, fileName, moreFields } = this.options;
+    const { rows, all, missing } = this;
+    const more = (await moreFields?.(rows)) ?? [];
+    const keys = [...new Set([...exported, ...more.flatMap(Object.keys)])];
+    const lines = rows.map((row, at) => keys.map((key) => more[at]?.[key] ?? row[key]));
+    const name = [fileName, rows.length < all.length && "filtered", missing && "incomplete"];
+    const warning = missing ? [[...keys.slice(1).fill(""), `Incomplete. ${missing}`]] : [];
+    download(`${name.filter(Boolean).join("-")}.csv`, [keys.map((key) => key.toUpperCase()), ...lines, ...warning]);
   }
-}
 
-// A list that `load` keeps up to date, with `{ rows, missing }`. While the server is away, the last rows stay.
-export function liveList(options, load, everyMs = 10_000) {
-  const list = new List(options);
-  const refusal = problem();
-  const box = h("div", { "aria-busy": true }, refusal, list.element);
-  repeat(box, everyMs, async () => {
-    // New rows would take the focus from somebody who is tabbing through the old ones.
-    if (list.body.querySelector(":focus-visible")) return;
-    try {
-      const { rows, missing } = await load();
-      list.setRows(rows, missing);
-      say(refusal, "");
-    } catch (error) {
-      say(refusal, error.message);
-    }
-    box.removeAttribute("aria-busy");
-  });
-  return box;
+  // Returns the element, which `load` keeps up to date with `{ rows, missing }`. While the server is away, the last rows stay.
+  live(load, everyMs = 10_000) {
+    this.element.ariaBusy = true;
+    repeat(this.element, everyMs, async () => {
+      // New rows would take the focus from somebody who is tabbing through the old ones.
+      if (this.body.querySelector(":focus-visible")) return;
+      try {
+        const { rows, missing } = await load();
+        this.setRows(rows, missing);
+        say(this.refusal, "");
+      } catch (error) {
+        say(this.refusal, error.message);
+      }
+      this.element.ariaBusy = null;
+    });
+    return this.element;
+  }
 }

@@ -3,7 +3,7 @@ import { call, read, readLeader } from "./api.js";
 import { count, facts, h, link, live, paged, section, table, time, utc } from "./dom.js";
 import { timeline } from "./history.js";
 import { everyPage } from "./inventory.js";
-import { liveList, rangesOf } from "./list.js";
+import { List, rangesOf } from "./list.js";
 import { refusals } from "./refusals.js";
 import { claimEnd } from "./things.js";
 
@@ -79,7 +79,7 @@ const NODES = {
   Zone: ["zone", (one) => one.zone],
   Pool: ["pool", (one) => one.pool],
   Pods: ["pods", (one) => count(one.pods)],
-  "Warm addresses": ["warm", (one) => count(one.warm)],
+  "Warm addresses": ["idle", (one) => count(one.idle)],
 };
 // The worst first.
 const LEVELS = ["bad", "warn", "muted", "good"];
@@ -110,12 +110,14 @@ export function claims() {
   const options = {
     fileName: "claims",
     columns: CLAIMS,
-    exported: ["name", "addresses", "vswitch", "state", "node", "policy", "ends", "description"],
+    // The import knows a list of claims by its columns NAME, POLICY and REVISION.
+    exported: "name addresses vswitch policy state node description ends_in_ms revision security_groups".split(" "),
+    text: (one) => [one.name, one.addresses, one.vswitch, one.policy, one.state, one.node, one.description].join(" "),
     none: "No pod has a static address.",
   };
   const row = (one) => withAddresses({ ...one, ends: one.ends_in_ms && utc(Date.now() + +one.ends_in_ms) });
   const load = async () => ({ rows: (await everyPage(read, "Admin/ListClaims", {}, "claims")).map(row) });
-  return ["Claims", expiring(), section("All claims", liveList(options, load))];
+  return ["Claims", expiring(), section("All claims", new List(options).live(load))];
 }
 
 // Only the leader hears the agents, so a follower calls no node healthy.
@@ -139,15 +141,15 @@ async function nodeRows() {
   const rows = all.map(({ name, addresses, zone, pool, allocations, idle }) => {
     const [level, text] = health(findings.get(name), sessionOf.get(name), complete && !reports_pending);
     const rank = `${LEVELS.indexOf(level)} ${text}`;
-    return withAddresses({ name, addresses, level, health: text, rank, zone, pool, pods: allocations, warm: idle });
+    return withAddresses({ name, addresses, level, health: text, rank, zone, pool, pods: allocations, idle });
   });
   return { rows };
 }
 
 export function nodes() {
-  const exported = ["name", "addresses", "health", "zone", "pool", "pods", "warm"];
+  const exported = ["name", "addresses", "health", "zone", "pool", "pods", "idle"];
   const options = { fileName: "nodes", columns: NODES, exported, none: "No node is registered." };
-  return ["Nodes", section("", liveList(options, nodeRows))];
+  return ["Nodes", section("", new List(options).live(nodeRows))];
 }
 
 async function members() {

@@ -27,6 +27,7 @@ import { describeBlock, inventory } from "./inventory.js";
 import { AddressMap } from "./map.js";
 import { outsideOfSubnet } from "./outside.js";
 import { Player } from "./player.js";
+import { remember } from "./query.js";
 
 const change = { reason: "in the console" };
 const MAP_BITS = 16;
@@ -122,23 +123,19 @@ function mapWithSlider(first, start, by) {
     open: ({ cidr, address }) => (cidr ? zoom(cidr) : go("address", { name: address, at })),
   });
   // The page's address has the moment and the colouring, so that it can be shared. Browsers limit how often it may change.
-  let own = location.hash;
-  const remember = () =>
-    pointed.isConnected &&
-    own === location.hash &&
-    history.replaceState(null, "", (own = href("vswitch", { name: first.vswitch, cidr: first.cidr, at, by })));
+  const share = () => pointed.isConnected && remember({ at: at || undefined, by: by || undefined });
   const recolour = () => {
     colouring = by && rows ? new Colouring(rows, by, first.cidr) : undefined;
     map.show(answer, colouring, at);
   };
   const player = new Player(first, start, (newest, shown) => {
-    if (at !== shown) timer = (clearTimeout(timer), setTimeout(remember, 300));
+    if (at !== shown) timer = (clearTimeout(timer), setTimeout(share, 300));
     [answer, at] = [newest, shown];
     map.show(answer, colouring, at);
   });
   const choice = h(
     "select",
-    { name: "by", onchange: () => ((by = choice.value), remember(), recolour()) },
+    { name: "by", onchange: () => ((by = choice.value), share(), recolour()) },
     Object.entries(COLOURINGS).map(([value, text]) => h("option", { value, selected: value === by }, text)),
   );
   const controls = [otherParts(first, zoom), player.element, h("div.row", h("label", "Colour by", choice))];
