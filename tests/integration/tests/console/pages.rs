@@ -4,6 +4,7 @@ use crate::clock::Clock;
 use crate::world::*;
 use berth_testkit::certificates::Authority;
 use berth_testkit::process::Setup;
+use std::path::Path;
 use std::process::Command;
 use std::sync::Once;
 
@@ -108,21 +109,75 @@ fn policies_in_a_browser() {
 
 /// Promise: the console draws a namespace's calls with the denied ones marked, and lists the candidates behind a node's address.
 /// Nodes, claims and subnets can be sorted, filtered and exported, and long names fit. A workload's pods share one lane.
+/// Drawings of 12 and 40 workloads cover nothing. Exports have berthctl's headers, and import into another cluster.
 #[test]
 #[ignore = "needs Node.js, Chromium and libfaketime"]
 fn flows_and_lists_in_a_browser() {
     let (world, _facts) = crate::flows::world_with_flows();
-    world.ctl("vswitch create production-eu-central-1a-private-pods --zone eu-central-1a --cidr 10.9.0.0/16");
+    world.ctl("vswitch create production-eu-central-1a-private-pods --zone eu-central-1a --cidr 10.9.0.0/16 --ipv6-cidr fd00:9::/64 --exclude 10.9.8.0/24 --cooling 7m");
+    world.ctl("vswitch tag production-eu-central-1a-private-pods team=@shop");
     for name in [
         "monitoring/prometheus-kube-prometheus-stack-prometheus-0",
         "shop/cache-0",
     ] {
         world.ctl(&format!(
-            "claim create {name} --vswitch production-eu-central-1a-private-pods"
+            "claim create {name} --vswitch production-eu-central-1a-private-pods --description =1+1;@Köln,{MARKUP}"
         ));
     }
     let url = format!("http://{}/", world.http);
-    printed(script("flows.js").args([&url, SCREENSHOTS]));
+    let exports = tempfile::tempdir().expect("a folder");
+    let denied = world.json("flows --denied");
+    let caller = denied["items"][0]["source"]["address"].as_str();
+    printed(
+        script("flows.js")
+            .args([&url, SCREENSHOTS])
+            .arg(exports.path())
+            .arg(caller.expect("an address")),
+    );
+    check_headers(&world, exports.path());
+    check_import(&world, exports.path());
+}
+
+fn check_headers(world: &World, exports: &Path) {
+    let header = |csv: &str| {
+        let line = csv.trim_start_matches('\u{feff}').lines().next();
+        Vec::from_iter(line.expect("a header").split(',').map(str::to_owned))
+    };
+    // berthctl leaves out a list that is empty in all rows, and has no column for a node's health.
+    for (file, commands, others) in [
+        ("subnets.csv", "subnet list,forecast", "NAMESPACES"),
+        ("claims.csv", "claim list", "SECURITY_GROUPS"),
+        ("nodes.csv", "node list", "HEALTH"),
+        ("flows-incomplete.csv", "flows", ""),
+    ] {
+        let mut columns = header(&std::fs::read_to_string(exports.join(file)).expect(file));
+        for command in commands.split(',') {
+            let known = header(&world.ctl(&format!("{command} -o csv")));
+            columns.retain(|column| !known.contains(column));
+        }
+        assert_eq!(columns.join(","), others, "{file}");
+    }
+}
+
+fn check_import(world: &World, exports: &Path) {
+    let copy = World::new("10.0.3.0/24");
+    let mut import = copy.command("import csv subnets.csv claims.csv --timeout=1min");
+    printed(import.current_dir(exports));
+    for (list, fields) in [
+        (
+            "subnet list",
+            "name zone ipv4_cidr ipv6_cidr ipv4_gateway ipv6_gateway exclusions cooling_ms tags",
+        ),
+        ("claim list", "name addresses vswitch policy description"),
+    ] {
+        let [original, imported] = [world, &copy].map(|one| one.json(list));
+        for field in fields.split(' ') {
+            let values = |list: &serde_json::Value| {
+                [0, 1].map(|at| list["items"][at].get(field).expect(field).clone())
+            };
+            assert_eq!(values(&imported), values(&original), "{list}: {field}");
+        }
+    }
 }
 
 /// Promise: the pages of a pod, an address and a subnet say what the outside sees, and a BGP session that is down is listed first.

@@ -1,15 +1,18 @@
 // Uses the flows' page, and the lists of nodes, claims and subnets. ../flows.rs sets up the cluster.
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";
+import { largeDrawings } from "./graph.js";
 import { open } from "./user.js";
 
-const [url, folder] = process.argv.slice(2);
-const { page, see, press, type, audit, run } = await open(folder);
-const firstCells = () => page.locator("table.sortable tbody tr > :first-child").allInnerTexts();
+const [url, folder, exportsFolder, reportAddress] = process.argv.slice(2);
+const user = await open(folder);
+const { page, see, press, type, audit, run } = user;
+const firstCells = () => page.locator("table.sortable tbody tr > :first-child a").allInnerTexts();
 
 async function exported() {
   const button = page.getByRole("button", { name: /^Export/ });
   const [file] = await Promise.all([page.waitForEvent("download"), button.press("Enter")]);
+  await file.saveAs(`${exportsFolder}/${file.suggestedFilename()}`);
   return readFile(await file.path(), "utf8");
 }
 
@@ -23,9 +26,14 @@ async function drawing() {
   assert.match(await page.locator("svg .arrow.denied title").textContent(), /report → .*db: 7 denied, port 5432/);
   await audit("flows");
   assert.match(await exported(), /TCP,443,allowed,14,.*Incomplete/s);
+  await type("Filter", reportAddress);
+  await see("Rows 1 to 1 of 1.");
+  assert.deepEqual(await firstCells(), ["batch/report"]);
+  assert.equal(await page.locator("svg .arrow").count(), 1);
 }
 
 // Opens a list, which must fit the window. Then reverses its order, filters it down to one row, and exports that.
+// The order must outlast a reload, and the filter a visit to another page.
 async function useList({ link, column, filter, left }) {
   await press("link", link);
   await page.getByRole("button", { name: column, exact: true }).waitFor();
@@ -35,11 +43,18 @@ async function useList({ link, column, filter, left }) {
     .evaluate((box) => box.scrollWidth - box.clientWidth);
   assert.equal(hiddenPx, 0, link);
   await audit(`list-${link}`);
+  await exported();
   await press("button", column);
   const before = await firstCells();
   await press("button", column);
+  await page.reload();
+  await see("Rows 1 to");
   assert.deepEqual(await firstCells(), before.toReversed());
   await type("Filter", filter);
+  await press("link", "Cluster");
+  await user.title("Cluster");
+  await page.goBack();
+  await see("The filter hides");
   assert.equal((await firstCells()).length, 1);
   const lines = (await exported()).trim().split("\n");
   assert.equal(lines.length, 2);
@@ -54,6 +69,8 @@ async function lists() {
 }
 
 async function callers() {
+  await page.goto(`${url}#/search?text=192.168.104.217`);
+  await see("the address of node ip-192-168-104-217");
   await press("link", "192.168.104.217");
   await see("is a node's address");
   await audit("callers");
@@ -67,4 +84,4 @@ async function workload() {
   await audit("holdings-workload");
 }
 
-await run([drawing, lists, callers, workload]);
+await run([drawing, () => largeDrawings(user, url, folder), lists, callers, workload]);

@@ -15,7 +15,7 @@ const buttons = (name) => page.getByRole("button", { name, exact: true }).count(
 async function exported() {
   const [file] = await Promise.all([page.waitForEvent("download"), page.getByRole("button", { name: "CSV" }).click()]);
   const [heading, ...lines] = (await readFile(await file.path(), "utf8")).split("\r\n").slice(0, -1);
-  assert.equal(heading, "\ufeffaddress,state,namespace,pod,node,claim,since,details");
+  assert.equal(heading, "\ufeffADDRESS,STATE,NAMESPACE,POD,NODE,CLAIM,SINCE,DETAILS");
   return [file.suggestedFilename(), lines];
 }
 
@@ -64,6 +64,8 @@ async function sortAndFilter() {
     await see(expected);
   }
   await choose("state", "held");
+  await page.reload();
+  await see("Rows 1 to 1 of 1.");
   const held = "10.8.64.0,held,shop,db-0,,default/shop/db-0,,a static address whose pod is not running";
   assert.deepEqual(await exported(), ["pods-ipv4-filtered.csv", [held]]);
 }
