@@ -39,6 +39,10 @@ pub struct CountedFlow {
     /// The first packet came no earlier.
     pub first_at: Instant,
     pub last_at: Instant,
+    /// The connections that were open.
+    pub open: u64,
+    /// A connection may have stayed in use so long after `last_at`.
+    pub linger: Duration,
 }
 
 /// Remembers the elements of some [`FlowSets`], to tell their increases.
@@ -92,7 +96,12 @@ impl FlowSets {
         let mut rules = Vec::new();
         for shape in shapes() {
             let family = Step::family(shape.is_ipv6);
-            let record = self.record(shape);
+            let record = self.record(
+                shape,
+                Field::OriginalSource {
+                    is_ipv6: shape.is_ipv6,
+                },
+            );
             if shape.has_port {
                 let rule = |is: &Step| vec![family.clone(), is.clone(), record.clone()];
                 rules.extend(transports.iter().map(rule));
@@ -104,13 +113,27 @@ impl FlowSets {
         rules
     }
 
+    /// The steps that count a packet with ports but without a conntrack entry, for each family.
+    pub fn untracked_rules(&self) -> [Vec<Step>; 2] {
+        [false, true].map(|is_ipv6| {
+            let shape = Shape {
+                is_ipv6,
+                has_port: true,
+            };
+            vec![
+                Step::family(is_ipv6),
+                self.record(shape, Field::Source { is_ipv6 }),
+            ]
+        })
+    }
+
     fn name(&self, shape: Shape) -> String {
         let family = if shape.is_ipv6 { 6 } else { 4 };
         let ports = if shape.has_port { "_ports" } else { "" };
         format!("{}{family}{ports}", self.prefix)
     }
 
-    fn record(&self, shape: Shape) -> Step {
+    fn record(&self, shape: Shape, original_source: Field) -> Step {
         let is_ipv6 = shape.is_ipv6;
         let mut fields = vec![
             Field::Source { is_ipv6 },
@@ -118,10 +141,7 @@ impl FlowSets {
             Field::Protocol,
         ];
         fields.extend(shape.has_port.then_some(Field::DestinationPort));
-        fields.extend(
-            self.has_original_source
-                .then_some(Field::OriginalSource { is_ipv6 }),
-        );
+        fields.extend(self.has_original_source.then_some(original_source));
         Step::Record(fields, self.name(shape))
     }
 
@@ -180,6 +200,7 @@ impl FlowCounter {
         let mut flows = Vec::new();
         self.is_full = false;
         for shape in shapes() {
+            let asked = Instant::now();
             let elements = nftables.counted_elements(table, &sets.name(shape))?;
             let now = Instant::now();
             self.is_full |= elements.len() >= sets.size as usize;
@@ -204,11 +225,14 @@ impl FlowCounter {
                     port: flow.port,
                     packets,
                     first_at: if packets == 1 {
-                        last_at
+                        // The kernel may have listed the element as soon as it was asked.
+                        last_at.checked_sub(now - asked).unwrap_or(last_at)
                     } else {
                         self.read_at.min(last_at)
                     },
                     last_at,
+                    open: 0,
+                    linger: Duration::ZERO,
                 }));
             }
         }

@@ -1,5 +1,6 @@
 //! Counts who calls whom: on the node, and inside the pods whose packets bypass it.
 
+mod connections;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +8,14 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use super::counter::{CountedFlow, FlowCounter};
+use crate::kernel::Kernel;
+use crate::kernel::conntrack::UDP;
+use crate::kernel::conntrack::activity::Pair;
 use crate::kernel::nftables::ManagedTable;
+use crate::model::attachment::SIDE_LINK;
 use crate::model::error::During;
-use crate::{Attachment, Error, Settings};
+use crate::{Attachment, Error, Pace, Settings};
+use connections::Reading;
 use table::Plan;
 
 /// Keeps the tables, and reads them.
@@ -17,6 +23,9 @@ pub struct FlowRecorder {
     node_plan: Plan,
     pod_plan: Plan,
     node: CountingTable,
+    vxlan_port: Option<u16>,
+    /// The addresses of all pods of this node.
+    pods: BTreeSet<IpAddr>,
     /// The pods that have a table of their own, by container id.
     sandboxes: BTreeMap<String, Sandbox>,
     /// Until when an earlier run has read the tables.
@@ -24,7 +33,7 @@ pub struct FlowRecorder {
     unread: Calls,
 }
 
-/// The allowed calls between two readings.
+/// The allowed calls and the open connections between two readings.
 #[derive(Debug, Default)]
 pub struct Calls {
     /// The calls that have passed all rules that this node enforces.
@@ -35,6 +44,10 @@ pub struct Calls {
     pub missed: u64,
     /// A table was missing for a while, or was not read in time.
     pub is_incomplete: bool,
+    /// Some open connections may be missing.
+    pub lacks_open: bool,
+    /// The reason why conntrack could not be read. The calls still count.
+    pub conntrack_error: Option<std::io::Error>,
 }
 
 struct Sandbox {
@@ -42,6 +55,7 @@ struct Sandbox {
     attachment: Attachment,
     addresses: BTreeSet<IpAddr>,
     table: CountingTable,
+    pace: Pace,
 }
 
 #[derive(Default)]
@@ -49,13 +63,19 @@ struct CountingTable {
     table: ManagedTable,
     counter: FlowCounter,
     missed: u64,
+    connections: Reading,
+    /// The end of the last reading's period.
+    read_until: Option<Instant>,
 }
 
 impl FlowRecorder {
     /// `resumed_at`: until when an earlier run has read the tables. This changes nothing in the kernel.
     pub fn new(settings: &Settings, resumed_at: Option<Instant>) -> Self {
+        let vxlan_port = settings.overlay.as_ref().map(|overlay| overlay.port);
         Self {
-            node_plan: table::on_node(settings.overlay.as_ref().map(|overlay| overlay.port)),
+            vxlan_port,
+            pods: BTreeSet::new(),
+            node_plan: table::on_node(vxlan_port),
             pod_plan: table::in_pod(),
             node: CountingTable::default(),
             sandboxes: BTreeMap::new(),
@@ -65,7 +85,8 @@ impl FlowRecorder {
     }
 
     /// Gives each new pod its table, and forgets the pods that are gone. `direct`: the attachments whose packets bypass the node.
-    pub fn follow(&mut self, direct: Vec<Attachment>) -> Result<(), Error> {
+    pub fn follow(&mut self, pods: BTreeSet<IpAddr>, direct: Vec<Attachment>) -> Result<(), Error> {
+        self.pods = pods;
         let mut known = std::mem::take(&mut self.sandboxes);
         let mut new = Vec::new();
         for attachment in direct {
@@ -81,6 +102,7 @@ impl FlowRecorder {
                         attachment,
                         addresses: BTreeSet::new(),
                         table: CountingTable::default(),
+                        pace: Pace::default(),
                     }
                 })
             });
@@ -98,7 +120,14 @@ impl FlowRecorder {
             return Ok(());
         };
         let was_written = sandbox.table.table.written().is_some();
-        let read = namespace.run(|| sandbox.table.read(&self.pod_plan, self.resumed_at));
+        let read = namespace.run(|| {
+            sandbox.pace.run(|| {
+                let is_counted = bypasses_node(&sandbox.addresses)?;
+                sandbox
+                    .table
+                    .read(&self.pod_plan, self.resumed_at, Instant::now(), is_counted)
+            })
+        });
         drop(sandbox.table.table.close());
         let read = read.during("enter the pod's network namespace").flatten();
         let mut calls = read.inspect_err(|_| self.unread.is_incomplete = true)?;
@@ -109,15 +138,23 @@ impl FlowRecorder {
         Ok(())
     }
 
+    /// The pause that the cost of reading the pods asks for. Other threads read them, so the caller cannot measure it.
+    pub fn pause(&self) -> Duration {
+        self.sandboxes.values().map(|one| one.pace.pause()).sum()
+    }
+
     /// Reads and repairs all tables. Returns the calls since the last time, and the first error.
-    pub fn take(&mut self) -> (Calls, Result<(), Error>) {
-        let on_node = self.read_node();
+    pub fn take(&mut self, until: Instant) -> (Calls, Result<(), Error>) {
+        let on_node = self.read_node(until);
         let in_pods = self.read_sandboxes(&Vec::from_iter(self.sandboxes.keys().cloned()));
         (std::mem::take(&mut self.unread), on_node.and(in_pods))
     }
 
-    fn read_node(&mut self) -> Result<(), Error> {
-        let read = self.node.read(&self.node_plan, self.resumed_at);
+    fn read_node(&mut self, until: Instant) -> Result<(), Error> {
+        let read = counts_on_node(&self.pods, self.vxlan_port).and_then(|is_counted| {
+            self.node
+                .read(&self.node_plan, self.resumed_at, until, is_counted)
+        });
         let calls = read.inspect_err(|_| self.unread.is_incomplete = true)?;
         let direct = BTreeSet::from_iter(
             self.sandboxes
@@ -136,6 +173,36 @@ impl FlowRecorder {
     }
 }
 
+/// Picks the connections whose calls [`table::on_node`] counts.
+fn counts_on_node(
+    pods: &BTreeSet<IpAddr>,
+    vxlan_port: Option<u16>,
+) -> Result<impl FnMut(&Pair) -> bool, Error> {
+    let addresses = Kernel::open()?.addresses()?;
+    let own = BTreeSet::from_iter(addresses.iter().map(|(_, network)| network.addr()));
+    Ok(move |pair: &Pair| {
+        if pair.destination.is_loopback() || own.contains(&pair.destination) {
+            return pods.contains(&pair.source);
+        }
+        pair.protocol != UDP || Some(pair.port) != vxlan_port
+    })
+}
+
+/// Picks the connections whose calls [`table::in_pod`] counts. The caller is in the pod's namespace.
+fn bypasses_node(own: &BTreeSet<IpAddr>) -> Result<impl FnMut(&Pair) -> bool, Error> {
+    let mut kernel = Kernel::open()?;
+    let side_link = kernel.link(SIDE_LINK)?.map(|link| link.index);
+    Ok(move |pair: &Pair| {
+        let mut ends = [pair.source, pair.destination].into_iter();
+        let peer = ends.find(|end| !end.is_loopback() && !own.contains(end));
+        peer.is_some_and(|peer| {
+            kernel
+                .way_to(peer)
+                .is_none_or(|way| Some(way.link) != side_link)
+        })
+    })
+}
+
 impl Calls {
     /// Adds the calls that one table has passed.
     fn add(&mut self, calls: Self, is_only_sent: impl Fn(&CountedFlow) -> bool) {
@@ -144,12 +211,40 @@ impl Calls {
         self.passed.extend(passed);
         self.missed += calls.missed;
         self.is_incomplete |= calls.is_incomplete;
+        self.lacks_open |= calls.lacks_open;
+        self.conntrack_error = self.conntrack_error.take().or(calls.conntrack_error);
     }
 }
 
 impl CountingTable {
+    /// Reads the calls before the connections, so that conntrack knows each counted call.
+    fn read(
+        &mut self,
+        plan: &Plan,
+        resumed_at: Option<Instant>,
+        until: Instant,
+        is_counted: impl FnMut(&Pair) -> bool,
+    ) -> Result<Calls, Error> {
+        let mut calls = self.read_calls(plan, resumed_at)?;
+        let from = self.read_until.replace(until).or(resumed_at);
+        let from = from.filter(|_| !calls.is_incomplete).unwrap_or(until);
+        calls.lacks_open = self.connections.is_partial;
+        match Reading::take(from, is_counted) {
+            Ok(reading) => {
+                reading.complete(&mut calls.passed, &self.connections, from, until);
+                self.connections = reading;
+            }
+            Err(error) => {
+                self.connections.is_partial = true;
+                calls.conntrack_error = Some(error);
+            }
+        }
+        calls.lacks_open |= self.connections.is_partial;
+        Ok(calls)
+    }
+
     /// Writes the table if it is missing.
-    fn read(&mut self, plan: &Plan, resumed_at: Option<Instant>) -> Result<Calls, Error> {
+    fn read_calls(&mut self, plan: &Plan, resumed_at: Option<Instant>) -> Result<Calls, Error> {
         if self.table.written().is_some() && self.table.verify() {
             return self.count(plan);
         }
@@ -193,9 +288,9 @@ impl CountingTable {
         let total = rules.last().and_then(|rule| rule.packets()).unwrap_or(0);
         Ok(Calls {
             passed,
-            sent: Vec::new(),
             missed: total.saturating_sub(std::mem::replace(&mut self.missed, total)),
             is_incomplete,
+            ..Calls::default()
         })
     }
 }

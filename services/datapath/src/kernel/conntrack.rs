@@ -1,5 +1,6 @@
 //! Deletes tracked connections, which would otherwise go on translating packets for a pod that is gone.
 
+pub mod activity;
 mod entries;
 
 pub use entries::{Conntrack, Phase, Tuple};

@@ -26,6 +26,7 @@ pub const DNAT: u32 = 0x20;
 pub const INVALID: u32 = 1;
 pub const ESTABLISHED: u32 = 2;
 pub const NEW: u32 = 8;
+pub const UNTRACKED: u32 = 64;
 /// A packet's direction in its connection.
 pub const REPLY: u8 = 1;
 /// kube-proxy (0x4000) and portmap (0x2000) mark the first packet of a connection that they will masquerade.

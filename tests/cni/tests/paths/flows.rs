@@ -1,5 +1,7 @@
 //! Who has called whom, by real packets.
 
+mod truth;
+
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 
@@ -130,6 +132,20 @@ fn calls_count_on_enis() {
     assert_eq!(calls(&world, "", "shop/web / allowed"), 1);
 }
 
+/// NodeLocal DNSCache has such a rule.
+fn assert_untracked_calls_count(world: &World, one: &Running, node: &[IpAddr]) {
+    world.nodes[0].nft(&format!(
+        "add table inet cache; add chain inet cache early {{ type filter hook prerouting priority -300; }}; \
+         add rule inet cache early udp dport {PORT} notrack"
+    ));
+    for &address in &node[..2] {
+        scan(one, address, PORT..=PORT);
+    }
+    until("both families' untracked calls count", || {
+        calls(world, "", "shop/one / allowed") == 2
+    });
+}
+
 /// The pods' names, and an empty one for the node.
 fn candidates(world: &World, node: IpAddr, options: &str) -> Vec<String> {
     let answer = world.berthctl(&format!("whohas {node} {options}"));
@@ -168,6 +184,7 @@ fn a_masqueraded_call_names_its_pod() {
                 candidates(&world, node[family], &peer(family, 7002)) == ["one", "two"]
             });
         }
+        assert_untracked_calls_count(&world, &one, &node);
         let all = ["", "idle", "one", "two"];
         assert_eq!(candidates(&world, node[0], ""), all);
 

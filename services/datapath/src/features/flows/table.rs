@@ -6,7 +6,7 @@ use crate::Transport;
 use crate::features::counter::FlowSets;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::model::attachment::SIDE_LINK;
-use crate::pods::netfilter::{NEW, POD_LINKS, SIDE_LINKS, TERWAY_LINKS};
+use crate::pods::netfilter::{NEW, POD_LINKS, SIDE_LINKS, TERWAY_LINKS, UNTRACKED};
 
 /// The kernel keeps an idle flow so long, which bridges a restart of the agent.
 pub const TIMEOUT_MS: u64 = 45_000;
@@ -45,7 +45,7 @@ pub fn on_node(vxlan_port: Option<u16>) -> Plan {
     }));
     let callers =
         [POD_LINKS, SIDE_LINKS, TERWAY_LINKS].map(|links| vec![Field::InputName.is_named(links)]);
-    plan(NODE_SET_SIZE, ignored, callers.into())
+    plan(NODE_SET_SIZE, ignored, callers.into(), NEW | UNTRACKED)
 }
 
 /// Counts what bypasses the node. The node's table has what takes the side link.
@@ -53,11 +53,11 @@ pub fn in_pod() -> Plan {
     let ignored = ["lo", SIDE_LINK].into_iter().flat_map(|link| {
         [Field::InputName, Field::OutputName].map(|side| vec![side.is_named(link)])
     });
-    plan(POD_SET_SIZE, ignored.collect(), vec![Vec::new()])
+    plan(POD_SET_SIZE, ignored.collect(), vec![Vec::new()], NEW)
 }
 
-/// `callers`: the matches for packets that end here and count.
-fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>) -> Plan {
+/// `callers`: the matches for packets that end here and count. `arriving`: their conntrack states.
+fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arriving: u32) -> Plan {
     let sets = FlowSets {
         prefix: "calls".into(),
         size,
@@ -72,15 +72,23 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>) -> Plan
         value: vec![SYN],
     };
     ignored.push(vec![Field::Protocol.is(&[Transport::Tcp as u8]), is_no_syn]);
-    let steps = ignored.into_iter().chain(sets.rules());
+    // NodeLocal DNSCache turns tracking off for its calls. Neighbour discovery is untracked too, but is no call.
+    let if_untracked =
+        |steps: Vec<Step>| [vec![Field::ConnectionState.has_any(UNTRACKED)], steps].concat();
+    let is_other = [Transport::Tcp, Transport::Udp].map(|one| !Field::Protocol.is(&[one as u8]));
+    let untracked = [is_other.into()].into_iter().chain(sets.untracked_rules());
+    let steps = ignored
+        .into_iter()
+        .chain(sets.rules())
+        .chain(untracked.map(if_untracked));
     let mut rules = Vec::from_iter(steps.map(|steps| ending_in(steps, Step::Return)));
     rules.push(Rule::from([Step::Count]));
     // The hash in the name keeps a new agent from adopting a table of another release or other settings.
     let hash = BuildHasherDefault::<DefaultHasher>::default()
         .hash_one((&rules, &callers, size, TIMEOUT_MS));
     let chain = format!("record_{hash:016x}");
-    let if_new = |steps: Vec<Step>| {
-        let steps = [vec![Field::ConnectionState.has_any(NEW)], steps].concat();
+    let jump_if = |states: u32, steps: Vec<Step>| {
+        let steps = [vec![Field::ConnectionState.has_any(states)], steps].concat();
         ending_in(steps, Step::Jump(chain.clone()))
     };
     let chains = vec![
@@ -88,13 +96,16 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>) -> Plan
             "leaving",
             Hook::Postrouting,
             PRIORITY,
-            vec![if_new(Vec::new())],
+            vec![jump_if(NEW, Vec::new())],
         ),
         Chain::filter(
             "arriving",
             Hook::Input,
             PRIORITY,
-            callers.into_iter().map(if_new).collect(),
+            callers
+                .into_iter()
+                .map(|steps| jump_if(arriving, steps))
+                .collect(),
         ),
         Chain::regular(&chain, rules),
     ];

@@ -19,7 +19,7 @@ use crate::kernel::nftables::{
     link_key,
 };
 use crate::kernel::{FAST_MARK, octets};
-use crate::pods::netfilter::{INVALID, LOCAL, REPLY};
+use crate::pods::netfilter::{INVALID, LOCAL, REPLY, UNTRACKED};
 
 /// Behind IPVS, which takes packets for Services from the input hook.
 const INPUT_PRIORITY: i32 = 110;
@@ -27,7 +27,6 @@ const INPUT_PRIORITY: i32 = 110;
 const OUTPUT_PRIORITY: i32 = -110;
 /// Bits of a connection's state.
 const RELATED: u32 = 4;
-const UNTRACKED: u32 = 64;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 /// For IPv4 and for IPv6.

@@ -18,22 +18,25 @@ use crate::kernel::octets;
 
 // See linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and nf_conntrack_tcp.h.
 const NEW: u16 = 0x100;
-const PROTOCOL_INFO: u16 = 4;
+pub(super) const PROTOCOL_INFO: u16 = 4;
 const HELPER: u16 = 5;
-const TIMEOUT: u16 = 7;
+pub(super) const TIMEOUT: u16 = 7;
 const MARK: u16 = 8;
 const SEQUENCE_ADJUSTMENT: u16 = 15;
 const LABELS: u16 = 22;
-const SOURCE_PORT: u16 = 2;
-const TCP_INFO: u16 = 1;
-const TCP_STATE: u16 = 1;
+pub(super) const SOURCE_PORT: u16 = 2;
+pub(super) const TCP_INFO: u16 = 1;
+pub(super) const TCP_STATE: u16 = 1;
 const TCP_FLAGS_ORIGINAL: u16 = 4;
 const TCP_FLAGS_REPLY: u16 = 5;
 const ESTABLISHED: u8 = 3;
+const CLOSE_WAIT: u8 = 5;
 /// From FIN_WAIT to CLOSE.
 const CLOSING: RangeInclusive<u8> = 4..=8;
-/// The flag and its mask. The kernel then accepts any sequence number.
-const BE_LIBERAL: [u8; 2] = [8, 8];
+/// This flag makes the kernel accept any sequence number.
+const BE_LIBERAL: u8 = 8;
+/// This flag says that a FIN was sent. Without it, a later SYN with the same ends is not new.
+const CLOSE_INIT: u8 = 4;
 const ANSWERED_ASSURED_AND_CONFIRMED: u32 = 0x0e;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,8 +162,15 @@ impl Conntrack {
         )
     }
 
-    /// Adds an untranslated connection that is under way. It replaces whatever has the same ends.
-    pub fn insert(&mut self, request: Tuple, timeout_seconds: u32, mark: u32) -> io::Result<()> {
+    /// Adds an untranslated connection that is under way. It replaces whatever has the same ends. A closing one lacks only
+    /// its second FIN.
+    pub fn insert(
+        &mut self,
+        request: Tuple,
+        phase: Phase,
+        timeout_seconds: u32,
+        mark: u32,
+    ) -> io::Result<()> {
         let mut entry = Attributes::new()
             .nested(ORIGINAL, request.encode())
             .nested(REPLY, request.reversed().encode())
@@ -170,10 +180,15 @@ impl Conntrack {
             entry = entry.number(MARK, mark);
         }
         if request.protocol == TCP {
+            let (state, flags) = match phase {
+                Phase::Closing => (CLOSE_WAIT, BE_LIBERAL | CLOSE_INIT),
+                Phase::Opening | Phase::Established => (ESTABLISHED, BE_LIBERAL),
+            };
+            // The second byte is the flags' mask.
             let tcp = Attributes::new()
-                .bytes(TCP_STATE, &[ESTABLISHED])
-                .bytes(TCP_FLAGS_ORIGINAL, &BE_LIBERAL)
-                .bytes(TCP_FLAGS_REPLY, &BE_LIBERAL);
+                .bytes(TCP_STATE, &[state])
+                .bytes(TCP_FLAGS_ORIGINAL, &[flags; 2])
+                .bytes(TCP_FLAGS_REPLY, &[flags; 2]);
             entry = entry.nested(PROTOCOL_INFO, Attributes::new().nested(TCP_INFO, tcp));
         }
         let add = |own: &mut Self| own.change(NEW, NLM_F_CREATE | NLM_F_EXCL, request, &entry);
