@@ -40,6 +40,7 @@ struct Work {
     round: Round,
     /// The regular rounds set the pace, because a triggered one may have nothing to do.
     pace: Pace,
+    pause_max: Duration,
     /// The last round's error, so that the log has it once.
     error: Option<String>,
     failing_since: Option<Instant>,
@@ -95,6 +96,7 @@ impl Reconciler {
                 reconcile: Box::new(reconcile),
                 round,
                 pace: Pace::default(),
+                pause_max: Duration::MAX,
                 error: None,
                 failing_since: None,
             },
@@ -107,6 +109,12 @@ impl Reconciler {
 
     pub fn every(mut self, interval: impl Into<Option<Duration>>) -> Self {
         self.work.round.interval = interval.into();
+        self
+    }
+
+    /// Limits the pause between regular rounds, however dear they are.
+    pub fn at_least_every(mut self, pause_max: Duration) -> Self {
+        self.work.pause_max = pause_max;
         self
     }
 
@@ -198,7 +206,8 @@ impl Work {
 
     fn pause(&self) -> Option<Duration> {
         let retry = self.error.as_ref().map(|_| USUAL_INTERVAL);
-        Some(self.round.interval.or(retry)?.max(self.pace.pause()))
+        let pause = self.round.interval.or(retry)?.max(self.pace.pause());
+        Some(pause.min(self.pause_max))
     }
 }
 

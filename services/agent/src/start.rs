@@ -19,6 +19,7 @@ use crate::cni::spool::Spool;
 use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
+use crate::features::flows::export::Export;
 use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
 use crate::features::policy::{self, Policy};
@@ -55,6 +56,8 @@ pub enum Error {
          it without encryption or authentication"
     )]
     ClearText,
+    #[error("--flows-export has nothing to write, because flows are off; add --flows")]
+    ExportWithoutFlows,
     #[error(transparent)]
     Client(#[from] berth_client::Error),
     /// Terway's `eni-config` cannot be used; the text says why.
@@ -127,6 +130,9 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     if !arguments.is_clear() && arguments.tls_cert.is_none() {
         return Err(Error::ClearText);
     }
+    if arguments.flows_export && !arguments.flows {
+        return Err(Error::ExportWithoutFlows);
+    }
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (parts, asked) = open(arguments)?;
@@ -153,7 +159,15 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     parts.scanner.update_emptiness();
     info!(socket = %arguments.socket.display(), node = parts.session.identity.node, "ready");
     let metrics = leak(Metrics::new());
-    let certificates = spawn_streams(parts, metrics, arguments)?;
+    let mut certificates = spawn_streams(parts, metrics, arguments)?;
+    let export = if arguments.flows_export {
+        let client = client(arguments)?;
+        certificates.extend(client.certificates());
+        Some(Export::start(&arguments.state_dir, &client, parts.session))
+    } else {
+        Export::forget(&arguments.state_dir);
+        None
+    };
     let mut hangup = signal(SignalKind::hangup())?;
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(certificates, hangups));
@@ -183,6 +197,9 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     parts.announcer.stop().await;
     if let Some(flows) = parts.flows {
         flows.stop().await;
+    }
+    if let Some(export) = export {
+        export.stop().await;
     }
     match drained {
         Ok(ended) => Ok(ended?),
@@ -293,7 +310,7 @@ fn spawn_streams(
         tokio::spawn(watch::run(handler, connect()?, session, streams));
     }
     if let Some(flows) = parts.flows {
-        tokio::spawn(flows::queries::serve(flows, connect()?, session));
+        tokio::spawn(flows::queries::serve(flows, policy, connect()?, session));
     }
     Ok(certificates)
 }

@@ -1,8 +1,12 @@
 //! Records who calls whom on the node's disk, and answers the leader's queries about it.
 
+mod coarse;
+pub mod export;
+mod offset;
 pub mod queries;
 mod search;
 mod store;
+mod sum;
 #[cfg(test)]
 mod tests;
 
@@ -11,29 +15,37 @@ use std::time::{Duration, Instant};
 
 use berth_address::octets;
 use berth_datapath::flows::{self as tables, FlowRecorder};
-use berth_datapath::{Attachment, CountedFlow, Denials, Node, Problem, Settings};
+use berth_datapath::{Attachment, CountedFlow, Denials, Node, Problem, Request, Settings};
 use berth_proto::v1::{FlowAnswer, FlowQuery, FlowRecord, FlowStage, FlowWindow};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::Parts;
-use crate::clock::wall_ms;
+use crate::clock::{boot_time_ms, wall_ms};
 use crate::kernel::links::Links;
 use crate::mutex::Mutex;
 use crate::pods::record::Key;
-use crate::runner::{Cause, Reconciler};
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+use export::spool::Spool;
+use offset::ClockOffset;
 use search::Search;
 use store::Store;
 
 /// A DEL and the agent's stop wait no longer for the last calls.
 const READ_WITHIN: Duration = Duration::from_secs(1);
+/// Dear readings are rarer, but must come before the kernel forgets a call.
+const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Bounds the denials in memory while the disk hangs.
 const UNSAVED_DENIALS_MAX: usize = 32_768;
 
 /// The node's recording. No ADD takes one of its locks.
 pub struct Flows {
     folder: PathBuf,
+    size_bytes: u64,
+    /// A search and a merge exclude each other, because the merge deletes files that the search has listed.
+    files: Mutex<()>,
+    offset: Mutex<ClockOffset>,
     /// Locked for a whole round, so that the windows are in order.
     store: Mutex<Store>,
     recorder: Mutex<FlowRecorder>,
@@ -57,17 +69,30 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     };
     let recording = Reconciler::new("record the flows of a pod", |round| {
         let direct = links.read(direct_attachments);
-        let followed = flows.recorder.lock().follow(direct);
+        let pods = links.read(|node| node.requests().flat_map(Request::ips).collect());
+        let followed = flows.recorder.lock().follow(pods, direct);
         if matches!(round.cause, Cause::Timer) {
             let problem = flows.record().err().map(|cause| {
                 let message = format!("this node records no flows, or only some: {cause}");
                 Problem::new("FlowsNotRecorded", message)
             });
             round.problems = Vec::from_iter(problem);
+            round.interval = Some(USUAL_INTERVAL.max(flows.recorder.lock().pause()));
         }
         followed
     });
-    vec![recording.on(Cause::Pods, links.changed())]
+    let coarsening = Reconciler::new("merge older flows", |_| {
+        let _files = flows.files.lock();
+        let exported_ms = Spool::new(&parts.state_dir).position_wall_ms().unwrap_or(0);
+        store::coarsen(&flows.folder, flows.size_bytes, exported_ms).map_err(|source| {
+            berth_datapath::Error::System {
+                step: format!("write to {}", flows.folder.display()),
+                source,
+            }
+        })
+    });
+    let recording = recording.at_least_every(PAUSE_MAX);
+    vec![recording.on(Cause::Pods, links.changed()), coarsening]
 }
 
 fn direct_attachments(node: &Node) -> Vec<Attachment> {
@@ -78,7 +103,7 @@ fn direct_attachments(node: &Node) -> Vec<Attachment> {
 }
 
 impl Flows {
-    /// Goes on from an earlier run's records. This changes nothing, and a bad disk cannot make it fail.
+    /// Goes on from an earlier run's records. A bad disk cannot make it fail.
     pub fn open(state_dir: &Path, size_bytes: u64, settings: &Settings) -> Self {
         let folder = state_dir.join("flows");
         let store = Store::open(folder.clone(), size_bytes);
@@ -89,6 +114,15 @@ impl Flows {
             pause_ms.and_then(|ms| Instant::now().checked_sub(Duration::from_millis(ms)));
         Self {
             folder,
+            size_bytes,
+            files: Mutex::default(),
+            offset: Mutex::new(ClockOffset {
+                booted_wall_ms: None,
+                last_ms: store
+                    .inherited
+                    .as_ref()
+                    .map_or(0, |last| last.clock_offset_ms),
+            }),
             store: Mutex::new(store),
             recorder: Mutex::new(FlowRecorder::new(settings, resumed_at)),
             denials: Mutex::default(),
@@ -142,22 +176,36 @@ impl Flows {
     }
 
     /// Blocks while it reads the disk. The answer includes the calls up to this moment.
-    fn answer(&self, query: &FlowQuery) -> FlowAnswer {
+    fn answer(&self, query: &FlowQuery, deadline: Instant) -> FlowAnswer {
         let asked_ms = wall_ms();
         let search = Search::new(query, asked_ms);
-        let is_recent = self
-            .store
-            .lock()
-            .until_wall_ms
-            .is_none_or(|saved_ms| saved_ms <= search.until_wall_ms);
-        if is_recent && let Err(reason) = self.record() {
+        if Instant::now() < deadline
+            && !self.has_saved(search.needed_until_ms)
+            && let Err(reason) = self.record()
+        {
             debug!(
                 reason,
                 "cannot record the latest flows; the answer shows the gap"
             );
         }
+        let _files = self.files.lock();
         let windows = store::windows(&self.folder, search.from_wall_ms..=search.until_wall_ms);
-        search.run(windows, wall_ms)
+        FlowAnswer {
+            oldest_wall_ms: store::oldest_wall_ms(&self.folder),
+            ..search.run(windows, || Instant::now() >= deadline, wall_ms)
+        }
+    }
+
+    /// Whether the disk has all records up to that moment.
+    fn has_saved(&self, until_wall_ms: u64) -> bool {
+        let saved_ms = self.store.lock().until_wall_ms;
+        let age = Duration::from_millis(wall_ms().saturating_sub(until_wall_ms));
+        let unsaved = self.denials.lock();
+        saved_ms > Some(until_wall_ms)
+            && unsaved
+                .flows
+                .iter()
+                .all(|(_, flow)| flow.last_at.elapsed() < age)
     }
 
     /// Reads the kernel's counters, and appends them as one window. The error says what is lost, and what to do.
@@ -166,7 +214,8 @@ impl Flows {
         // The window ends before the reading begins, so that no call is dated before the window that has it.
         let until = Instant::now();
         let until_wall_ms = wall_ms();
-        let (calls, read) = self.recorder.lock().take();
+        let clock_offset_ms = self.offset.lock().end_window(until_wall_ms, boot_time_ms());
+        let (calls, read) = self.recorder.lock().take(until);
         let denials = std::mem::take(&mut *self.denials.lock());
         let passed = calls
             .passed
@@ -183,8 +232,16 @@ impl Flows {
             is_incomplete: calls.is_incomplete,
             missed: calls.missed,
             missed_denials: denials.missed,
+            knows_open: !calls.lacks_open,
+            clock_offset_ms,
+            gaps: Vec::new(),
         });
         read.map_err(|error| error.to_string())?;
+        if let Some(error) = calls.conntrack_error {
+            return Err(format!(
+                "cannot list the open connections: {error}; load the kernel module nf_conntrack_netlink"
+            ));
+        }
         saved.map_err(|error| {
             format!(
                 "cannot write to {}: {error}; free space on that disk, or check it",
@@ -204,7 +261,14 @@ fn record(stage: FlowStage, flow: &CountedFlow, until: Instant) -> FlowRecord {
         stage: stage.into(),
         calls: flow.packets,
         age_ms: until.duration_since(flow.last_at).as_millis() as u64,
-        span_ms: flow.last_at.duration_since(flow.first_at).as_millis() as u64,
+        span_ms: flow
+            .last_at
+            .min(until)
+            .duration_since(flow.first_at)
+            .as_millis() as u64,
         selector: 0,
+        open: flow.open,
+        linger_ms: flow.linger.as_millis() as u64,
+        is_coarse: false,
     }
 }

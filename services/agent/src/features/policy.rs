@@ -50,6 +50,8 @@ pub struct Policy {
     is_current: AtomicBool,
     /// An ADD has waited for the stream in vain, and no pod has come since.
     is_late: AtomicBool,
+    /// A query for flows waits for the denials to be read.
+    are_denials_wanted: watch::Sender<bool>,
     /// The last `PolicyUpdate.serial` that has come, and the last one that the kernel has.
     received_serial: AtomicU64,
     applied_serial: AtomicU64,
@@ -84,6 +86,7 @@ impl Policy {
             local_file,
             lookup: Lookup::beside(socket),
             is_late: AtomicBool::new(false),
+            are_denials_wanted: watch::Sender::default(),
             received_serial: AtomicU64::new(0),
             applied_serial: AtomicU64::new(0),
             is_current: AtomicBool::new(false),

@@ -4,12 +4,14 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use berth_address::{AddressRange, from_octets, merge};
-use berth_proto::v1::{FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowSelector, FlowWindow};
+use berth_proto::v1::{
+    FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowSelector, FlowStage, FlowWindow,
+};
 
-/// Further gaps widen the oldest one.
-const GAPS_MAX: usize = 200;
+use super::sum::{Sum, add_gap, gap, gaps_of};
+
 /// Denials are read at other moments than calls, so a record may be this much older than its window.
-const LATE_MS: u64 = 5_000;
+pub const LATE_MS: u64 = 5_000;
 
 pub struct Search<'a> {
     query: &'a FlowQuery,
@@ -20,12 +22,10 @@ pub struct Search<'a> {
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
     /// The end of the selected periods, or the present.
-    needed_until_ms: u64,
-    sums: HashMap<SumKey, Sum>,
+    pub needed_until_ms: u64,
+    sums: HashMap<Vec<u8>, Sum>,
     /// The newest first.
     gaps: Vec<FlowGap>,
-    /// The calls beyond the query's limit.
-    cut: Option<FlowGap>,
 }
 
 struct Selector<'a> {
@@ -33,20 +33,6 @@ struct Selector<'a> {
     wanted: &'a FlowSelector,
     /// The selector's address ranges, sorted and disjoint.
     ends: Vec<AddressRange>,
-}
-
-#[derive(PartialEq, Eq, Hash)]
-struct SumKey {
-    /// The record without its count and times.
-    record: FlowRecord,
-    /// How often the source and the destination had changed hands.
-    holders: [usize; 2],
-}
-
-struct Sum {
-    calls: u64,
-    first_wall_ms: u64,
-    last_wall_ms: u64,
 }
 
 impl<'a> Search<'a> {
@@ -80,7 +66,6 @@ impl<'a> Search<'a> {
             needed_until_ms: until_ms.min(now_wall_ms),
             sums: HashMap::new(),
             gaps: Vec::new(),
-            cut: None,
         }
     }
 
@@ -88,17 +73,15 @@ impl<'a> Search<'a> {
     pub fn run(
         mut self,
         windows: impl Iterator<Item = FlowWindow>,
+        is_overdue: impl Fn() -> bool,
         now_wall_ms: impl FnOnce() -> u64,
     ) -> FlowAnswer {
         let mut covered_from_ms = self.needed_until_ms;
+        let mut cause_of_rest = "not_recorded";
         for window in windows {
-            if window.from_wall_ms > self.until_wall_ms || window.until_wall_ms < self.from_wall_ms
-            {
-                continue;
-            }
-            self.add_records(&window);
-            if window.is_incomplete {
-                continue;
+            if is_overdue() {
+                cause_of_rest = "timeout";
+                break;
             }
             if window.until_wall_ms < covered_from_ms {
                 self.add_gap(gap(
@@ -109,106 +92,90 @@ impl<'a> Search<'a> {
                 ));
             }
             covered_from_ms = covered_from_ms.min(window.from_wall_ms);
-            for (cause, missed) in [
-                ("full", window.missed),
-                ("denials_full", window.missed_denials),
-            ] {
-                if missed > 0 && window.from_wall_ms <= self.needed_until_ms {
-                    self.add_gap(gap(
-                        cause,
-                        window.from_wall_ms,
-                        window.until_wall_ms,
-                        missed,
-                    ));
-                }
+            for gap in gaps_of(&window).into_iter().rev() {
+                self.add_gap(gap);
             }
+            self.add_records(window);
         }
-        if self.from_wall_ms < covered_from_ms {
-            self.add_gap(gap("not_recorded", self.from_wall_ms, covered_from_ms, 0));
+        if self.from_wall_ms < covered_from_ms || cause_of_rest == "timeout" {
+            let until_ms = covered_from_ms.max(self.from_wall_ms);
+            self.add_gap(gap(cause_of_rest, self.from_wall_ms, until_ms, 0));
         }
-        self.into_answer(now_wall_ms())
+        let now_wall_ms = now_wall_ms();
+        FlowAnswer {
+            id: self.query.id,
+            now_wall_ms,
+            records: self
+                .sums
+                .into_values()
+                .map(|sum| sum.into_record(now_wall_ms))
+                .collect(),
+            gaps: self.gaps,
+            knows_open: true,
+            ..FlowAnswer::default()
+        }
     }
 
-    fn add_records(&mut self, window: &FlowWindow) {
+    fn add_records(&mut self, window: FlowWindow) {
         let earliest_ms = window.from_wall_ms.saturating_sub(LATE_MS);
         let selectors = self.selectors.iter();
         let selectors =
             Vec::from_iter(selectors.filter(|one| one.overlaps(earliest_ms, window.until_wall_ms)));
-        for record in &window.records {
-            let last_wall_ms = window.until_wall_ms.saturating_sub(record.age_ms);
-            let first_wall_ms = last_wall_ms.saturating_sub(record.span_ms);
+        for record in window.records {
+            let new = Sum::new(record, window.until_wall_ms);
             for selector in &selectors {
-                if !selector.overlaps(first_wall_ms, last_wall_ms) || !selector.admits(record) {
+                if !selector.meets(&new) || !selector.admits(&new.record) {
                     continue;
                 }
-                let key = SumKey {
-                    record: FlowRecord {
-                        calls: 0,
-                        age_ms: 0,
-                        span_ms: 0,
-                        selector: selector.place,
-                        ..record.clone()
-                    },
-                    holders: [&record.source, &record.destination].map(|address| {
-                        let moments = self.changes.get(address.as_ref());
-                        moments.map_or(0, |moments| {
-                            moments.partition_point(|moment| *moment <= last_wall_ms)
-                        })
-                    }),
-                };
+                let wanted = selector.wanted;
+                let calls = new
+                    .calls_before(wanted.until_wall_ms.saturating_add(1))
+                    .saturating_sub(new.calls_before(wanted.from_wall_ms));
+                let mut key = self.key(&new, selector.place);
+                // A question about callers may count only beginnings, so open connections are summed up apart.
+                key.push(
+                    (wanted.with_lingering && new.record.calls == 0 && new.record.open > 0).into(),
+                );
                 if let Some(sum) = self.sums.get_mut(&key) {
-                    sum.calls += record.calls;
-                    sum.first_wall_ms = sum.first_wall_ms.min(first_wall_ms);
-                    sum.last_wall_ms = sum.last_wall_ms.max(last_wall_ms);
+                    sum.add(&new, calls);
                 } else if self.sums.len() < self.query.limit as usize {
-                    let calls = record.calls;
-                    self.sums.insert(
-                        key,
-                        Sum {
-                            calls,
-                            first_wall_ms,
-                            last_wall_ms,
-                        },
-                    );
+                    let mut sum = new.clone();
+                    sum.record.calls = calls;
+                    sum.record.selector = selector.place;
+                    self.sums.insert(key, sum);
                 } else {
-                    let lost = gap("cut", first_wall_ms, last_wall_ms, record.calls);
-                    match &mut self.cut {
-                        Some(cut) => widen(cut, &lost),
-                        None => self.cut = Some(lost),
-                    }
+                    add_gap(
+                        &mut self.gaps,
+                        gap("cut", new.first_wall_ms, new.lingers_until_ms(), calls),
+                    );
                 }
             }
         }
     }
 
-    /// Joins the gap with the last one of its cause, if they touch.
-    fn add_gap(&mut self, earlier: FlowGap) {
-        let is_full = self.gaps.len() >= GAPS_MAX;
-        match self
-            .gaps
-            .iter_mut()
-            .rfind(|later| later.cause == earlier.cause)
-        {
-            Some(later) if is_full || later.from_wall_ms <= earlier.until_wall_ms => {
-                widen(later, &earlier)
-            }
-            _ => self.gaps.push(earlier),
+    /// The key includes how often both addresses had changed hands, at the record's beginning and at its end.
+    fn key(&self, sum: &Sum, selector: u32) -> Vec<u8> {
+        let mut key = sum.key(&selector.to_le_bytes());
+        if self.changes.is_empty() {
+            return key;
         }
+        for address in [&sum.record.source, &sum.record.destination] {
+            if let Some(moments) = self.changes.get(address.as_ref()) {
+                for wall_ms in [sum.first_wall_ms, sum.last_wall_ms] {
+                    let count = moments.partition_point(|moment| *moment <= wall_ms);
+                    key.extend_from_slice(&count.to_le_bytes());
+                }
+            }
+        }
+        key
     }
 
-    fn into_answer(self, now_wall_ms: u64) -> FlowAnswer {
-        let records = self.sums.into_iter().map(|(key, sum)| FlowRecord {
-            calls: sum.calls,
-            age_ms: now_wall_ms.saturating_sub(sum.last_wall_ms),
-            span_ms: sum.last_wall_ms - sum.first_wall_ms,
-            ..key.record
-        });
-        FlowAnswer {
-            node: String::new(),
-            id: self.query.id,
-            now_wall_ms,
-            records: records.collect(),
-            gaps: self.gaps.into_iter().chain(self.cut).collect(),
+    /// Keeps the part of the gap that lies in the selected periods.
+    fn add_gap(&mut self, mut gap: FlowGap) {
+        gap.from_wall_ms = gap.from_wall_ms.max(self.from_wall_ms);
+        gap.until_wall_ms = gap.until_wall_ms.min(self.needed_until_ms);
+        if gap.from_wall_ms <= gap.until_wall_ms {
+            add_gap(&mut self.gaps, gap);
         }
     }
 }
@@ -232,6 +199,14 @@ impl<'a> Selector<'a> {
         self.wanted.from_wall_ms <= until_wall_ms && from_wall_ms <= self.wanted.until_wall_ms
     }
 
+    fn meets(&self, sum: &Sum) -> bool {
+        if self.wanted.with_lingering {
+            return self.overlaps(sum.first_wall_ms, sum.lingers_until_ms());
+        }
+        (sum.record.calls > 0 || sum.record.open > 0)
+            && self.overlaps(sum.first_wall_ms, sum.last_wall_ms)
+    }
+
     fn admits(&self, record: &FlowRecord) -> bool {
         let FlowSelector {
             seen_as,
@@ -244,10 +219,12 @@ impl<'a> Selector<'a> {
         } else {
             &record.seen_as
         };
-        let mut ends = [&record.source, &record.destination]
+        let mut ends = [&record.source, &record.destination, &record.seen_as]
             .into_iter()
             .filter_map(|end| from_octets(end));
         (ports.is_empty() || ports.contains(&record.port))
+            && (!self.wanted.denied
+                || matches!(record.stage(), FlowStage::Denied | FlowStage::Audited))
             && (destinations.is_empty() || destinations.contains(&record.destination))
             && (seen_as.is_empty() || seen_as.contains(visible))
             && (self.ends.is_empty() || ends.any(|end| self.has_end(end)))
@@ -259,20 +236,4 @@ impl<'a> Selector<'a> {
             .get(place)
             .is_some_and(|range| range.contains(address))
     }
-}
-
-fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> FlowGap {
-    FlowGap {
-        cause: cause.into(),
-        from_wall_ms,
-        until_wall_ms,
-        missed,
-        ..FlowGap::default()
-    }
-}
-
-fn widen(gap: &mut FlowGap, other: &FlowGap) {
-    gap.from_wall_ms = gap.from_wall_ms.min(other.from_wall_ms);
-    gap.until_wall_ms = gap.until_wall_ms.max(other.until_wall_ms);
-    gap.missed += other.missed;
 }

@@ -2,16 +2,20 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use berth_proto::v1::{
     AddressChange, AddressSpan, FlowAnswer, FlowQuery, FlowRecord, FlowSelector, FlowStage,
     FlowWindow,
 };
+use rustix::time::{ClockId, clock_gettime};
 
+use super::coarse::{LAST_LEVEL, merge_next};
+use super::offset::ClockOffset;
 use super::search::Search;
-use super::store::{Store, windows};
+use super::store::{Store, coarsen, oldest_wall_ms, windows};
 
-const NOW_MS: u64 = 1_000_000;
+const NOW_MS: u64 = 1_000_000_000;
 const POD: [u8; 4] = [10, 0, 0, 7];
 
 fn call(port: u32) -> FlowRecord {
@@ -32,6 +36,7 @@ fn window(second: u64, records: Vec<FlowRecord>) -> FlowWindow {
         from_wall_ms: (second - 5) * 1_000,
         until_wall_ms: second * 1_000,
         records,
+        knows_open: true,
         ..FlowWindow::default()
     }
 }
@@ -49,7 +54,7 @@ fn query(from_second: u64, until_second: u64) -> FlowQuery {
 }
 
 fn search(query: &FlowQuery, oldest_first: &[FlowWindow]) -> FlowAnswer {
-    Search::new(query, NOW_MS).run(oldest_first.iter().rev().cloned(), || NOW_MS)
+    Search::new(query, NOW_MS).run(oldest_first.iter().rev().cloned(), || false, || NOW_MS)
 }
 
 fn gaps(answer: &FlowAnswer) -> Vec<String> {
@@ -155,6 +160,8 @@ fn the_flows_of_0_6_0_are_read() {
     let records = Vec::from_iter(windows(&folder, 0..=u64::MAX).flat_map(|one| one.records));
     let call_to = |port: u32| records.iter().find(|one| one.port == port).expect("a call");
 
+    assert!(windows(&folder, 0..=u64::MAX).all(|one| !one.knows_open));
+
     let masqueraded = call_to(443);
     assert_eq!(masqueraded.source[..], [10, 88, 0, 2]);
     assert_eq!(masqueraded.seen_as[..], [192, 168, 50, 11]);
@@ -164,4 +171,244 @@ fn the_flows_of_0_6_0_are_read() {
     assert_eq!(denied.destination[..], [10, 88, 0, 50]);
     assert_eq!(denied.stage(), FlowStage::Denied);
     assert_eq!(denied.calls, 1);
+}
+
+fn calls(answer: &FlowAnswer) -> u64 {
+    answer.records.iter().map(|sum| sum.calls).sum()
+}
+
+fn merged(windows: &[FlowWindow], level: u8) -> Vec<FlowWindow> {
+    let mut windows = windows.iter().cloned().peekable();
+    std::iter::from_fn(|| merge_next(&mut windows, level, 0)).collect()
+}
+
+fn search_disk(folder: &Path, from_second: u64, until_second: u64) -> FlowAnswer {
+    let query = FlowQuery {
+        limit: 20_000,
+        ..query(from_second, until_second)
+    };
+    let search = Search::new(&query, NOW_MS);
+    let windows = windows(folder, search.from_wall_ms..=search.until_wall_ms);
+    search.run(windows, || false, || NOW_MS)
+}
+
+/// Promise: a selector finds a call by its translated source, and by its verdict before the limit applies.
+#[test]
+fn selectors_know_translations_and_verdicts() {
+    let mut records = vec![call(1), call(2), call(3)];
+    records[1].seen_as = vec![192, 168, 0, 5].into();
+    records[2].set_stage(FlowStage::Denied);
+    let node = AddressSpan {
+        first: records[1].seen_as.clone(),
+        last: records[1].seen_as.clone(),
+    };
+    let windows = [window(105, records)];
+    let mut query = FlowQuery {
+        limit: 1,
+        ..query(100, 105)
+    };
+    query.selectors[0].denied = true;
+    assert_eq!(search(&query, &windows).records[0].port, 3);
+    query.selectors[0].denied = false;
+    query.selectors[0].ends = vec![node];
+    assert_eq!(search(&query, &windows).records[0].port, 2);
+}
+
+/// Promise: a merge leaves the export exactly the calls after its position. A merge that ignores the position does not (control).
+#[test]
+fn a_merge_keeps_exported_calls_apart() {
+    let mut fine = [105, 110, 115, 120].map(|second| window(second, vec![call(80)]));
+    fine[0].records[0].calls = 100;
+    let rest = |exported_ms| {
+        let merged = merge_next(&mut fine.iter().cloned().peekable(), 1, exported_ms);
+        calls(&search(&query(110, 120), merged.as_slice()))
+    };
+    assert_eq!(rest(110_000), 4);
+    assert_ne!(rest(0), 4);
+}
+
+/// Promise: adjacent periods count each call once, wherever they meet, in fine records and in coarse ones.
+#[test]
+fn adjacent_periods_count_no_call_twice() {
+    let busy = FlowRecord {
+        span_ms: 4_000,
+        ..call(80)
+    };
+    let fine = [105, 110, 115].map(|second| window(second, vec![busy.clone()]));
+    for windows in [merged(&fine, 1), fine.into()] {
+        for second in 100..=115 {
+            let mut before = query(90, second);
+            before.selectors[0].until_wall_ms -= 1;
+            let after = query(second, 120);
+            assert_eq!(
+                calls(&search(&before, &windows)) + calls(&search(&after, &windows)),
+                6
+            );
+        }
+    }
+}
+
+/// Promise: a past skew of the clock and a time without open connections stay gaps, also in merged windows. So is a search's rest.
+#[test]
+fn doubtful_times_stay_gaps() {
+    let mut offset = ClockOffset {
+        booted_wall_ms: Some(0),
+        last_ms: 0,
+    };
+    let mut windows = [105, 110, 115, 120, 125].map(|second| window(second, Vec::new()));
+    for (window, skew_ms) in windows.iter_mut().zip([0, 0, 3_000, 0, 1_000]) {
+        window.clock_offset_ms = offset.end_window(50_000 - skew_ms, 50_000);
+    }
+    windows[0].knows_open = false;
+    let query = query(100, 125);
+    let expected = ["clock 110-120 0", "open_unknown 100-105 0"];
+    assert_eq!(gaps(&search(&query, &windows)), expected);
+    assert_eq!(gaps(&search(&query, &merged(&windows, 1))), expected);
+    let overdue = Search::new(&query, NOW_MS).run(windows.into_iter().rev(), || true, || NOW_MS);
+    assert_eq!(gaps(&overdue), ["timeout 100-125 0"]);
+}
+
+/// Promise: no merged record spans an address's silence or joins masqueraded calls, until the room runs out (control).
+#[test]
+fn merging_keeps_what_names_a_caller() {
+    let masqueraded = FlowRecord {
+        seen_as: vec![192, 168, 0, 5].into(),
+        ..call(443)
+    };
+    let mut windows = Vec::from_iter((21..=30).map(|round| window(5 * round, Vec::new())));
+    for place in [0, 1, 8, 9] {
+        windows[place].records = vec![call(80), masqueraded.clone()];
+    }
+    let counts = |level| {
+        let records = merged(&windows, level).remove(0).records;
+        [80, 443].map(|port| records.iter().filter(|one| one.port == port).count())
+    };
+    assert_eq!(counts(2), [2, 4]);
+    assert_eq!(counts(LAST_LEVEL), [1, 1]);
+}
+
+/// Promise: a connection that ends while the agent restarts stays a candidate for that time, and no longer (control).
+#[test]
+fn a_connection_lingers_through_a_restart() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let pooled = FlowRecord {
+        calls: 0,
+        open: 1,
+        ..call(5432)
+    };
+    for window in [
+        window(105, vec![pooled]),
+        window(130, Vec::new()),
+        window(135, Vec::new()),
+    ] {
+        Store::open(folder.path().into(), 1 << 20)
+            .append(window)
+            .expect("written");
+    }
+    let kept = Vec::from_iter(windows(folder.path(), 0..=u64::MAX));
+    let found = [120, 132].map(|second| {
+        let mut query = query(second, second);
+        query.selectors[0].with_lingering = true;
+        search(&query, &kept).records.len()
+    });
+    assert_eq!(found, [1, 0]);
+}
+
+/// Promise: a crash before or after a merge's rename neither loses a call nor counts one twice.
+#[test]
+fn a_merge_survives_a_crash() {
+    const SIZE_BYTES: u64 = 1 << 18;
+    let state_dir = tempfile::tempdir().expect("a folder");
+    let folder = state_dir.path();
+    let mut store = Store::open(folder.into(), SIZE_BYTES);
+    for round in 1..=12 {
+        store
+            .append(window(5 * round, (0..50).map(call).collect()))
+            .expect("written");
+    }
+    let oldest = folder.join("5000");
+    let bytes = fs::read(&oldest).expect("a segment");
+    fs::write(folder.join("merging"), &bytes).expect("written");
+    assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
+    coarsen(folder, SIZE_BYTES, 0).expect("merged");
+    assert!(!oldest.exists());
+    fs::write(&oldest, bytes).expect("written");
+    assert_eq!(calls(&search_disk(folder, 0, 60)), 1_200);
+}
+
+/// Five seconds of a node with every second one of 60 pods. Each pod looks three Services of ten backends up and calls them, once a second.
+fn busy_records(random: &mut u64) -> Vec<FlowRecord> {
+    let mut below = |limit: u64| {
+        *random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        (*random >> 33) % limit
+    };
+    let mut counts = std::collections::BTreeMap::new();
+    for turn in 0..60 * 15 {
+        let pod = turn / 15;
+        let backend = (pod / 10 + 1 + turn % 3) % 6 * 10 + below(10);
+        for (peer, port) in [(below(2), 53), (backend, 8080)] {
+            if pod % 2 == 1 || peer % 2 == 1 {
+                *counts.entry((pod as u8, peer as u8, port)).or_insert(0) += 1;
+            }
+        }
+    }
+    let records = counts.into_iter().map(|((pod, peer, port), calls)| {
+        let age_ms = below(5_000);
+        FlowRecord {
+            source: vec![10, 0, 0, pod].into(),
+            destination: vec![10, 0, 0, peer].into(),
+            calls,
+            age_ms,
+            span_ms: if calls > 1 { 5_000 - age_ms } else { 0 },
+            linger_ms: age_ms,
+            ..call(port)
+        }
+    });
+    records.collect()
+}
+
+/// Promise: 64 MiB hold two days of a busy node, and a day's query takes under 2 s. The short run keeps three pods' lookups for
+/// two hours in 128 KiB. Unmerged records would not fit (control).
+#[test]
+fn two_days_of_a_busy_node_fit() {
+    let is_long = std::env::var_os("BERTH_LONG").is_some();
+    let size_bytes: u64 = if is_long { 64 << 20 } else { 128 << 10 };
+    let rounds = if is_long { 48 * 720 } else { 2 * 720 };
+    let mut random = 1;
+    let mut samples = Vec::from_iter((0..37).map(|_| busy_records(&mut random)));
+    for records in &mut samples {
+        records.retain(|one| is_long || one.port == 53 && one.source[3] < 3);
+    }
+    let state_dir = tempfile::tempdir().expect("a folder");
+    let folder = state_dir.path();
+    let mut store = Store::open(folder.into(), size_bytes);
+    let mut made = 0;
+    let mut unmerged_bytes = 0;
+    for (round, records) in (1..=rounds).zip(samples.iter().cycle()) {
+        made += records.iter().map(|one| one.calls).sum::<u64>();
+        unmerged_bytes += 25 * records.len() as u64;
+        store
+            .append(window(5 * round, records.clone()))
+            .expect("written");
+        if round % 6 == 0 {
+            coarsen(folder, size_bytes, 0).expect("merged");
+        }
+    }
+    assert!(unmerged_bytes > size_bytes);
+    assert_eq!(oldest_wall_ms(folder), 5_000);
+    assert_eq!(calls(&search_disk(folder, 0, 5 * rounds)), made);
+
+    let spent = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("a time");
+    let before = spent();
+    let answer = search_disk(folder, 5 * rounds / 2, 5 * rounds);
+    let cost = spent() - before;
+    let files = fs::read_dir(folder).expect("a folder").flatten();
+    let bytes: u64 = files
+        .map(|file| file.metadata().expect("a file").len())
+        .sum();
+    println!("the records take {bytes} bytes, and a query of their newer half {cost:?}");
+    assert_eq!(gaps(&answer), [""; 0]);
+    assert!(cost < Duration::from_secs(2), "{cost:?}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use berth_datapath::{CountedFlow, Denials, PolicyMode};
 use berth_proto::v1::{Denial, NetworkPolicyMode, PolicyReport};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
 /// The kernel forgets a denial after ten seconds.
@@ -25,9 +25,13 @@ pub async fn run(
 ) {
     let client = session.client.within(LOOK_EVERY);
     let (mut told, mut told_at) = (None, Instant::now());
+    let mut wanted = policy.are_denials_wanted.subscribe();
     loop {
-        sleep(LOOK_EVERY).await;
+        let is_wanted = timeout(LOOK_EVERY, wanted.wait_for(|is| *is)).await.is_ok();
         let report = look(policy, session, &count, mode).await;
+        if is_wanted {
+            policy.are_denials_wanted.send_replace(false);
+        }
         let news = Some((
             report.unenforced.clone(),
             report.error.clone(),
@@ -40,6 +44,15 @@ pub async fn run(
             Ok(_) => (told, told_at) = (news, Instant::now()),
             Err(reason) => debug!(%reason, "cannot send the NetworkPolicy report to the servers"),
         }
+    }
+}
+
+/// Makes [`run`] count the denials now, and waits for that. A node that hangs delays the caller only briefly.
+pub async fn count_denials(policy: &Policy) {
+    if policy.mode.is_some() {
+        policy.are_denials_wanted.send_replace(true);
+        let mut wanted = policy.are_denials_wanted.subscribe();
+        drop(timeout(2 * LOOK_EVERY, wanted.wait_for(|is| !is)).await);
     }
 }
 

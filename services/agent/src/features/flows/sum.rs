@@ -1,0 +1,126 @@
+//! The arithmetic of records and gaps, which searching and coarsening share. Pure.
+
+use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
+
+/// A node's clock may differ so far from the leader's.
+const CLOCKS_DIFFER_MS: u64 = 2_000;
+/// Further gaps widen the last one of their cause.
+const GAPS_MAX: usize = 200;
+
+/// One or more records of a flow, with times that need no window.
+#[derive(Clone)]
+pub struct Sum {
+    pub record: FlowRecord,
+    pub first_wall_ms: u64,
+    pub last_wall_ms: u64,
+}
+
+impl Sum {
+    pub fn new(record: FlowRecord, until_wall_ms: u64) -> Self {
+        let last_wall_ms = until_wall_ms.saturating_sub(record.age_ms);
+        Self {
+            first_wall_ms: last_wall_ms.saturating_sub(record.span_ms),
+            last_wall_ms,
+            record,
+        }
+    }
+
+    pub fn lingers_until_ms(&self) -> u64 {
+        self.last_wall_ms + self.record.linger_ms
+    }
+
+    /// Identifies the flow, and the caller's `group` within it. One run of bytes is hashed much faster than many fields.
+    pub fn key(&self, group: &[u8]) -> Vec<u8> {
+        let record = &self.record;
+        let [low, high, ..] = record.port.to_le_bytes();
+        let mut key = Vec::with_capacity(64);
+        key.extend_from_slice(&[low, high, record.stage as u8, record.source.len() as u8]);
+        key.extend_from_slice(&record.source);
+        key.extend_from_slice(&record.destination);
+        key.extend_from_slice(record.protocol.as_bytes());
+        key.extend_from_slice(&record.seen_as);
+        key.extend_from_slice(group);
+        key
+    }
+
+    /// The calls that count before this moment; see `FlowSelector`.
+    pub fn calls_before(&self, wall_ms: u64) -> u64 {
+        let calls = self.record.calls;
+        if wall_ms > self.last_wall_ms {
+            return calls;
+        }
+        if !self.record.is_coarse || calls == 0 || wall_ms <= self.first_wall_ms {
+            return 0;
+        }
+        let passed_ms = wall_ms - 1 - self.first_wall_ms;
+        1 + (calls - 1).saturating_mul(passed_ms) / (self.last_wall_ms - self.first_wall_ms)
+    }
+
+    /// Adds the other one, but only so many of its calls.
+    pub fn add(&mut self, other: &Self, calls: u64) {
+        let lingers_until_ms = self.lingers_until_ms().max(other.lingers_until_ms());
+        self.first_wall_ms = self.first_wall_ms.min(other.first_wall_ms);
+        self.last_wall_ms = self.last_wall_ms.max(other.last_wall_ms);
+        self.record.linger_ms = lingers_until_ms - self.last_wall_ms;
+        self.record.calls += calls;
+        self.record.open = self.record.open.max(other.record.open);
+        self.record.is_coarse |= other.record.is_coarse;
+    }
+
+    pub fn into_record(self, until_wall_ms: u64) -> FlowRecord {
+        FlowRecord {
+            age_ms: until_wall_ms.saturating_sub(self.last_wall_ms),
+            span_ms: self.last_wall_ms - self.first_wall_ms,
+            ..self.record
+        }
+    }
+}
+
+pub fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> FlowGap {
+    FlowGap {
+        cause: cause.into(),
+        from_wall_ms,
+        until_wall_ms,
+        missed,
+        ..FlowGap::default()
+    }
+}
+
+pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
+    let is_skewed = window.clock_offset_ms.unsigned_abs() > CLOCKS_DIFFER_MS;
+    let mut gaps = window.gaps.clone();
+    for (cause, applies, missed) in [
+        ("not_recorded", window.is_incomplete, 0),
+        (
+            "open_unknown",
+            !window.knows_open && !window.is_incomplete,
+            0,
+        ),
+        ("clock", is_skewed, 0),
+        ("full", window.missed > 0, window.missed),
+        (
+            "denials_full",
+            window.missed_denials > 0,
+            window.missed_denials,
+        ),
+    ] {
+        gaps.extend(applies.then(|| gap(cause, window.from_wall_ms, window.until_wall_ms, missed)));
+    }
+    gaps
+}
+
+/// Joins the gap with the last one of its cause, if they touch. An answer has one cut at most.
+pub fn add_gap(gaps: &mut Vec<FlowGap>, new: FlowGap) {
+    let must_join = gaps.len() >= GAPS_MAX || new.cause == "cut";
+    let touches = |old: &FlowGap| {
+        old.from_wall_ms <= new.until_wall_ms && new.from_wall_ms <= old.until_wall_ms
+    };
+    match gaps.iter_mut().rfind(|old| old.cause == new.cause) {
+        Some(old) if must_join || touches(old) => {
+            old.from_wall_ms = old.from_wall_ms.min(new.from_wall_ms);
+            old.until_wall_ms = old.until_wall_ms.max(new.until_wall_ms);
+            old.missed += new.missed;
+        }
+        _ => gaps.push(new),
+    }
+}
