@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use berth_address::parse;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
@@ -70,7 +71,9 @@ impl<'a> Standing<'a> {
         };
         match request.subject.clone() {
             None => {}
-            Some(Subject::Address(address)) => wanted.address = holdings::plain_address(address),
+            Some(Subject::Address(address)) => {
+                wanted.address = parse::address(&address).map_or(address, |one| one.to_string())
+            }
             Some(Subject::Pod(pod)) => wanted.pod = pod,
             Some(Subject::Node(node)) => wanted.node = node,
             Some(Subject::Claim(claim)) => wanted.claim = claim,
