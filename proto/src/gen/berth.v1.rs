@@ -3946,6 +3946,7 @@ pub struct HistoryGap {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListFlowsRequest {
     /// Wall clock, ms since 1970, both included. 0 = an hour before the end, and now.
+    /// Periods that share no millisecond count no call twice.
     #[prost(uint64, tag = "1")]
     pub from_wall_ms: u64,
     #[prost(uint64, tag = "2")]
@@ -3985,6 +3986,20 @@ pub struct ListFlowsResponse {
     pub from_wall_ms: u64,
     #[prost(uint64, tag = "4")]
     pub until_wall_ms: u64,
+    /// The nodes that answered.
+    #[prost(message, repeated, tag = "5")]
+    pub retention: ::prost::alloc::vec::Vec<FlowRetention>,
+}
+/// How far back a node's records reach.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlowRetention {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    #[cfg_attr(feature = "json", serde(rename = "oldest"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub oldest_wall_ms: u64,
 }
 /// The connections of one caller to one port of one destination, with one verdict.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4001,6 +4016,7 @@ pub struct Flow {
     #[prost(uint32, tag = "4")]
     pub port: u32,
     /// "allowed", "denied" by a NetworkPolicy, or "audited": it would be denied, but policies are only audited.
+    /// "unknown": no denial is recorded, but the records of the destination pod's node are missing.
     #[prost(string, tag = "5")]
     pub verdict: ::prost::alloc::string::String,
     /// Attempts to connect. A repeated first packet counts again.
@@ -4018,6 +4034,9 @@ pub struct Flow {
     #[prost(string, tag = "9")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub seen_as: ::prost::alloc::string::String,
+    /// The most connections that were seen open in the period. `calls` is 0 if all of them began earlier.
+    #[prost(uint64, tag = "10")]
+    pub open: u64,
 }
 /// An address, with the names that its holder had at the time of the calls.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4061,7 +4080,8 @@ pub struct FlowGap {
     #[cfg_attr(feature = "json", serde(rename = "until"))]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
-    /// "no_answer", "removed", "not_recorded", "full", "denials_full", "clock" or "cut". Later releases may add causes.
+    /// "no_answer", "removed", "not_recorded", "full", "denials_full", "clock", "cut", "timeout", "open_unknown", "coarse" or "unnamed".
+    /// Later releases may add causes.
     #[prost(string, tag = "4")]
     pub cause: ::prost::alloc::string::String,
     /// The calls that a full set missed, or that were cut from the answer; 0 = unknown.
@@ -4102,6 +4122,9 @@ pub struct Sighting {
     pub peers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(uint32, repeated, tag = "5")]
     pub ports: ::prost::alloc::vec::Vec<u32>,
+    /// The connection began in the period, so connections that were already open do not count.
+    #[prost(bool, tag = "6")]
+    pub is_start: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4137,6 +4160,26 @@ pub struct Candidate {
     pub called: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportFlowsRequest {
+    /// The caller's node.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// As in ListFlowsRequest. The part that is older than a day becomes a gap.
+    #[prost(uint64, tag = "2")]
+    pub from_wall_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub until_wall_ms: u64,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportFlowsResponse {
+    #[prost(message, optional, tag = "1")]
+    pub listing: ::core::option::Option<ListFlowsResponse>,
+    /// The time until the node's next export. It grows with the cluster, which bounds the leader's load.
+    #[prost(uint64, tag = "2")]
+    pub interval_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchFlowQueriesRequest {
     /// The caller's node.
     #[prost(string, tag = "1")]
@@ -4149,22 +4192,29 @@ pub struct FlowQuery {
     pub id: u64,
     #[prost(message, repeated, tag = "2")]
     pub selectors: ::prost::alloc::vec::Vec<FlowSelector>,
-    /// No sum spans one of these moments for its source or destination.
+    /// Records on different sides of such a moment of their source or destination are summed up apart, and so are those that span it.
     #[prost(message, repeated, tag = "3")]
     pub changes: ::prost::alloc::vec::Vec<AddressChange>,
     /// The most sums to answer with.
     #[prost(uint32, tag = "4")]
     pub limit: u32,
+    /// The leader's clock when it sent the query; 0 = unknown. A query without selectors only tells the time, and needs no answer.
+    #[prost(uint64, tag = "5")]
+    pub now_wall_ms: u64,
+    /// The agent stops searching so long after the query's arrival, and reports the older rest as the gap "timeout". 0 = 8 s.
+    #[prost(uint64, tag = "6")]
+    pub timeout_ms: u64,
 }
 /// A record must meet all fields that are set. Addresses have 4 or 16 bytes.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FlowSelector {
-    /// Both included.
+    /// Both included. A record matches if it overlaps the period, but its calls count only in the period that has the last of them.
+    /// A coarse record's calls are spread evenly over its span. So periods that share no millisecond count no call twice.
     #[prost(uint64, tag = "1")]
     pub from_wall_ms: u64,
     #[prost(uint64, tag = "2")]
     pub until_wall_ms: u64,
-    /// Either end lies in one of these.
+    /// The source, the destination or `seen_as` lies in one of these.
     #[prost(message, repeated, tag = "3")]
     pub ends: ::prost::alloc::vec::Vec<AddressSpan>,
     /// The destination saw one of these as the source.
@@ -4174,6 +4224,12 @@ pub struct FlowSelector {
     pub destinations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint32, repeated, tag = "6")]
     pub ports: ::prost::alloc::vec::Vec<u32>,
+    /// Only the stages DENIED and AUDITED.
+    #[prost(bool, tag = "7")]
+    pub denied: bool,
+    /// A record also matches during its `linger_ms`. Only then does a missing record rule a caller out.
+    #[prost(bool, tag = "8")]
+    pub with_lingering: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddressSpan {
@@ -4201,9 +4257,15 @@ pub struct FlowAnswer {
     pub now_wall_ms: u64,
     #[prost(message, repeated, tag = "4")]
     pub records: ::prost::alloc::vec::Vec<FlowRecord>,
-    /// Without nodes and messages.
+    /// Without nodes and messages. The causes are "not_recorded", "full", "denials_full", "cut", "clock", "timeout" and "open_unknown".
     #[prost(message, repeated, tag = "5")]
     pub gaps: ::prost::alloc::vec::Vec<FlowGap>,
+    /// The beginning of the node's oldest record; 0 = unknown.
+    #[prost(uint64, tag = "6")]
+    pub oldest_wall_ms: u64,
+    /// False for an agent of 0.6.0. It records no open connections, reports no gap for them, and ignores `denied` and `with_lingering`.
+    #[prost(bool, tag = "7")]
+    pub knows_open: bool,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4226,8 +4288,17 @@ pub struct FlowWindow {
     pub missed: u64,
     #[prost(uint64, tag = "6")]
     pub missed_denials: u64,
+    /// The records include all connections that were open during the window.
+    #[prost(bool, tag = "7")]
+    pub knows_open: bool,
+    /// The node's clock minus the leader's, at the end of the window where they differed more.
+    #[prost(sint64, tag = "8")]
+    pub clock_offset_ms: i64,
+    /// A window that was merged from several has their gaps here, in place of the fields above.
+    #[prost(message, repeated, tag = "9")]
+    pub gaps: ::prost::alloc::vec::Vec<FlowGap>,
 }
-/// The calls of one address to one port of another.
+/// The calls and open connections of one address to one port of another. Without either, the pair may have been in use.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlowRecord {
     #[prost(bytes = "bytes", tag = "1")]
@@ -4245,7 +4316,7 @@ pub struct FlowRecord {
     pub stage: i32,
     #[prost(uint64, tag = "7")]
     pub calls: u64,
-    /// The age of the last call, and how long before it the first one may have been.
+    /// The age of the last call or open connection, and how long before it the first one may have been. An answer does not clip them.
     #[prost(uint64, tag = "8")]
     pub age_ms: u64,
     #[prost(uint64, tag = "9")]
@@ -4253,6 +4324,15 @@ pub struct FlowRecord {
     /// In an answer: the place of the selector that it matched.
     #[prost(uint32, tag = "10")]
     pub selector: u32,
+    /// The most connections that one reading found open. The destination has answered them.
+    #[prost(uint64, tag = "11")]
+    pub open: u64,
+    /// In a window: how long after the record's end a connection may have stayed in use.
+    #[prost(uint64, tag = "12")]
+    pub linger_ms: u64,
+    /// The record was merged from several, so it may include pauses, and calls of each holder that its addresses had during its span.
+    #[prost(bool, tag = "13")]
+    pub is_coarse: bool,
 }
 /// Where on its way a call was counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -4362,6 +4442,20 @@ pub mod flows_client {
                     .await?,
             )
         }
+        /// The calling node's own flows with their names, which its agent writes as JSON lines.
+        pub async fn export(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportFlowsRequest>,
+        ) -> rpc::Reply<super::ExportFlowsResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Flows/Export",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod flows_server {
@@ -4390,6 +4484,10 @@ pub mod flows_server {
             &self,
             request: tonic::Request<super::FlowAnswer>,
         ) -> rpc::Reply<super::FlowAnswerResponse>;
+        async fn export(
+            &self,
+            request: tonic::Request<super::ExportFlowsRequest>,
+        ) -> rpc::Reply<super::ExportFlowsResponse>;
     }
     #[derive(Debug)]
     pub struct FlowsServer<T>(Arc<T>, rpc::Limits);
@@ -4489,6 +4587,25 @@ pub mod flows_server {
                                     Ok(
                                         service
                                             .answer(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Flows/Export" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .export(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

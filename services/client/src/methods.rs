@@ -404,6 +404,8 @@ calls! { Flows:
     list_callers = ListCallers(ListCallersRequest) -> ListCallersResponse, REPEATABLE;
     /// An agent's answer to a query.
     answer_flow_query = Answer(FlowAnswer) -> FlowAnswerResponse, REPEATABLE;
+    /// A node's own flows, with their names.
+    export_flows = Export(ExportFlowsRequest) -> ExportFlowsResponse, REPEATABLE;
 }
 
 calls! { NetworkPolicies:

@@ -13,9 +13,10 @@ const SERVICES: [&str; 7] = [
     "NetworkPolicies",
     "Flows",
 ];
-const NODES_METHODS: [&str; 4] = [
+const NODES_METHODS: [&str; 5] = [
     "berth.v1.Flows.Watch",
     "berth.v1.Flows.Answer",
+    "berth.v1.Flows.Export",
     "berth.v1.NetworkPolicies.Watch",
     "berth.v1.NetworkPolicies.Report",
 ];

@@ -10,7 +10,8 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind ReportTerway NodeReport Watch Answer";
+const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind ReportTerway NodeReport Watch \
+    Answer Export";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
     DeleteClaim ExtendClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking SetNamespaces SetQuota DeleteQuota \
     SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";

@@ -40,7 +40,7 @@ mod version;
 mod view;
 mod vswitch;
 
-pub use flows::{ANSWER_FLOWS, WATCH_FLOWS};
+pub use flows::{ANSWER_FLOWS, EXPORT_FLOWS, WATCH_FLOWS};
 
 use super::decode;
 use super::principal::Caller;

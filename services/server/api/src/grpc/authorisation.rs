@@ -88,6 +88,7 @@ pub(crate) const TABLE: &[Row] = &[
     row("/berth.v1.Flows/ListCallers", READERS, ASKS_AGENTS),
     row("/berth.v1.Flows/Watch", NODES, USUAL),
     row("/berth.v1.Flows/Answer", NODES, USUAL),
+    row("/berth.v1.Flows/Export", NODES, ASKS_AGENTS),
     row("/berth.v1.Services/Watch", NODES, USUAL),
     row("/berth.v1.Facts/Report", FACTS, USUAL),
     row("/berth.v1.Admin/CreateVSwitch", OPERATORS, USUAL),

@@ -4,7 +4,7 @@
 //! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. So are the nodes' watches of the
 //! network and of Services. Every other call goes to tonic.
 
-use super::admin::ANSWER_FLOWS;
+use super::admin::{ANSWER_FLOWS, EXPORT_FLOWS};
 use super::authorisation::{self, Row};
 use super::limits::MESSAGE_BYTES_MAX;
 use super::network::{self, Closing, WATCH, WATCH_SERVICES};
@@ -170,7 +170,10 @@ impl Call {
                     (_, Some(policies)) if [WATCH_POLICIES, REPORT_POLICIES].contains(&method) => {
                         policies.runtime().spawn(self.routed(request))
                     }
-                    (Some(queries), _) if Queries::is_query(method) || method == ANSWER_FLOWS => {
+                    (Some(queries), _)
+                        if Queries::is_query(method)
+                            || [ANSWER_FLOWS, EXPORT_FLOWS].contains(&method) =>
+                    {
                         queries.spawn(self.routed(request))
                     }
                     _ => tokio::spawn(self.routed(request)),

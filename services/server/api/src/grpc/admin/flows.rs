@@ -1,6 +1,7 @@
 //! The service for flows: the agents' streams and answers, and the two questions of administrators.
 
 pub(super) mod callers;
+mod export;
 mod listing;
 
 use super::{AdminService, holdings, other_network};
@@ -19,6 +20,7 @@ use tonic::{Request, Response, Status};
 /// The path of the agents' stream.
 pub const WATCH_FLOWS: &str = "/berth.v1.Flows/Watch";
 pub const ANSWER_FLOWS: &str = "/berth.v1.Flows/Answer";
+pub const EXPORT_FLOWS: &str = "/berth.v1.Flows/Export";
 
 /// The most sums that an agent answers with. They fit one message.
 const RECORDS_MAX: usize = 20_000;
@@ -45,6 +47,14 @@ impl flows_server::Flows for AdminService {
     ) -> Result<Response<v1::ListCallersResponse>, Status> {
         let (caller, request) = taken(request)?;
         Ok(Response::new(callers::list(self, &caller, request).await?))
+    }
+
+    async fn export(
+        &self,
+        request: Request<v1::ExportFlowsRequest>,
+    ) -> Result<Response<v1::ExportFlowsResponse>, Status> {
+        let (caller, request) = taken(request)?;
+        Ok(Response::new(export::list(self, &caller, request).await?))
     }
 
     async fn watch(

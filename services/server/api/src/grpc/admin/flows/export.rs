@@ -1,0 +1,47 @@
+//! Lists a node's own flows for its agent's export.
+
+use super::{AdminService, calling_node, listing};
+use crate::grpc::principal::Caller;
+use berth_proto::v1;
+use berthd_leader::wall_clock::now_wall_ms;
+use berthd_replica::failure::Failure;
+
+/// A node can forge records to learn who had an address, so it gets no older names.
+const AGE_MAX_MS: u64 = 86_400_000;
+/// All nodes together export at most 20 times a second.
+const INTERVAL_PER_NODE_MS: u64 = 50;
+
+pub(super) async fn list(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::ExportFlowsRequest,
+) -> Result<v1::ExportFlowsResponse, Failure> {
+    let node = calling_node(caller, &request.node)?.to_string();
+    let oldest_wall_ms = now_wall_ms().saturating_sub(AGE_MAX_MS);
+    let own = v1::ListFlowsRequest {
+        node: node.clone(),
+        from_wall_ms: request.from_wall_ms.max(oldest_wall_ms),
+        until_wall_ms: request.until_wall_ms.max(oldest_wall_ms + 1) - 1,
+        ..Default::default()
+    };
+    let mut listing = listing::list(service, caller, own).await?;
+    // A listing includes its end, but an export's next period begins there.
+    listing.until_wall_ms += 1;
+    if request.from_wall_ms < oldest_wall_ms {
+        listing.gaps.push(v1::FlowGap {
+            message: format!(
+                "node {node} exported no flows for over a day; `berthctl flows` may still have them"
+            ),
+            nodes: vec![node],
+            from_wall_ms: request.from_wall_ms,
+            until_wall_ms: oldest_wall_ms,
+            cause: "not_exported".into(),
+            missed: 0,
+        });
+    }
+    let nodes = service.look(true, |ledger| ledger.nodes().count()).await?;
+    Ok(v1::ExportFlowsResponse {
+        listing: Some(listing),
+        interval_ms: nodes as u64 * INTERVAL_PER_NODE_MS,
+    })
+}
