@@ -176,6 +176,8 @@ flows:
   #   enabled: false
   # The most that the records take of each node's disk.
   sizeMiB: 64
+  # Whether the agents write flows to stdout as JSON lines, for a log shipper. This also turns recording on.
+  export: false
 
 agent:
   # Name of a copy of Terway's ConfigMap eni-config in this namespace.

@@ -123,6 +123,9 @@ pub struct Arguments {
     /// The most disk space for those records, in MiB. The oldest are deleted first
     #[arg(long, env = "BERTH_AGENT_FLOWS_SIZE_MIB", value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=16_384))]
     pub flows_size_mib: u64,
+    /// Whether to write the flows to stdout as JSON lines, with their pods' names. It needs --flows
+    #[arg(long, env = "BERTH_AGENT_FLOWS_EXPORT", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
+    pub flows_export: bool,
     /// How the node forwards the packets of pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_DATA_PATH", value_enum, ignore_case = true, default_value_t = DataPath::V1)]
     pub data_path: DataPath,

@@ -16,6 +16,16 @@ fn one_value_turns_flows_off() {
     );
 }
 
+/// Promise: one value exports flows, and records them for that. It is refused if flows are turned off.
+#[test]
+fn one_value_exports_flows() {
+    let on = rendered(&[PLAIN[0], "flows.export=true"]).expect("it renders");
+    for name in ["BERTH_AGENT_FLOWS", "BERTH_AGENT_FLOWS_EXPORT"] {
+        assert!(on.contains(&format!("{name}\n              value: \"true\"")));
+    }
+    assert!(rendered(&[PLAIN[0], "flows.export=true", "flows.enabled=false"]).is_err());
+}
+
 /// Promise: one value names the traces' collector, however it is typed. Only a Service is looked up, and OTLP's HTTP port is refused.
 #[test]
 fn one_value_names_the_collector() {

@@ -1,0 +1,103 @@
+//! The export's file: the end of the last period, the offset of its first unprinted line, and its lines.
+//!
+//! A period's lines and its end are saved in one step. So a restart loses no line, and repeats at most the one that a kill interrupted.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+const OFFSET_AT: u64 = 8;
+const HEADER_BYTES: u64 = 16;
+
+#[derive(Clone)]
+pub struct Spool(PathBuf);
+
+impl Spool {
+    pub fn new(state_dir: &Path) -> Self {
+        Self(state_dir.join("flows-export"))
+    }
+
+    /// The end of the last period; none = the node exports nothing.
+    pub fn position_wall_ms(&self) -> Option<u64> {
+        number(&File::open(&self.0).ok()?).ok()
+    }
+
+    /// Makes the file, unless an earlier run has left one.
+    pub fn begin(&self, wall_ms: u64) -> io::Result<()> {
+        if self.0.try_exists()? && self.0.metadata()?.len() >= HEADER_BYTES {
+            return Ok(());
+        }
+        self.fill(wall_ms, [""; 0])
+    }
+
+    pub fn remove(&self) {
+        drop(fs::remove_file(&self.0));
+    }
+
+    /// Replaces the last period, which must be drained.
+    pub fn fill(
+        &self,
+        until_wall_ms: u64,
+        lines: impl IntoIterator<Item = impl Display>,
+    ) -> io::Result<()> {
+        let fresh = self.0.with_extension("new");
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = BufWriter::new(options.open(&fresh)?);
+        file.write_all(&until_wall_ms.to_le_bytes())?;
+        file.write_all(&HEADER_BYTES.to_le_bytes())?;
+        for line in lines {
+            writeln!(file, "{line}")?;
+        }
+        file.into_inner()?.sync_data()?;
+        fs::rename(fresh, &self.0)
+    }
+
+    /// Prints the remaining lines, and returns their period's end. `print` returns false if nobody reads.
+    pub fn drain(&self, mut print: impl FnMut(&str) -> io::Result<bool>) -> io::Result<u64> {
+        let mut file = File::options().read(true).write(true).open(&self.0)?;
+        let until_wall_ms = number(&file)?;
+        let mut offset = number(&file)?;
+        file.seek(SeekFrom::Start(offset))?;
+        for line in BufReader::new(&file).lines() {
+            let line = line?;
+            if !print(&line)? {
+                return Err(ErrorKind::BrokenPipe.into());
+            }
+            offset += line.len() as u64 + 1;
+            file.write_all_at(&offset.to_le_bytes(), OFFSET_AT)?;
+        }
+        Ok(until_wall_ms)
+    }
+}
+
+fn number(mut file: &File) -> io::Result<u64> {
+    let mut bytes = [0; 8];
+    file.read_exact(&mut bytes)?;
+    Ok(u64::from_le_bytes(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a run that ends in the middle of a period leaves exactly the other lines to the next run.
+    #[test]
+    fn each_line_is_printed_once() {
+        let folder = tempfile::tempdir().unwrap();
+        Spool::new(folder.path()).fill(7, ["a", "b", "c"]).unwrap();
+        let mut printed = String::new();
+        for (refused, position) in [("b", None), ("", Some(7)), ("", Some(7))] {
+            let spool = Spool::new(folder.path());
+            spool.begin(9).unwrap();
+            let drained = spool.drain(|line| {
+                printed.extend((line != refused).then_some(line));
+                Ok(line != refused)
+            });
+            assert_eq!(drained.ok(), position);
+        }
+        assert_eq!(printed, "abc");
+    }
+}
