@@ -156,4 +156,9 @@ fn pods_start_without_a_quorum() {
     for word in ["web/c", "while no leader was reachable"] {
         assert!(history.contains(word), "{word}: {history}");
     }
+    let whohas =
+        |options: &str| berthctl::run(&endpoints, &format!("whohas {} {options}", given[3].1));
+    let now = whohas("");
+    let started = now["allocation"]["bound_at"].as_str().expect("a time");
+    assert_eq!(whohas(&format!("--at {started}"))["allocation"]["pod"], "c");
 }

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{Change, VSwitch};
+use berth_domain::row::{AddressState, Change, VSwitch};
 use berth_store::history::{self, HistoryReader, Order, Record};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -189,13 +189,31 @@ impl Reader {
             last_wall_ms: at_wall_ms,
             ..history::Query::default()
         };
-        Ok(match self.first_change(address, bounds).await? {
-            Some(group) => WhoHas::after(&group, address, revision.max(group.revision)),
-            None => WhoHas {
+        let after =
+            |group: EventGroup| WhoHas::after(&group, address, revision.max(group.revision));
+        let Some(then) = self.first_change(address, bounds).await?.map(after) else {
+            return Ok(WhoHas {
                 revision,
                 ..WhoHas::default()
-            },
-        })
+            });
+        };
+        // A pod that got a lent address during an outage began before its event.
+        let later = history::Query {
+            first_revision: then.since_revision.0 + 1,
+            order: Order::OldestFirst,
+            ..history::Query::default()
+        };
+        if matches!(then.state, Some(AddressState::Lent { .. }))
+            && let Some(next) = self.first_change(address, later).await?.map(after)
+            && let Some(since_wall_ms) = next.allocation.as_ref().map(|row| row.bound_wall_ms)
+            && since_wall_ms <= at_wall_ms
+        {
+            return Ok(WhoHas {
+                since_wall_ms,
+                ..next
+            });
+        }
+        Ok(then)
     }
 
     /// The first event within bounds, in their order, that changed an address.
