@@ -80,6 +80,7 @@ fn call(request: v1::WhoHasRequest, peer: Peer) -> v1::ListCallersRequest {
         until_wall_ms: if is_whole_second { at_ms + 999 } else { at_ms },
         peers: peer.address.iter().map(ToString::to_string).collect(),
         ports: peer.port.into_iter().map(u32::from).collect(),
+        is_start: false,
     };
     v1::ListCallersRequest {
         sightings: vec![sighting],

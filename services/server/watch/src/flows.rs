@@ -6,19 +6,20 @@ pub mod holders;
 pub mod summary;
 #[cfg(test)]
 mod tests;
+mod verdicts;
 
 use berth_domain::address::from_octets;
 use berth_proto::v1::{FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowStage};
 use berthd_leader::Reads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// How far a node's clock may differ from the leader's.
 pub const CLOCKS_DIFFER_MS: u64 = 2_000;
@@ -26,7 +27,11 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// A query waits a little for an agent whose stream has ended this recently, because it is probably restarting.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(30);
 const RESTART_PATIENCE: Duration = Duration::from_secs(3);
+/// Agents store how far their clocks are off, so they hear the leader's time this often.
+const TIME_EVERY: Duration = Duration::from_secs(30);
 const QUEUED_QUERIES_MAX: usize = 8;
+/// No true record begins so long before its query's period. A forged one would tell an exporting node older holders.
+const RECORD_REACH_MS: u64 = 2 * 3_600_000;
 const PROTOCOL_LETTERS_MAX: usize = 16;
 
 /// The agents that record flows. One per process; clones share it.
@@ -51,6 +56,7 @@ pub struct Watcher {
     agents: Agents,
     node: String,
     queries: mpsc::Receiver<FlowQuery>,
+    time_due_at: Instant,
 }
 
 /// What one node has answered.
@@ -60,6 +66,8 @@ pub struct NodeFlows {
     pub records: Vec<Record>,
     /// What the node's answer lacks. These gaps have no messages yet.
     pub gaps: Vec<FlowGap>,
+    /// The beginning of the node's oldest record; 0 = unknown.
+    pub oldest_wall_ms: u64,
 }
 
 /// A [`FlowRecord`] that has been checked.
@@ -72,6 +80,8 @@ pub struct Record {
     pub port: u32,
     pub stage: FlowStage,
     pub calls: u64,
+    pub open: u64,
+    pub is_coarse: bool,
     pub first_wall_ms: u64,
     pub last_wall_ms: u64,
     pub selector: usize,
@@ -104,6 +114,7 @@ impl Agents {
             agents: self.clone(),
             node,
             queries,
+            time_due_at: Instant::now(),
         })
     }
 
@@ -125,12 +136,14 @@ impl Agents {
         )
         .await;
         let possible = asked_ms.saturating_sub(CLOCKS_DIFFER_MS)..=now_wall_ms() + CLOCKS_DIFFER_MS;
-        let mut flows = match answer.ok().flatten() {
-            None => NodeFlows {
-                gaps: vec![gaps::whole(gaps::NO_ANSWER, query)],
-                ..NodeFlows::default()
-            },
-            Some(answer) => {
+        let missing = |cause| NodeFlows {
+            gaps: vec![gaps::whole(cause, query)],
+            ..NodeFlows::default()
+        };
+        let mut flows = match answer {
+            Err(_) => missing(gaps::TIMEOUT),
+            Ok(None) => missing(gaps::NO_ANSWER),
+            Ok(Some(answer)) => {
                 let is_on_time = possible.contains(&answer.now_wall_ms);
                 let mut flows = checked(answer, query);
                 flows
@@ -157,7 +170,8 @@ impl Agents {
             drop(timeout(RESTART_PATIENCE, is_back).await.ok()?);
         }
         let stream = self.stream(node)?;
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed);
+        // The id 0 is left to the queries that only tell the time, which older agents answer.
+        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, answer) = oneshot::channel();
         let mut waiting = stream.waiting.lock().await;
         waiting.retain(|_, other| !other.is_closed());
@@ -186,12 +200,37 @@ impl Agents {
 impl Watcher {
     /// Waits for the next query. Fails when this replica stops leading.
     pub async fn next(&mut self) -> Result<FlowQuery, Failure> {
-        tokio::select! {
-            failure = self.agents.reads.deposed() => Err(failure),
+        let query = tokio::select! {
+            failure = self.agents.reads.deposed() => return Err(failure),
+            () = sleep_until(self.time_due_at) => FlowQuery::default(),
             query = self.queries.recv() => query.ok_or_else(|| Failure::Unavailable {
                 reason: "a newer stream of this node has replaced this one".into(),
-            }),
-        }
+            })?,
+        };
+        self.time_due_at = Instant::now() + TIME_EVERY;
+        Ok(FlowQuery {
+            now_wall_ms: now_wall_ms(),
+            ..query
+        })
+    }
+}
+
+impl NodeFlows {
+    /// Adds a second answer of the node, without the flows that the first one has.
+    pub fn complete(&mut self, mut more: Self) {
+        let key = |one: &Record| {
+            (
+                [one.source, one.destination],
+                one.seen_as,
+                one.port,
+                one.stage,
+            )
+        };
+        let known: HashSet<_> = self.records.iter().map(key).collect();
+        more.records.retain(|one| !known.contains(&key(one)));
+        more.gaps.retain(|gap| !self.gaps.contains(gap));
+        self.records.extend(more.records);
+        self.gaps.extend(more.gaps);
     }
 }
 
@@ -211,8 +250,10 @@ impl Drop for Watcher {
 
 /// A node's texts end up on terminals, so only plain ones pass.
 fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
+    let starts = query.selectors.iter().map(|one| one.from_wall_ms);
+    let earliest_ms = starts.min().unwrap_or(0).saturating_sub(RECORD_REACH_MS);
     let record = |record: FlowRecord| {
-        let last_wall_ms = answer.now_wall_ms.saturating_sub(record.age_ms);
+        let last_wall_ms = earliest_ms.max(answer.now_wall_ms.saturating_sub(record.age_ms));
         let letters = record.protocol.chars().filter(char::is_ascii_alphanumeric);
         Some(Record {
             source: from_octets(&record.source)?,
@@ -222,11 +263,15 @@ fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
             port: record.port,
             stage: record.stage(),
             calls: record.calls,
-            first_wall_ms: last_wall_ms.saturating_sub(record.span_ms),
+            open: record.open,
+            is_coarse: record.is_coarse,
+            first_wall_ms: earliest_ms.max(last_wall_ms.saturating_sub(record.span_ms)),
             last_wall_ms,
             selector: record.selector as usize,
         })
     };
+    let mut gaps = gaps::checked(answer.gaps);
+    gaps.extend((!answer.knows_open).then(|| gaps::whole(gaps::OPEN_UNKNOWN, query)));
     NodeFlows {
         node: String::new(),
         records: answer
@@ -235,6 +280,7 @@ fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
             .take(query.limit as usize)
             .filter_map(record)
             .collect(),
-        gaps: gaps::checked(answer.gaps),
+        gaps,
+        oldest_wall_ms: answer.oldest_wall_ms,
     }
 }

@@ -1,7 +1,7 @@
 //! Decides who may have been behind a node's address. Pure.
 
 use super::holders::{Holders, distance_ms};
-use super::{CLOCKS_DIFFER_MS, NodeFlows, Record, gaps};
+use super::{NodeFlows, Record, gaps};
 use berth_domain::address::octets;
 use berth_proto::v1::{Callers, Candidate, FlowGap, FlowSelector, FlowStage, HistoryGap, Holding};
 use std::collections::HashSet;
@@ -18,6 +18,8 @@ pub struct Sighting {
     pub margin_ms: u64,
     pub peers: Vec<IpAddr>,
     pub ports: Vec<u32>,
+    /// The connection began in the period, so older ones do not count.
+    pub is_start: bool,
 }
 
 /// What is known of one node in the sightings' time.
@@ -56,6 +58,13 @@ impl Sighting {
     fn overlaps(&self, from_wall_ms: u64, until_wall_ms: u64) -> bool {
         let [near_from_ms, near_until_ms] = self.near();
         from_wall_ms <= near_until_ms && near_from_ms <= until_wall_ms
+    }
+
+    /// Whether the sighting may be about a record that its selector has matched. Agents sum up open connections apart.
+    fn admits(&self, record: &Record) -> bool {
+        let may_begin = (record.calls > 0 || record.open == 0)
+            && self.overlaps(record.first_wall_ms, record.last_wall_ms);
+        record.stage != FlowStage::Denied && (may_begin || !self.is_start)
     }
 
     /// Lists the suspects of all nodes that had the address. `lost`: the history's gaps.
@@ -114,7 +123,7 @@ impl NodeView {
         FlowSelector {
             from_wall_ms,
             until_wall_ms,
-            ends: Vec::new(),
+            with_lingering: true,
             seen_as: own.map(|address| octets(address).into()).collect(),
             destinations: sighting
                 .peers
@@ -122,46 +131,59 @@ impl NodeView {
                 .map(|peer| octets(*peer).into())
                 .collect(),
             ports: sighting.ports.clone(),
+            ..FlowSelector::default()
         }
     }
 
-    /// The gaps in which a sighting's call could be missing.
-    pub fn gaps<'a>(&'a self, sighting: &'a Sighting) -> impl Iterator<Item = &'a FlowGap> {
-        self.flows.gaps.iter().filter(|gap| {
-            sighting.names_a_call()
-                && gap.cause != gaps::DENIALS_FULL
-                && sighting.overlaps(gap.from_wall_ms, gap.until_wall_ms)
-        })
+    /// The gaps in which a sighting's connection could be missing.
+    fn gaps(&self, sighting: &Sighting) -> Vec<FlowGap> {
+        let hides = |gap: &&FlowGap| match gap.cause.as_str() {
+            _ if !sighting.names_a_call() => false,
+            gaps::DENIALS_FULL => false,
+            gaps::OPEN_UNKNOWN if sighting.is_start => false,
+            _ => sighting.overlaps(gap.from_wall_ms, gap.until_wall_ms),
+        };
+        self.flows.gaps.iter().filter(hides).cloned().collect()
     }
 
+    /// Lists the holders that the records do not rule out, and the gaps that are to blame.
     /// `node`: the holding of the sighting's address. `selector`: the sighting's place in the query, if it names a call.
     pub fn suspects<'a>(
         &'a self,
         sighting: &Sighting,
         node: &'a Holding,
         selector: Option<usize>,
-    ) -> Vec<Suspect<'a>> {
-        let is_match = |record: &&Record| {
-            Some(record.selector) == selector && record.stage != FlowStage::Denied
-        };
+    ) -> (Vec<Suspect<'a>>, Vec<FlowGap>) {
+        let is_match =
+            |record: &&Record| Some(record.selector) == selector && sighting.admits(record);
+        let records = Vec::from_iter(self.flows.records.iter().filter(is_match));
+        let mut gaps = self.gaps(sighting);
+        let is_complete = gaps.is_empty();
         let mut holdings: Vec<&Holding> = Vec::new();
-        for record in self.flows.records.iter().filter(is_match) {
-            let pods = self.holders.of(record.source).iter().filter(|one| {
-                one.kind == "pod"
-                    && distance_ms(one, record.first_wall_ms, record.last_wall_ms)
-                        <= CLOCKS_DIFFER_MS
-            });
-            let mut callers = Vec::from_iter(pods);
+        for record in &records {
+            let holders = self.holders.during(record.source, record);
+            let mut callers = Vec::from_iter(holders.filter(|one| one.kind == "pod"));
             // The node also answers for other containers that it masquerades, and for the clients of its node ports.
             if callers.is_empty() {
                 callers.push(node);
+                if record.seen_as.is_some()
+                    && self.holders.during(record.source, record).next().is_none()
+                {
+                    gaps.push(gaps::during(gaps::UNNAMED, &node.node, record));
+                }
             }
-            callers.retain(|one| !holdings.contains(one));
+            callers.retain(|one| {
+                !holdings.contains(one) && (!record.is_coarse || sighting.is_near(one))
+            });
             holdings.extend(callers);
         }
         let called = holdings.len();
-        // Without a matching call, the connection may be older than the line.
-        if called == 0 || self.gaps(sighting).next().is_some() {
+        let coarse = records
+            .iter()
+            .find(|record| record.is_coarse && record.open == 0 && called > 1);
+        gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
+        // A line that matches no record has a wrong time or peer, so it rules nobody out.
+        if called == 0 || !is_complete {
             let pods = self.holders.all().filter(|one| {
                 one.kind == "pod"
                     && one.address.contains(':') == sighting.address.is_ipv6()
@@ -171,12 +193,13 @@ impl NodeView {
             let others = Vec::from_iter(pods.chain([node]).filter(|one| !holdings.contains(one)));
             holdings.extend(others);
         }
-        let suspects = holdings.into_iter().enumerate();
-        suspects
-            .map(|(place, holding)| Suspect {
-                holding,
-                has_called: place < called,
-            })
-            .collect()
+        let suspect = |(place, holding)| Suspect {
+            holding,
+            has_called: place < called,
+        };
+        (
+            holdings.into_iter().enumerate().map(suspect).collect(),
+            gaps,
+        )
     }
 }

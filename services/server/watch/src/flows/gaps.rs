@@ -1,5 +1,6 @@
 //! Says in sentences what an answer about flows lacks. Pure.
 
+use super::Record;
 use berth_proto::v1::{FlowGap, FlowQuery};
 use berthd_leader::wall_clock::date;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +11,10 @@ pub const CUT: &str = "cut";
 pub(super) const CLOCK: &str = "clock";
 pub(super) const DENIALS_FULL: &str = "denials_full";
 pub const NOT_RECORDED: &str = "not_recorded";
+pub const OPEN_UNKNOWN: &str = "open_unknown";
+pub(super) const TIMEOUT: &str = "timeout";
+pub(super) const COARSE: &str = "coarse";
+pub(super) const UNNAMED: &str = "unnamed";
 const FULL: &str = "full";
 
 /// More gaps of one cause become one, and a sentence names no more nodes.
@@ -28,11 +33,22 @@ pub(super) fn whole(cause: &str, query: &FlowQuery) -> FlowGap {
     }
 }
 
+/// A gap over the time of one of a node's records.
+pub(super) fn during(cause: &str, node: &str, record: &Record) -> FlowGap {
+    FlowGap {
+        nodes: vec![node.to_owned()],
+        cause: cause.into(),
+        from_wall_ms: record.first_wall_ms,
+        until_wall_ms: record.last_wall_ms,
+        ..FlowGap::default()
+    }
+}
+
 /// A later release's cause still counts as a gap.
 pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
     gaps.truncate(OF_NODE_MAX);
     for gap in &mut gaps {
-        if ![FULL, DENIALS_FULL, CUT].contains(&gap.cause.as_str()) {
+        if ![FULL, DENIALS_FULL, CUT, CLOCK, TIMEOUT, OPEN_UNKNOWN].contains(&gap.cause.as_str()) {
             gap.cause = NOT_RECORDED.into();
         }
     }
@@ -87,7 +103,19 @@ fn with_message(gap: FlowGap, between: &str) -> FlowGap {
             "{nodes} left the cluster with the flows on the disk; the other end of each call may still have it"
         ),
         CLOCK => format!(
-            "the clock of {nodes} differs from the leader's by more than 2 s, so its flows may have wrong times and names; synchronise the clocks"
+            "the clock of {nodes} differed from the leader's by more than 2 s {period}, so its flows may have wrong times and names; synchronise the clocks"
+        ),
+        TIMEOUT => format!(
+            "the query of {nodes} timed out, so flows {period} are missing; ask for a shorter period, or see `berthctl check` for an agent that hangs"
+        ),
+        OPEN_UNKNOWN => format!(
+            "{nodes} did not record all open connections {period}; upgrade an older agent, or look there for a pod that scans"
+        ),
+        COARSE => format!(
+            "the records of {nodes} {period} are too coarse to tell some pods apart; raise the Helm value flows.sizeMiB to keep exact ones for longer"
+        ),
+        UNNAMED => format!(
+            "{nodes} masqueraded a caller {period} that is none of its known pods; see `berthctl flows --node` for its address"
         ),
         FULL => format!(
             "{nodes} missed {missed} calls {period}, because the kernel's set was full; look there for a pod that scans"

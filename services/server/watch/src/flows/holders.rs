@@ -43,11 +43,30 @@ impl Holders {
         self.0.values().flatten()
     }
 
-    /// The nearest holder, since a node's clock may differ a little from the history's.
-    pub(super) fn at(&self, address: IpAddr, wall_ms: u64) -> Option<&Holding> {
-        let distance = |holding: &&Holding| distance_ms(holding, wall_ms, wall_ms);
-        let nearest = self.of(address).iter().min_by_key(distance);
-        nearest.filter(|holding| distance(holding) <= CLOCKS_DIFFER_MS)
+    /// The address' holders during a record, and a little around it, since a node's clock may differ from the history's.
+    pub fn during(
+        &self,
+        address: IpAddr,
+        record: &Record,
+    ) -> impl Iterator<Item = &Holding> + use<'_> {
+        let Record {
+            first_wall_ms,
+            last_wall_ms,
+            ..
+        } = *record;
+        let all = self.of(address).iter();
+        all.filter(move |one| distance_ms(one, first_wall_ms, last_wall_ms) <= CLOCKS_DIFFER_MS)
+    }
+
+    /// Whether a coarse record mixes the calls of several holders of the address.
+    pub(super) fn are_mixed(&self, address: IpAddr, record: &Record) -> bool {
+        let mut names = self
+            .during(address, record)
+            .map(|one| [&one.namespace, &one.pod, &one.node]);
+        record.is_coarse
+            && names
+                .next()
+                .is_some_and(|first| names.any(|other| other != first))
     }
 
     /// The moments at which these sums must be split, because one of their ends got another holder. Empty = each has one name.

@@ -1,112 +1,262 @@
 //! Names the nodes' records, and counts each call once although the nodes of both its ends have recorded it. Pure.
 
-use super::holders::Holders;
-use super::{NodeFlows, Record};
-use berth_proto::v1::{Flow, FlowEnd, FlowStage, Holding, ListFlowsRequest};
+use super::holders::{Holders, distance_ms};
+use super::verdicts::{Counts, Stages, Tally};
+use super::{NodeFlows, Record, gaps};
+use berth_domain::address::AddressRange;
+use berth_proto::v1::{Flow, FlowEnd, FlowGap, Holding, ListFlowsRequest};
 use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::net::IpAddr;
+use std::collections::{HashMap, HashSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+/// Every node has these addresses on its pods' links, and the kubelet's probes may come from them.
+const GATEWAYS: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)),
+    IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1)),
+];
+
+/// The ends that a question is about.
+pub enum Wanted {
+    All,
+    Addresses(Vec<AddressRange>),
+    Pods(Holders),
+}
 
 /// One caller and one port of one destination.
-#[derive(PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair<'a> {
-    ends: [(IpAddr, Option<&'a Holding>); 2],
-    seen_as: Option<IpAddr>,
+    source: End<'a>,
+    destination: End<'a>,
+    seen_as: Option<End<'a>>,
     protocol: &'a str,
     port: u32,
 }
 
-/// What all nodes have recorded of one pair.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct End<'a> {
+    address: IpAddr,
+    holder: Holder<'a>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Holder<'a> {
+    Outside,
+    Known(&'a Holding),
+    /// This node, as its pods' gateway.
+    Gateway(&'a str),
+    /// Several pods, which a coarse record does not tell apart.
+    Mixed,
+}
+
 #[derive(Default)]
-struct Counts<'a> {
-    /// The calls that have passed the destination's rules.
-    delivered: Tally,
-    /// The calls on their way, by the node that saw them.
-    sent: HashMap<&'a str, Tally>,
-    denied: Tally,
-    audited: Tally,
-    /// The destination's node has denied some, which their own node had sent.
-    is_denied_on_arrival: bool,
+struct Summary<'a> {
+    pairs: HashMap<Pair<'a>, Counts<'a>>,
+    /// The gaps of each node that was asked.
+    gaps: HashMap<&'a str, &'a [FlowGap]>,
 }
 
-#[derive(Clone, Copy, Default)]
-struct Tally {
-    calls: u64,
-    first_wall_ms: u64,
-    last_wall_ms: u64,
-}
-
-/// The latest first. `wanted`: one end of each flow is among these; none = any.
+/// Lists the flows, the latest first, and the times whose records are too coarse for names.
 pub fn flows(
     answers: &[NodeFlows],
     holders: &Holders,
-    wanted: Option<&Holders>,
+    wanted: &Wanted,
     request: &ListFlowsRequest,
-) -> Vec<Flow> {
-    let mut pairs: HashMap<Pair<'_>, Counts<'_>> = HashMap::new();
+) -> (Vec<Flow>, Vec<FlowGap>) {
+    let mut summary = Summary::default();
+    let mut coarse = HashSet::new();
     for answer in answers {
+        summary.gaps.insert(&answer.node, &answer.gaps);
         for record in &answer.records {
-            let ends = [record.source, record.destination]
-                .map(|address| (address, holders.at(address, record.last_wall_ms)));
-            if wanted.is_some_and(|wanted| {
-                !ends
-                    .iter()
-                    .any(|(address, holding)| is_among(wanted.of(*address), *holding))
-            }) {
-                continue;
+            let pair = summary.add(record, &answer.node, holders);
+            if pair.ends().iter().any(|end| end.holder == Holder::Mixed) && wanted.has(&pair) {
+                coarse.insert(gaps::during(gaps::COARSE, &answer.node, record));
             }
-            let is_at_destination = ends[1].1.is_some_and(|holding| holding.node == answer.node);
-            let pair = Pair {
-                ends,
-                seen_as: record.seen_as,
-                protocol: &record.protocol,
-                port: record.port,
-            };
-            pairs
-                .entry(pair)
-                .or_default()
-                .add(record, &answer.node, is_at_destination);
         }
     }
+    summary.join_across_nat();
     let mut sums: HashMap<Flow, Tally> = HashMap::new();
-    for (pair, counts) in pairs {
-        for (verdict, tally) in [
-            ("allowed", counts.allowed()),
-            ("denied", counts.denied),
-            ("audited", counts.audited),
-        ] {
-            if tally.calls > 0 && !(request.denied && verdict == "allowed") {
-                sums.entry(pair.flow(verdict, request.by_workload))
-                    .or_default()
-                    .add(tally);
+    for (pair, counts) in summary.pairs.iter().filter(|(pair, _)| wanted.has(pair)) {
+        for (verdict, tally) in summary.verdicts(pair, counts) {
+            let is_asked = !request.denied || ["denied", "audited"].contains(&verdict);
+            if is_asked && !tally.is_empty() && !summary.is_stale(pair, counts, tally) {
+                let sum = sums
+                    .entry(pair.flow(verdict, request.by_workload))
+                    .or_default();
+                let open = sum.open.saturating_add(tally.open);
+                sum.add(Tally { open, ..tally });
             }
         }
     }
+    let in_period = |wall_ms: u64| wall_ms.min(request.until_wall_ms).max(request.from_wall_ms);
     let mut flows = Vec::from_iter(sums.into_iter().map(|(flow, tally)| Flow {
         calls: tally.calls,
-        first_wall_ms: tally.first_wall_ms,
-        last_wall_ms: tally.last_wall_ms,
+        open: tally.open,
+        first_wall_ms: in_period(tally.first_wall_ms),
+        last_wall_ms: in_period(tally.last_wall_ms),
         ..flow
     }));
     flows.sort_by_key(|flow| (Reverse(flow.last_wall_ms), flow.port));
-    flows
+    (flows, coarse.into_iter().collect())
 }
 
-/// A holding may have ended between two listings, so only its beginning is compared.
-fn is_among(holdings: &[Holding], holding: Option<&Holding>) -> bool {
-    holding.is_some_and(|one| {
-        holdings
+impl Wanted {
+    fn has(&self, pair: &Pair<'_>) -> bool {
+        let mut ends = pair.ends().into_iter().chain(pair.seen_as);
+        ends.any(|End { address, holder }| match (self, holder) {
+            (Self::All, _) => true,
+            (Self::Addresses(ranges), _) => ranges.iter().any(|range| range.contains(address)),
+            // A holding may have ended between two listings, so only its beginning is compared.
+            (Self::Pods(pods), Holder::Known(one)) => pods
+                .of(address)
+                .iter()
+                .any(|pod| pod.from_wall_ms == one.from_wall_ms),
+            (Self::Pods(pods), _) => holder == Holder::Mixed && !pods.of(address).is_empty(),
+        })
+    }
+}
+
+impl<'a> Summary<'a> {
+    fn add(&mut self, record: &'a Record, node: &'a str, holders: &'a Holders) -> Pair<'a> {
+        let end = |address| {
+            let last_ms = record.last_wall_ms;
+            let nearest = holders
+                .during(address, record)
+                .min_by_key(|one| distance_ms(one, last_ms, last_ms));
+            let holder = match nearest {
+                Some(one) if one.kind == "pod" && holders.are_mixed(address, record) => {
+                    Holder::Mixed
+                }
+                Some(one) => Holder::Known(one),
+                None if GATEWAYS.contains(&address) => Holder::Gateway(node),
+                None => Holder::Outside,
+            };
+            End { address, holder }
+        };
+        let pair = Pair {
+            source: end(record.source),
+            destination: end(record.destination),
+            seen_as: record.seen_as.map(end),
+            protocol: &record.protocol,
+            port: record.port,
+        };
+        let counts = self.pairs.entry(pair).or_default();
+        if pair.destination.pod_node() == Some(node) {
+            counts.arrived.add(record);
+        } else {
+            counts.on_the_way.entry(node).or_default().add(record);
+        }
+        pair
+    }
+
+    /// A pod's node knows masqueraded callers only by another node's address. This gives its verdicts to the true callers.
+    fn join_across_nat(&mut self) {
+        let mut behind: HashMap<Pair<'a>, Vec<(Pair<'a>, Tally)>> = HashMap::new();
+        for (pair, counts) in &self.pairs {
+            if let Some(source) = pair.seen_as.filter(|_| !counts.sent().is_empty()) {
+                let visible = Pair {
+                    source,
+                    seen_as: None,
+                    ..*pair
+                };
+                behind
+                    .entry(visible)
+                    .or_default()
+                    .push((*pair, counts.sent()));
+            }
+        }
+        for (visible, mut callers) in behind {
+            let Some(counts) = self.pairs.get(&visible) else {
+                continue;
+            };
+            callers.extend((!counts.sent().is_empty()).then(|| (visible, counts.sent())));
+            if let Some(shares) = self.shares(&visible, counts.arrived, &callers) {
+                self.pairs.entry(visible).or_default().arrived = Stages::default();
+                for ((caller, _), share) in callers.into_iter().zip(shares) {
+                    self.pairs.entry(caller).or_default().arrived = share;
+                }
+            }
+        }
+    }
+
+    /// Divides the verdicts among the callers. None = that would be a guess.
+    fn shares(
+        &self,
+        visible: &Pair<'_>,
+        arrived: Stages,
+        callers: &[(Pair<'_>, Tally)],
+    ) -> Option<Vec<Stages>> {
+        let mut all = Tally::default();
+        callers.iter().for_each(|(_, sent)| all.add(*sent));
+        // The node that has counted fewer calls may have missed them, at any time of the period.
+        let poorer = if all.calls < arrived.calls() {
+            visible.source
+        } else {
+            visible.destination
+        };
+        let has_gap = matches!(poorer.holder, Holder::Known(one) if self.has_gap(&one.node, |gap| gap.cause != gaps::OPEN_UNKNOWN));
+        if has_gap && all.calls != arrived.calls() {
+            return None;
+        }
+        let shares: Option<_> = callers
             .iter()
-            .any(|other| other.from_wall_ms == one.from_wall_ms)
-    })
+            .map(|(_, sent)| arrived.share(*sent))
+            .collect();
+        shares.or_else(|| (callers.len() == 1).then(|| vec![arrived]))
+    }
+
+    fn verdicts(&self, pair: &Pair<'_>, counts: &Counts<'_>) -> [(&'static str, Tally); 4] {
+        let node = pair.destination.pod_node();
+        let hides_calls =
+            |gap: &FlowGap| gap.cause != gaps::OPEN_UNKNOWN && overlaps(gap, counts.sent());
+        let is_guarded = node.is_some() || pair.destination.holder == Holder::Mixed;
+        counts.verdicts(
+            is_guarded,
+            node.is_some_and(|node| self.has_gap(node, hides_calls)),
+        )
+    }
+
+    /// A node may track the connection of another node's dead pod for days. The next pod with that address must not inherit it.
+    fn is_stale(&self, pair: &Pair<'_>, counts: &Counts<'_>, tally: Tally) -> bool {
+        let has_record = |node: &str| {
+            counts.on_the_way.contains_key(node)
+                || pair.destination.pod_node() == Some(node) && !counts.arrived.is_empty()
+        };
+        let mut nodes = pair.ends().into_iter().filter_map(End::pod_node);
+        tally.calls == 0
+            && pair.seen_as.is_none()
+            && nodes
+                .any(|node| !has_record(node) && !self.has_gap(node, |gap| overlaps(gap, tally)))
+    }
+
+    /// A node that was not asked lacks everything.
+    fn has_gap(&self, node: &str, matters: impl Fn(&FlowGap) -> bool) -> bool {
+        self.gaps
+            .get(node)
+            .is_none_or(|gaps| gaps.iter().any(matters))
+    }
 }
 
-impl Pair<'_> {
+fn overlaps(gap: &FlowGap, tally: Tally) -> bool {
+    gap.from_wall_ms <= tally.last_wall_ms && tally.first_wall_ms <= gap.until_wall_ms
+}
+
+impl<'a> End<'a> {
+    fn pod_node(self) -> Option<&'a str> {
+        match self.holder {
+            Holder::Known(one) if one.kind == "pod" => Some(&one.node),
+            _ => None,
+        }
+    }
+}
+
+impl<'a> Pair<'a> {
+    fn ends(&self) -> [End<'a>; 2] {
+        [self.source, self.destination]
+    }
+
     /// The pair's flow, without its count and times.
     fn flow(&self, verdict: &str, by_workload: bool) -> Flow {
-        let [source, destination] = self
-            .ends
-            .map(|(address, holding)| Some(end(address, holding, by_workload)));
+        let [source, destination] = self.ends().map(|end| Some(named(end, by_workload)));
         let seen_as = self.seen_as.filter(|_| !by_workload);
         Flow {
             source,
@@ -115,20 +265,25 @@ impl Pair<'_> {
             port: self.port,
             verdict: verdict.to_owned(),
             seen_as: seen_as
-                .map(|address| address.to_string())
+                .map(|end| end.address.to_string())
                 .unwrap_or_default(),
             ..Flow::default()
         }
     }
 }
 
-fn end(address: IpAddr, holding: Option<&Holding>, by_workload: bool) -> FlowEnd {
-    let Some(holding) = holding else {
-        return FlowEnd {
-            address: address.to_string(),
-            kind: "outside".into(),
-            ..FlowEnd::default()
-        };
+fn named(end: End<'_>, by_workload: bool) -> FlowEnd {
+    let bare = |kind: &str, node: &str| FlowEnd {
+        address: end.address.to_string(),
+        kind: kind.into(),
+        node: node.into(),
+        ..FlowEnd::default()
+    };
+    let holding = match end.holder {
+        Holder::Known(holding) => holding,
+        Holder::Outside => return bare("outside", ""),
+        Holder::Gateway(node) => return bare("node", node),
+        Holder::Mixed => return bare("pod", ""),
     };
     let mut end = FlowEnd {
         address: holding.address.clone(),
@@ -148,43 +303,4 @@ fn end(address: IpAddr, holding: Option<&Holding>, by_workload: bool) -> FlowEnd
         end.node.clear();
     }
     end
-}
-
-impl<'a> Counts<'a> {
-    fn add(&mut self, record: &Record, node: &'a str, is_at_destination: bool) {
-        self.is_denied_on_arrival |= is_at_destination && record.stage == FlowStage::Denied;
-        let tally = match record.stage {
-            FlowStage::Passed if is_at_destination => &mut self.delivered,
-            FlowStage::Passed | FlowStage::Sent => self.sent.entry(node).or_default(),
-            FlowStage::Denied => &mut self.denied,
-            FlowStage::Audited => &mut self.audited,
-        };
-        tally.add(Tally {
-            calls: record.calls,
-            first_wall_ms: record.first_wall_ms,
-            last_wall_ms: record.last_wall_ms,
-        });
-    }
-
-    /// Each node sees a call once, so the largest count is the most complete one.
-    fn allowed(&self) -> Tally {
-        let sent = self.sent.values().filter(|_| !self.is_denied_on_arrival);
-        let most = sent.fold(self.delivered, |most, one| {
-            if one.calls > most.calls { *one } else { most }
-        });
-        Tally {
-            calls: most.calls.saturating_sub(self.audited.calls),
-            ..most
-        }
-    }
-}
-
-impl Tally {
-    fn add(&mut self, other: Self) {
-        if self.calls == 0 || other.first_wall_ms < self.first_wall_ms {
-            self.first_wall_ms = other.first_wall_ms;
-        }
-        self.last_wall_ms = self.last_wall_ms.max(other.last_wall_ms);
-        self.calls = self.calls.saturating_add(other.calls);
-    }
 }

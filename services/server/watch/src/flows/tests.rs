@@ -40,6 +40,8 @@ fn record(source: u8, destination: u8, stage: FlowStage, calls: u64, second: u64
         port: 80,
         stage,
         calls,
+        open: 0,
+        is_coarse: false,
         first_wall_ms: second * 1_000,
         last_wall_ms: second * 1_000,
         selector: 0,
@@ -52,30 +54,59 @@ fn holders() -> Holders {
         pod("job0", 1, "a", [130, 0]),
         pod("web1", 2, "a", [0, 0]),
         pod("db0", 3, "b", [0, 0]),
+        node(),
     ])
 }
 
-fn listed(on_a: Vec<Record>, on_b: Vec<Record>, by_workload: bool) -> Vec<String> {
-    let answers = [("a", on_a), ("b", on_b)].map(|(node, records)| NodeFlows {
+fn node() -> Holding {
+    Holding {
+        kind: "node".into(),
+        ..pod("node", NODE, "a", [0, 0])
+    }
+}
+
+fn open(source: u8, destination: u8, second: u64) -> Record {
+    Record {
+        open: 2,
+        ..record(source, destination, FlowStage::Passed, 0, second)
+    }
+}
+
+fn gap(cause: &str, until_second: u64) -> FlowGap {
+    FlowGap {
+        cause: cause.into(),
+        until_wall_ms: until_second * 1_000,
+        ..FlowGap::default()
+    }
+}
+
+fn answers(on_a: Vec<Record>, on_b: Vec<Record>) -> [NodeFlows; 2] {
+    [("a", on_a), ("b", on_b)].map(|(node, records)| NodeFlows {
         node: node.into(),
         records,
-        gaps: Vec::new(),
-    });
+        ..NodeFlows::default()
+    })
+}
+
+fn listed(on_a: Vec<Record>, on_b: Vec<Record>, by_workload: bool) -> Vec<String> {
+    lines(&answers(on_a, on_b), by_workload)
+}
+
+/// Each flow's caller, verdict and counts, and each new gap's cause.
+fn lines(answers: &[NodeFlows], by_workload: bool) -> Vec<String> {
     let request = ListFlowsRequest {
         by_workload,
         ..Default::default()
     };
-    let lines = summary::flows(&answers, &holders(), None, &request)
-        .into_iter()
-        .map(|flow| {
-            let source = flow.source.unwrap_or_default();
-            let name = if by_workload {
-                source.workload
-            } else {
-                source.pod
-            };
-            format!("{name} {} {}", flow.verdict, flow.calls)
-        });
+    let (flows, gaps) = summary::flows(answers, &holders(), &summary::Wanted::All, &request);
+    let lines = flows.into_iter().map(|flow| {
+        let source = flow.source.unwrap_or_default();
+        let mut names = [source.pod, source.workload, source.kind].into_iter();
+        let name = names.find(|name| !name.is_empty()).unwrap_or_default();
+        let open = "+".repeat(flow.open as usize);
+        format!("{name} {} {}{open}", flow.verdict, flow.calls)
+    });
+    let lines = lines.chain(gaps.into_iter().map(|gap| gap.cause));
     let mut lines = Vec::from_iter(lines);
     lines.sort();
     lines
@@ -88,7 +119,8 @@ fn a_call_counts_once_with_its_verdict() {
     let calls = |stage, calls| record(2, 3, stage, calls, 50);
     for (on_b, expected) in [
         (vec![calls(Passed, 5)], &["web1 allowed 5"][..]),
-        (vec![], &["web1 allowed 5"]),
+        (vec![], &["web1 unknown 5"]),
+        (vec![calls(Passed, 3)], &["web1 allowed 3"]),
         (vec![calls(Denied, 4)], &["web1 denied 4"]),
         (
             vec![calls(Passed, 2), calls(Denied, 3)],
@@ -101,6 +133,53 @@ fn a_call_counts_once_with_its_verdict() {
     ] {
         assert_eq!(listed(vec![calls(Passed, 5)], on_b, false), expected);
     }
+    let mut both = answers(vec![calls(Passed, 5)], vec![calls(Passed, 3)]);
+    both[1].gaps.push(gap(gaps::NOT_RECORDED, 60));
+    assert_eq!(lines(&both, false), ["web1 allowed 3", "web1 unknown 2"]);
+    assert_eq!(lines(&both[..1], false), ["web1 unknown 5"]);
+}
+
+/// Promise: a caller that one node has masqueraded gets the verdict of the pod's node, unless that would be a guess.
+#[test]
+fn verdicts_cross_nat() {
+    use FlowStage::{Denied, Passed};
+    let sent = |source, second| Record {
+        seen_as: Some(address(NODE)),
+        ..record(source, 3, Passed, 1, second)
+    };
+    let arrived = |stage, second| record(NODE, 3, stage, 1, second);
+    let joined = |second| {
+        let on_a = vec![sent(OUTSIDE, 50), sent(2, second)];
+        listed(
+            on_a,
+            vec![arrived(Denied, 50), arrived(Passed, second)],
+            false,
+        )
+        .join(", ")
+    };
+    assert_eq!(joined(20), "outside denied 1, web1 allowed 1");
+    assert_eq!(
+        joined(50),
+        "node allowed 1, node denied 1, outside unknown 1, web1 unknown 1"
+    );
+}
+
+/// Promise: open connections count once, and no pod inherits one that its own node does not have.
+#[test]
+fn open_connections_are_flows() {
+    let pool = || vec![open(1, 3, 150), open(1, 3, 160)];
+    assert_eq!(listed(pool(), pool(), false), ["job0 allowed 0++"]);
+    assert!(listed(Vec::new(), pool(), false).is_empty());
+}
+
+/// Promise: a probe from the pods' gateway is the node's.
+#[test]
+fn probes_come_from_the_node() {
+    let probe = Record {
+        source: [169, 254, 1, 1].into(),
+        ..record(0, 2, FlowStage::Passed, 1, 50)
+    };
+    assert_eq!(listed(vec![probe], Vec::new(), false), ["node allowed 1"]);
 }
 
 /// Promise: a reused address gets the name of each call's moment, and a sum across the hand-over is asked for again. Others are not
@@ -114,6 +193,14 @@ fn names_are_those_of_the_moment() {
         first_wall_ms: 50_000,
         ..call(1, 150)
     };
+    let coarse = Record {
+        is_coarse: true,
+        ..across.clone()
+    };
+    assert_eq!(
+        listed(vec![coarse], Vec::new(), false),
+        ["coarse", "pod allowed 1"]
+    );
     let changes = holders().changes(&[across]);
     assert_eq!(
         Vec::from_iter(changes.iter().map(|one| one.wall_ms)),
@@ -129,13 +216,8 @@ fn names_are_those_of_the_moment() {
     );
 }
 
-/// Promise: a pod is certain only if it alone made a matching call, and the records are whole. Otherwise all candidates remain.
-#[test]
-fn one_caller_is_named_only_without_doubt() {
-    let node = Holding {
-        kind: "node".into(),
-        ..pod("node", NODE, "a", [0, 0])
-    };
+/// The candidates for a line of second 50. Uncertain ones end in a question mark.
+fn candidates(records: Vec<Record>, gaps: Vec<FlowGap>, is_start: bool) -> String {
     let sighting = Sighting {
         address: address(NODE),
         from_wall_ms: 50_000,
@@ -143,44 +225,55 @@ fn one_caller_is_named_only_without_doubt() {
         margin_ms: 2_000,
         peers: vec![address(OUTSIDE)],
         ports: vec![80],
+        is_start,
     };
-    let names = |sources: &[u8], gap_second: u64| {
-        let announced = Holding {
-            vswitch: "announced".into(),
-            ..pod("vip", 9, "a", [0, 0])
-        };
-        let on_node = Vec::from_iter(holders().all().filter(|one| one.node == "a").cloned());
-        let view = NodeView {
-            holders: on_node
-                .into_iter()
-                .chain([announced, node.clone()])
-                .collect(),
-            unmasqueraded: HashSet::from(["announced".into()]),
-            flows: NodeFlows {
-                node: "a".into(),
-                records: sources
-                    .iter()
-                    .map(|source| record(*source, OUTSIDE, FlowStage::Passed, 1, 50))
-                    .collect(),
-                gaps: vec![FlowGap {
-                    until_wall_ms: gap_second * 1_000,
-                    ..FlowGap::default()
-                }],
-            },
-        };
-        let callers = sighting.callers(view.suspects(&sighting, &node, Some(0)), &[], 10);
-        let names = callers
-            .candidates
-            .into_iter()
-            .map(|one| one.holding.unwrap_or_default().pod + if one.certain { "" } else { "?" });
-        Vec::from_iter(names).join("|")
+    let announced = Holding {
+        vswitch: "announced".into(),
+        ..pod("vip", 9, "a", [0, 0])
     };
-    assert_eq!(names(&[2], 40), "web1");
-    assert_eq!(names(&[2, 1], 40), "web0?|web1?");
-    assert_eq!(names(&[2, NODE], 40), "node|web1?");
-    assert_eq!(names(&[NODE], 40), "node");
-    assert_eq!(names(&[], 40), "node|web0?|web1?");
-    assert_eq!(names(&[2], 49), "node|web1?|web0?");
+    let on_node = Vec::from_iter(holders().all().filter(|one| one.node == "a").cloned());
+    let view = NodeView {
+        holders: on_node.into_iter().chain([announced]).collect(),
+        unmasqueraded: HashSet::from(["announced".into()]),
+        flows: NodeFlows {
+            records,
+            gaps,
+            ..NodeFlows::default()
+        },
+    };
+    let node = node();
+    let callers = sighting.callers(view.suspects(&sighting, &node, Some(0)).0, &[], 10);
+    let names = callers
+        .candidates
+        .into_iter()
+        .map(|one| one.holding.unwrap_or_default().pod + if one.certain { "" } else { "?" });
+    Vec::from_iter(names).join("|")
+}
+
+/// Promise: a pod is certain only if it alone had a matching connection, and the records are whole. Otherwise all candidates remain.
+#[test]
+fn one_caller_is_named_only_without_doubt() {
+    let call = |source: &u8| record(*source, OUTSIDE, FlowStage::Passed, 1, 50);
+    let names =
+        |sources: &[u8], gap| candidates(sources.iter().map(call).collect(), vec![gap], false);
+    let earlier = || gap(gaps::NOT_RECORDED, 40);
+    assert_eq!(names(&[2], earlier()), "web1");
+    assert_eq!(names(&[2, 1], earlier()), "web0?|web1?");
+    assert_eq!(names(&[2, NODE], earlier()), "node|web1?");
+    assert_eq!(names(&[NODE], earlier()), "node");
+    assert_eq!(names(&[], earlier()), "node|web0?|web1?");
+    for cause in [
+        gaps::NOT_RECORDED,
+        gaps::CLOCK,
+        gaps::OPEN_UNKNOWN,
+        gaps::CUT,
+    ] {
+        assert_eq!(names(&[2], gap(cause, 49)), "node|web1?|web0?", "{cause}");
+    }
+    let beside_pool =
+        |is_start| candidates(vec![call(&2), open(1, OUTSIDE, 50)], Vec::new(), is_start);
+    assert_eq!(beside_pool(false), "web0?|web1?");
+    assert_eq!(beside_pool(true), "web1");
 }
 
 /// Promise: thousands of silent nodes make one sentence, and the gap lists all of them.

@@ -2,12 +2,13 @@
 //! vSwitch with thousands of reservations is too slow to decode for each query.
 
 use super::holder::{Handover, single};
-use super::{Addresses, End, Holder, Holding, Present};
+use super::{Addresses, End, Holder, Holding, Period, Present};
 use crate::failure::Failure;
+use crate::history::lookup::registration_wall_ms;
 use crate::history::{Reader, blocking, posting, unreadable};
 use berth_domain::address::{AddressRange, Subnet};
 use berth_domain::event::EventGroup;
-use berth_domain::id::{Revision, VSwitchId, VSwitchName};
+use berth_domain::id::{NodeId, NodeName, Revision, VSwitchId, VSwitchName};
 use berth_domain::row::{Change, Node, Reservation, VSwitch};
 use berth_store::history::{Scan, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +25,7 @@ pub struct Timeline {
     /// Oldest first.
     changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
     deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
+    removals: Vec<(NodeId, NodeName, Arc<End>)>,
     /// The spans of subnets before their vSwitches changed or were deleted.
     former_subnets: BTreeSet<(u128, u128)>,
 }
@@ -44,6 +46,31 @@ impl Reader {
             Ok(timeline
                 .map(|all| all.deleted_vswitches.clone())
                 .unwrap_or_default())
+        })
+        .await
+    }
+
+    /// The nodes of a period that have been removed since, each with the wall time of its removal.
+    pub async fn former_nodes(
+        &self,
+        period: Period,
+        at_least: Revision,
+    ) -> Result<BTreeMap<NodeName, u64>, Failure> {
+        self.whole_from(at_least).await?;
+        let reader = self.clone();
+        blocking(move || {
+            let removals = reader
+                .timeline(at_least, None)?
+                .map(|all| all.removals.clone());
+            let mut nodes = BTreeMap::new();
+            for (id, name, end) in removals.unwrap_or_default() {
+                if end.wall_ms >= period.from_wall_ms
+                    && registration_wall_ms(&reader.store, id)? <= Some(period.until_wall_ms)
+                {
+                    nodes.insert(name, end.wall_ms);
+                }
+            }
+            Ok(nodes)
         })
         .await
     }
@@ -82,6 +109,8 @@ impl Reader {
 impl Timeline {
     fn trim(&mut self, floor: u64) {
         if std::mem::replace(&mut self.floor, floor) != floor {
+            self.removals
+                .retain(|(_, _, event)| event.revision.0 >= floor);
             self.changes.retain(|_, changes| {
                 changes.retain(|(event, _)| event.revision.0 >= floor);
                 !changes.is_empty()
@@ -107,6 +136,8 @@ impl Timeline {
                 Change::Node { id, before, after } => {
                     if let (Some(row), None) = (before, after) {
                         reader.removed_nodes().insert(*id, row.name.clone());
+                        self.removals
+                            .push((*id, row.name.clone(), Arc::clone(&event)));
                     }
                     [before, after].map(|side| side.iter().flat_map(|row| of_node(row)).collect())
                 }

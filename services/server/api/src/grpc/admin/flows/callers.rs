@@ -25,6 +25,8 @@ const PEERS_MAX: usize = 8;
 const MARGIN_MS_MAX: u64 = 31 * 24 * 3_600_000;
 /// The margin of `whohas`, which is the default of `enrich`.
 const USUAL_MARGIN_MS: u64 = 2_000;
+/// A coarse record reaches this far beyond a sighting, and its pods must be known.
+const RECORD_REACH_MS: u64 = 3_600_000;
 const CONCURRENT_NODES: usize = 16;
 
 /// One node, and the place of each sighting's selector in the query to it.
@@ -99,14 +101,15 @@ pub(super) async fn list(
         let mut suspects = Vec::new();
         for holding in nodes_of(sighting) {
             let Asked { view, selectors } = &asked[&holding.node];
-            suspects.extend(view.suspects(sighting, holding, selectors.get(&place).copied()));
-            gaps.extend(view.gaps(sighting));
+            let (found, doubts) = view.suspects(sighting, holding, selectors.get(&place).copied());
+            suspects.extend(found);
+            gaps.extend(doubts);
         }
         callers.push(sighting.callers(suspects, &lost, limit));
     }
     Ok(v1::ListCallersResponse {
         callers,
-        gaps: gaps::explained(gaps.into_iter().cloned()),
+        gaps: gaps::explained(gaps),
     })
 }
 
@@ -136,6 +139,7 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
                 .map(|peer| decode::address("peers", peer))
                 .collect::<Decoded<_>>()?,
             ports: one.ports.clone(),
+            is_start: one.is_start,
         })
     };
     request.sightings.iter().map(sighting).collect()
@@ -153,8 +157,8 @@ async fn ask(
     let moments = || places.iter().flat_map(|place| sightings[*place].near());
     let from_wall_ms = moments().min().unwrap_or(0);
     let listing = v1::ListHoldingsRequest {
-        from_wall_ms,
-        until_wall_ms: moments().max().unwrap_or(0),
+        from_wall_ms: from_wall_ms.saturating_sub(RECORD_REACH_MS),
+        until_wall_ms: moments().max().unwrap_or(0) + RECORD_REACH_MS,
         node: node.to_owned(),
         with_nodes: true,
         stale,
@@ -176,6 +180,17 @@ async fn ask(
             ..Default::default()
         };
         view.flows = service.flow_agents.ask(node, &query).await;
+        if let [gap] = &mut view.flows.gaps[..]
+            && gap.cause == gaps::NO_ANSWER
+        {
+            let node = name("node", node, NodeName::said)?;
+            if service
+                .look(true, move |ledger| ledger.node_named(&node).is_none())
+                .await?
+            {
+                gap.cause = gaps::REMOVED.into();
+            }
+        }
     }
     let selectors = places.into_iter().zip(0..).collect();
     Ok(Asked { view, selectors })

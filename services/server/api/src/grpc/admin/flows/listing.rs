@@ -1,6 +1,6 @@
 //! Lists the flows of a period: it asks the nodes, and names the addresses in their answers from the history.
 
-use super::{AdminService, RECORDS_MAX, holders, holdings, of_addresses};
+use super::{AdminService, RECORDS_MAX, holders, holdings, of_addresses, other_network};
 use crate::grpc::decode::{self, Decoded, invalid, optional_name};
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
@@ -11,11 +11,14 @@ use berth_proto::v1;
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
+use berthd_replica::history::holdings::Period;
 use berthd_watch::flows::holders::Holders;
+use berthd_watch::flows::summary::Wanted;
 use berthd_watch::flows::{CLOCKS_DIFFER_MS, NodeFlows, gaps, summary};
 use futures::future::join_all;
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 const USUAL_PERIOD_MS: u64 = 3_600_000;
 /// All nodes together answer with no more sums, unless that leaves each too few.
@@ -28,40 +31,55 @@ const CHECKED_GAPS_MAX: usize = 50;
 /// The size of an answer's flows, with room below the 4 MiB that gRPC clients accept.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
 
+/// The nodes of a period.
+struct Nodes {
+    /// The nodes to ask, with their addresses.
+    present: BTreeMap<String, Vec<IpAddr>>,
+    /// A gap for each node that has left the cluster with its records.
+    removed: Vec<v1::FlowGap>,
+}
+
 pub(super) async fn list(
     service: &AdminService,
     caller: &Caller,
     request: v1::ListFlowsRequest,
 ) -> Result<v1::ListFlowsResponse, Failure> {
     let request = with_period(request)?;
-    let only = optional_name("node", request.node.trim(), NodeName::said)?;
-    let nodes = service
-        .look(false, move |ledger| nodes(ledger, only))
-        .await??;
+    let nodes = nodes(service, &request).await?;
     let wanted = wanted(service, caller, &request).await?;
     let mut answer = v1::ListFlowsResponse {
         from_wall_ms: request.from_wall_ms,
         until_wall_ms: request.until_wall_ms,
         ..Default::default()
     };
-    if wanted
-        .as_ref()
-        .is_some_and(|wanted| wanted.addresses().next().is_none())
-    {
+    if matches!(&wanted, Wanted::Pods(pods) if pods.addresses().next().is_none()) {
         return Ok(answer);
     }
-    let query = query(&request, wanted.as_ref(), nodes.len())?;
-    let (answers, holders) = ask(service, caller, &nodes, &query).await?;
+    let query = query(&request, &wanted, &nodes)?;
+    let names = BTreeSet::from_iter(nodes.present.into_keys());
+    let (mut answers, mut known) = ask(service, caller, &names, &query).await?;
+    if let Some((nodes, query)) = across_nat(&answers, &known, &query) {
+        for more in ask(service, caller, &(&nodes & &names), &query).await?.0 {
+            if let Some(first) = answers.iter_mut().find(|one| one.node == more.node) {
+                first.complete(more);
+            }
+        }
+        known = holders(service, caller, of_addresses(&ends(&answers), false))
+            .await?
+            .0;
+    }
     let gaps = Vec::from_iter(answers.iter().flat_map(|one| one.gaps.iter().cloned()));
     let mut gaps = with_pods(service, caller, gaps).await?;
-    if request.node.trim().is_empty() {
-        let pods = holders.all().chain(wanted.iter().flat_map(Holders::all));
-        // Another network's pods have no known sandbox, and their nodes may never have been Berth's.
-        let pods = pods.filter(|one| one.kind != "pod" || !one.container_id.is_empty());
-        gaps.extend(removed_nodes(pods, &nodes, &request));
-    }
+    gaps.extend(nodes.removed);
+    let recording = answers.iter().filter(|one| one.oldest_wall_ms > 0);
+    answer.retention = Vec::from_iter(recording.map(|one| v1::FlowRetention {
+        node: one.node.clone(),
+        oldest_wall_ms: one.oldest_wall_ms,
+    }));
     blocking(move || {
-        answer.flows = summary::flows(&answers, &holders, wanted.as_ref(), &request);
+        let (flows, coarse) = summary::flows(&answers, &known, &wanted, &request);
+        answer.flows = flows;
+        gaps.extend(coarse);
         gaps.extend(cut(&mut answer.flows));
         answer.gaps = gaps::explained(gaps);
         Ok(answer)
@@ -89,28 +107,66 @@ fn with_period(request: v1::ListFlowsRequest) -> Decoded<v1::ListFlowsRequest> {
     })
 }
 
-fn nodes(ledger: &Ledger, only: Option<NodeName>) -> Decoded<BTreeSet<String>> {
-    let Some(name) = only else {
-        return Ok(ledger.nodes().map(|node| node.name.to_string()).collect());
+async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result<Nodes, Failure> {
+    let only = optional_name("node", request.node.trim(), NodeName::said)?;
+    let named = only.clone();
+    let read = move |ledger: &Ledger| {
+        let rows = match &named {
+            Some(name) => Vec::from_iter(ledger.node_named(name)),
+            None => ledger.nodes().collect(),
+        };
+        let present = rows.into_iter().map(|row| {
+            let addresses = row.endpoint.iter().flat_map(|one| &one.addresses);
+            (row.name.to_string(), Vec::from_iter(addresses.copied()))
+        });
+        (BTreeMap::from_iter(present), ledger.revision())
     };
-    let node = ledger.node_named(&name).ok_or(Refusal::NotFound {
-        what: "node",
-        name: name.to_string(),
-    })?;
-    Ok([node.name.to_string()].into())
+    let (present, revision) = service.look(false, read).await?;
+    let period = Period {
+        from_wall_ms: request.from_wall_ms,
+        until_wall_ms: request.until_wall_ms,
+    };
+    let mut former = service
+        .backend
+        .reads
+        .history()
+        .former_nodes(period, revision)
+        .await?;
+    // A namesake reports by itself which times it lacks.
+    former.retain(|name, _| {
+        !present.contains_key(name.as_str())
+            && only
+                .as_ref()
+                .is_none_or(|only| only.small() == name.small())
+    });
+    if let Some(name) = only.filter(|_| present.is_empty() && former.is_empty()) {
+        let name = name.to_string();
+        return Err(Refusal::NotFound { what: "node", name }.into());
+    }
+    let removed = Vec::from_iter(former.into_iter().map(|(name, wall_ms)| v1::FlowGap {
+        nodes: vec![name.to_string()],
+        from_wall_ms: request.from_wall_ms,
+        until_wall_ms: request.until_wall_ms.min(wall_ms),
+        cause: gaps::REMOVED.into(),
+        ..Default::default()
+    }));
+    Ok(Nodes { present, removed })
 }
 
-/// The pods that the request names. None = it names none.
 async fn wanted(
     service: &AdminService,
     caller: &Caller,
     request: &v1::ListFlowsRequest,
-) -> Result<Option<Holders>, Failure> {
+) -> Result<Wanted, Failure> {
     if [&request.namespace, &request.pod, &request.workload]
         .iter()
         .all(|name| name.trim().is_empty())
     {
-        return Ok(None);
+        if request.address.trim().is_empty() {
+            return Ok(Wanted::All);
+        }
+        let ranges = decode::ranges("address", std::slice::from_ref(&request.address))?;
+        return Ok(Wanted::Addresses(ranges));
     }
     let listing = v1::ListHoldingsRequest {
         from_wall_ms: request.from_wall_ms.saturating_sub(CLOCKS_DIFFER_MS),
@@ -121,25 +177,22 @@ async fn wanted(
         workload: request.workload.clone(),
         ..Default::default()
     };
-    Ok(Some(holders(service, caller, [listing]).await?.0))
+    Ok(Wanted::Pods(holders(service, caller, [listing]).await?.0))
 }
 
-fn query(
-    request: &v1::ListFlowsRequest,
-    wanted: Option<&Holders>,
-    nodes: usize,
-) -> Decoded<v1::FlowQuery> {
+fn query(request: &v1::ListFlowsRequest, wanted: &Wanted, nodes: &Nodes) -> Decoded<v1::FlowQuery> {
+    let single = |first| AddressRange { first, last: first };
     let mut ends = match wanted {
-        Some(wanted) => merge(
-            wanted
-                .addresses()
-                .map(|first| AddressRange { first, last: first })
-                .collect(),
-        ),
-        None if request.address.trim().is_empty() => Vec::new(),
-        None => decode::ranges("address", std::slice::from_ref(&request.address))?,
+        Wanted::All => Vec::new(),
+        Wanted::Addresses(ranges) => ranges.clone(),
+        Wanted::Pods(pods) => pods.addresses().map(single).collect(),
     };
-    if wanted.is_some() && ends.len() > SPANS_MAX {
+    // A masqueraded caller is denied under a node's address.
+    if request.denied && !ends.is_empty() {
+        ends.extend(nodes.present.values().flatten().copied().map(single));
+    }
+    let mut ends = merge(ends);
+    if ends.len() > SPANS_MAX {
         ends.clear();
     }
     let span = |range: AddressRange| v1::AddressSpan {
@@ -152,12 +205,72 @@ fn query(
         until_wall_ms: request.until_wall_ms,
         ends: ends.into_iter().map(span).collect(),
         ports: Vec::from_iter((port != 0).then_some(port)),
+        denied: request.denied,
         ..Default::default()
     };
     Ok(v1::FlowQuery {
         selectors: vec![selector],
-        limit: (ALL_RECORDS_MAX / nodes.max(1)).clamp(RECORDS_MIN, RECORDS_MAX) as u32,
+        limit: (ALL_RECORDS_MAX / nodes.present.len().max(1)).clamp(RECORDS_MIN, RECORDS_MAX)
+            as u32,
         ..Default::default()
+    })
+}
+
+/// A filter may match only one side of a call that one node has masqueraded for another node's pod.
+/// Returns the nodes of such calls, and a query for both sides.
+fn across_nat(
+    answers: &[NodeFlows],
+    known: &Holders,
+    query: &v1::FlowQuery,
+) -> Option<(BTreeSet<String>, v1::FlowQuery)> {
+    let first = query
+        .selectors
+        .first()
+        .filter(|one| one.denied || !one.ends.is_empty())?;
+    let mut nodes = BTreeSet::new();
+    let mut sources = BTreeSet::new();
+    let mut destinations = BTreeSet::new();
+    for answer in answers {
+        for record in &answer.records {
+            let node_of = |address, kind: &str| {
+                Some(
+                    &known
+                        .during(address, record)
+                        .find(|one| one.kind == kind)?
+                        .node,
+                )
+            };
+            let relay = match record.seen_as {
+                Some(_) => Some(&answer.node),
+                None => node_of(record.source, "node").filter(|_| first.denied),
+            };
+            if let Some((relay, node)) = relay.zip(node_of(record.destination, "pod"))
+                && relay != node
+            {
+                nodes.extend([relay.clone(), node.clone()]);
+                sources.insert(record.seen_as.unwrap_or(record.source));
+                destinations.insert(record.destination);
+            }
+        }
+    }
+    let selectors = vec![v1::FlowSelector {
+        ends: Vec::new(),
+        denied: false,
+        seen_as: sources.into_iter().map(|one| octets(one).into()).collect(),
+        destinations: destinations
+            .into_iter()
+            .map(|one| octets(one).into())
+            .collect(),
+        ..first.clone()
+    }];
+    (!nodes.is_empty()).then(|| {
+        (
+            nodes,
+            v1::FlowQuery {
+                selectors,
+                ..query.clone()
+            },
+        )
     })
 }
 
@@ -201,7 +314,10 @@ async fn ask(
 fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
     let mut periods = BTreeMap::new();
     for record in answers.iter().flat_map(|answer| &answer.records) {
-        for address in [record.source, record.destination] {
+        for address in [record.source, record.destination]
+            .into_iter()
+            .chain(record.seen_as)
+        {
             let (first_ms, last_ms) = periods.entry(address).or_insert((u64::MAX, 0));
             *first_ms = record.first_wall_ms.min(*first_ms);
             *last_ms = record.last_wall_ms.max(*last_ms);
@@ -227,7 +343,9 @@ async fn with_pods(
 ) -> Result<Vec<v1::FlowGap>, Failure> {
     let mut kept = Vec::new();
     for (place, gap) in gaps.into_iter().enumerate() {
-        if gap.cause == gaps::NOT_RECORDED && place < CHECKED_GAPS_MAX {
+        if [gaps::NOT_RECORDED, gaps::OPEN_UNKNOWN].contains(&gap.cause.as_str())
+            && place < CHECKED_GAPS_MAX
+        {
             let listing = v1::ListHoldingsRequest {
                 from_wall_ms: gap.from_wall_ms,
                 until_wall_ms: gap.until_wall_ms,
@@ -235,35 +353,19 @@ async fn with_pods(
                 page_size: 1,
                 ..Default::default()
             };
-            let page = holdings::list(service, caller, listing).await?;
+            let page = holdings::list(service, caller, listing.clone()).await?;
             let is_whole = page.gaps.iter().all(|lost| lost.cause == "creation");
-            if is_whole && page.holdings.is_empty() && page.next_page_token.is_empty() {
+            if is_whole
+                && page.holdings.is_empty()
+                && page.next_page_token.is_empty()
+                && other_network::list(service, &listing).await?.is_empty()
+            {
                 continue;
             }
         }
         kept.push(gap);
     }
     Ok(kept)
-}
-
-/// The records of a node that has left the cluster have gone with it.
-fn removed_nodes<'a>(
-    holdings: impl Iterator<Item = &'a v1::Holding>,
-    present: &BTreeSet<String>,
-    request: &v1::ListFlowsRequest,
-) -> Option<v1::FlowGap> {
-    let removed = BTreeSet::from_iter(
-        holdings
-            .map(|one| &one.node)
-            .filter(|node| !present.contains(*node)),
-    );
-    (!removed.is_empty()).then(|| v1::FlowGap {
-        nodes: removed.into_iter().cloned().collect(),
-        from_wall_ms: request.from_wall_ms,
-        until_wall_ms: request.until_wall_ms,
-        cause: gaps::REMOVED.into(),
-        ..Default::default()
-    })
 }
 
 /// Keeps the latest flows that fit one answer.
