@@ -115,7 +115,7 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
             crate::kubernetes::drift_warning::warn(matches, &connection);
             let session = Session::open(&connection, output)?.with(listing.clone());
             let document = noun.run(&session).await?;
-            if listing.watch {
+            if listing.watch && !document.is_printed() {
                 return watch(matches, &session, document).await;
             }
             document

@@ -61,6 +61,10 @@ pub trait Document: Json {
     fn table_columns(&self) -> Option<usize> {
         None
     }
+    /// The columns and fields that a format prints, if they are fixed. Filters still know all of them.
+    fn fixed_columns(&self, _: Format) -> Option<Vec<&'static str>> {
+        None
+    }
     /// Why it may be empty, a sentence each. They go to stderr.
     fn hints(&self) -> &[String] {
         &[]

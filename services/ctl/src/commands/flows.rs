@@ -1,5 +1,7 @@
 //! `berthctl flows`
 
+mod watch;
+
 use berth_proto::v1;
 use clap::{Args, ValueEnum};
 
@@ -9,6 +11,7 @@ use crate::commands::holdings::place_subject;
 use crate::commands::options::period::Period;
 use crate::error::Error;
 use crate::output::Document;
+use crate::output::pieces::Printed;
 use crate::output::view::flow;
 use crate::session::Session;
 use crate::time::{self, Moment};
@@ -20,7 +23,8 @@ Examples:
   berthctl flows 203.0.113.9 --since 'yesterday 09:00' --until 'yesterday 17:00'
   berthctl flows --denied --watch
 
-A line sums up the attempts of one caller to connect to one port. One of its two ends must match all names and addresses that you give.
+A line sums up one caller's attempts to connect to one port, and its open connections. --watch prints only what is new.
+One of a line's ends must match all names and addresses that you give; a node's address also finds the calls made under it.
 Pods have the names of that moment, and a call of a Service shows its backend. What the answer lacks goes to stderr.";
 
 /// List who called whom, on which port, how often, and with which verdict
@@ -57,9 +61,12 @@ pub struct Flows {
     /// The start of the period [default: an hour before its end]
     #[arg(long, value_name = "TIME", value_parser = time::parse_past)]
     since: Option<Moment>,
-    /// The end of the period [default: now]
+    /// The end of the period, which is not included [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     until: Option<Moment>,
+    /// List the time of each node's oldest record instead
+    #[arg(long, conflicts_with_all = ["subject", "ip", "namespace", "pod", "workload", "port", "denied", "by", "since", "until"])]
+    retention: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -72,6 +79,7 @@ enum Grouping {
 
 impl Flows {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
+        let is_retention = self.retention;
         let request = self.into_request()?;
         let answer = match session
             .patient_client()
@@ -87,20 +95,19 @@ impl Flows {
             }
             answer => answer?,
         };
-        // A period that ends now moves all the time, which --watch would take for a change.
-        let shown = |wall_ms| (!session.listing().watch).then(|| Moment(wall_ms).rfc3339());
-        let mut flows = flow::Flows {
-            items: answer.flows,
-            since: shown(answer.from_wall_ms),
-            until: shown(answer.until_wall_ms),
-            gaps: answer.gaps,
-            hints: Vec::new(),
-        };
+        if is_retention {
+            return Ok(Box::new(flow::Retention {
+                items: answer.retention,
+                gaps: answer.gaps,
+            }));
+        }
+        let until_wall_ms = answer.until_wall_ms;
+        let mut flows = flow::Flows::from(answer);
         if flows.items.is_empty() {
             let names = v1::ListHintsRequest {
-                namespace: request.namespace,
-                pod: request.pod,
-                workload: request.workload,
+                namespace: request.namespace.clone(),
+                pod: request.pod.clone(),
+                workload: request.workload.clone(),
                 ..Default::default()
             };
             if names != v1::ListHintsRequest::default() {
@@ -111,6 +118,10 @@ impl Flows {
                     .hints
                     .push("only one hour was searched; go further back with --since".into());
             }
+        }
+        if session.listing().watch {
+            watch::follow(session, request, flows, until_wall_ms).await?;
+            return Ok(Box::new(Printed::default()));
         }
         Ok(Box::new(flows))
     }
@@ -126,14 +137,18 @@ impl Flows {
         place_subject(self.subject, &mut self.pod, &mut self.ip)?;
         Ok(v1::ListFlowsRequest {
             from_wall_ms: period.since_wall_ms(),
-            until_wall_ms: period.until_wall_ms(),
+            // The API includes the end, which here belongs to the next period.
+            until_wall_ms: self.until.map_or(0, |until| {
+                until.0.saturating_sub(1).max(period.since_wall_ms())
+            }),
             address: self.ip.map(pages::plain_address).unwrap_or_default(),
             namespace: self.namespace.unwrap_or_default(),
             pod: self.pod.unwrap_or_default(),
             workload: self.workload.unwrap_or_default(),
             node: self.node.unwrap_or_default(),
             port: self.port.unwrap_or(0).into(),
-            denied: self.denied,
+            // Denials are the shortest answer that has the retention.
+            denied: self.denied || self.retention,
             by_workload: self.by == Grouping::Workload,
         })
     }

@@ -193,6 +193,9 @@ impl Listing {
         if let Some(columns) = document.table_columns() {
             sheet.columns = columns;
         }
+        if let Some(names) = document.fixed_columns(format) {
+            sheet.select(&names);
+        }
         if let Some(limit) = self
             .limit
             .filter(|limit| sheet.items().count() > *limit as usize)

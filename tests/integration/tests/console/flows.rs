@@ -90,7 +90,8 @@ pub fn world_with_flows() -> (World, FactsSession) {
                 id: query.id,
                 now_wall_ms: now_ms(),
                 records: records.clone(),
-                gaps: Vec::new(),
+                knows_open: true,
+                ..FlowAnswer::default()
             };
             client.answer_flow_query(answer).await.expect("taken");
         }
@@ -126,6 +127,8 @@ fn flows_are_a_list() {
         csv.contains("\nbatch/report-0,shop/db-0,TCP,5432,denied,7,"),
         "{csv}"
     );
+    let empty = world.ctl("flows --namespace other -o csv");
+    assert_eq!(empty.lines().next(), csv.lines().next());
     let gaps = &world.json("flows")["gaps"];
     assert_eq!(
         gaps[0]["nodes"],

@@ -123,6 +123,18 @@ impl Sheet {
         Ok(())
     }
 
+    /// Keeps these columns, in this order.
+    pub fn select(&mut self, names: &[&str]) {
+        let place = |name: &&str| self.names.iter().position(|one| is_same(one, name));
+        let places = Vec::from_iter(names.iter().map(place));
+        for (_, cells) in &mut self.lines {
+            let cell = |place: &Option<usize>| place.map_or(String::new(), |at| cells[at].clone());
+            *cells = places.iter().map(cell).collect();
+        }
+        self.names = names.iter().map(ToString::to_string).collect();
+        self.columns = names.len();
+    }
+
     pub fn truncate(&mut self, items: usize) {
         let kept: BTreeSet<usize> = self.firsts().take(items).map(|(item, _)| *item).collect();
         self.lines.retain(|(item, _)| kept.contains(item));

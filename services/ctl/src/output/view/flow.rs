@@ -6,7 +6,8 @@ use serde::Serialize;
 use super::holding::{self, with_local_times};
 use super::moment;
 use crate::output::listing::Rows;
-use crate::output::{Document, table};
+use crate::output::{Document, Format, table};
+use crate::time::Moment;
 
 const HEADER: &[&str] = &[
     "FROM",
@@ -25,19 +26,37 @@ const HEADER: &[&str] = &[
     "FROM_NODE",
     "TO_NODE",
 ];
-const TABLE_COLUMNS: usize = 7;
+/// The JSON's fields that [`HEADER`] lacks. Scripts read CSV by position, so new ones go to the end.
+const FIELDS: &str = "destination.cluster destination.kind destination.namespace destination.pod \
+    source.cluster source.kind source.namespace source.pod open";
+const TABLE: &[&str] = &[
+    "FROM", "TO", "PROTOCOL", "PORT", "VERDICT", "CALLS", "OPEN", "LAST",
+];
+const RETENTION: &[&str] = &["NODE", "OLDEST"];
 
 /// The flows of a period.
 #[derive(Debug, Serialize)]
 pub struct Flows {
     /// The latest first.
     pub items: Vec<v1::Flow>,
-    /// The period as it was understood; null with --watch.
-    pub since: Option<String>,
-    pub until: Option<String>,
+    /// The period as it was understood. Its end is not included.
+    pub since: String,
+    pub until: String,
     pub gaps: Vec<v1::FlowGap>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hints: Vec<String>,
+}
+
+impl From<v1::ListFlowsResponse> for Flows {
+    fn from(answer: v1::ListFlowsResponse) -> Self {
+        Self {
+            items: answer.flows,
+            since: Moment(answer.from_wall_ms).rfc3339(),
+            until: Moment(answer.until_wall_ms + 1).rfc3339(),
+            gaps: answer.gaps,
+            hints: Vec::new(),
+        }
+    }
 }
 
 impl Document for Flows {
@@ -45,11 +64,13 @@ impl Document for Flows {
         if self.items.is_empty() {
             return "no matching flows".into();
         }
-        let lines = self
-            .items
-            .iter()
-            .map(|flow| cells(flow)[..TABLE_COLUMNS].to_vec());
-        table::columns(&HEADER[..TABLE_COLUMNS], lines)
+        let line = |flow: &v1::Flow| {
+            let mut cells = cells(flow);
+            cells.truncate(TABLE.len() - 2);
+            cells.extend([flow.open.to_string(), moment(flow.last_wall_ms)]);
+            cells
+        };
+        table::columns(TABLE, self.items.iter().map(line))
     }
 
     fn listed(&self) -> Option<Rows> {
@@ -60,8 +81,11 @@ impl Document for Flows {
         })
     }
 
-    fn table_columns(&self) -> Option<usize> {
-        Some(TABLE_COLUMNS)
+    fn fixed_columns(&self, format: Format) -> Option<Vec<&'static str>> {
+        Some(match format {
+            Format::Table => TABLE.to_vec(),
+            _ => HEADER.iter().copied().chain(FIELDS.split(' ')).collect(),
+        })
     }
 
     fn left_out(&self) -> Vec<String> {
@@ -70,6 +94,33 @@ impl Document for Flows {
 
     fn hints(&self) -> &[String] {
         &self.hints
+    }
+}
+
+/// The time of each node's oldest record.
+#[derive(Debug, Serialize)]
+pub struct Retention {
+    pub items: Vec<v1::FlowRetention>,
+    pub gaps: Vec<v1::FlowGap>,
+}
+
+impl Document for Retention {
+    fn text(&self) -> String {
+        table::columns(RETENTION, self.listed().unwrap_or_default().items.concat())
+    }
+
+    fn listed(&self) -> Option<Rows> {
+        let lines =
+            |one: &v1::FlowRetention| vec![vec![one.node.clone(), moment(one.oldest_wall_ms)]];
+        Some(Rows {
+            key: "items",
+            header: RETENTION,
+            items: self.items.iter().map(lines).collect(),
+        })
+    }
+
+    fn left_out(&self) -> Vec<String> {
+        sentences(&self.gaps)
     }
 }
 
