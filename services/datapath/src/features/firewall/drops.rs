@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
+use tracing::warn;
 
 use super::Scope;
 use super::suspects::Suspect;
@@ -37,6 +38,8 @@ pub struct Recorder {
     table: ManagedTable,
     suspects: Vec<Suspect>,
     dropped: BTreeMap<Call, Drops>,
+    /// The directions that had too many calls to judge. Each is logged once for a firewall.
+    overflowed: BTreeSet<Direction>,
 }
 
 /// Each has its own sets, so that many calls of one kind hide no other.
@@ -121,6 +124,7 @@ impl Recorder {
         // After a change of the firewall, earlier drops say nothing.
         if self.table.written() != Some(&table) || self.suspects != suspects {
             self.dropped.clear();
+            self.overflowed.clear();
             self.table.forget();
             self.suspects = suspects.to_vec();
         }
@@ -143,7 +147,15 @@ impl Recorder {
         admitted.extend(self.calls(ADMITTED, direction, priority)?);
         self.dropped.retain(|call, _| !admitted.contains_key(call));
         dropped.retain(|call, _| !admitted.contains_key(call));
-        if dropped.is_empty() || admitted.len() >= CALLS_MAX {
+        let is_full = admitted.len() >= CALLS_MAX;
+        if is_full && self.overflowed.insert(direction) {
+            warn!(
+                ?direction,
+                "cannot tell whether the node's firewall drops pods' calls while it admits {CALLS_MAX} or more different \
+                ones; if calls fail, read the firewall's own log or counters"
+            );
+        }
+        if dropped.is_empty() || is_full {
             return Ok(());
         }
         if direction == Direction::ToNode {
