@@ -7,8 +7,8 @@
 
 // On packets of a fast flow that the node's stack must neither track nor judge.
 #define FAST_MARK 0x10
-// From nftables, on a SYN: conntrack takes it for part of an earlier connection. Another program's mark may
-// have these two bits among others, and kube-proxy's and Berth's own may join them.
+// This mark from nftables says that a SYN has met an earlier connection's entry, or a bridge's NAT. Another
+// program's mark may have these two bits among others, and kube-proxy's and Berth's own may join them.
 #define REUSED_MARK 0x6
 #define REUSED_MARK_MASK 0xf7f
 // Values of `tc_index` above all fingerprints: a fast datagram on its way to another host, any other packet

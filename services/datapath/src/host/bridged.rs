@@ -18,6 +18,10 @@ impl Bridges {
         Self(bridges.map(|link| (link.name.clone(), link.mac)).collect())
     }
 
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().map(String::as_str)
+    }
+
     /// Rules that end a chain for bridged frames, at the hooks `prerouting` and `forward`.
     pub fn skip(&self) -> impl Iterator<Item = Rule> {
         self.0.iter().map(|(name, mac)| {

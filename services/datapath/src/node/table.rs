@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::features::fast_path::reused;
+use crate::host::bridged::Bridges;
 use crate::kernel::nftables::{Chain, Table};
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::peer_source::PeerSources;
@@ -45,7 +46,9 @@ impl Node {
         if self.has_fast_path() && !requests.is_empty() {
             wanted.chains.push(netfilter::fast_flows());
             let veths = netfilter::veth_names(requests.iter().copied());
-            wanted.chains.push(reused::chain(veths));
+            let uplinks = self.links.values().flat_map(|links| &links.uplink);
+            let bridges = Bridges::among(uplinks);
+            wanted.chains.push(reused::chain(veths, &bridges));
         }
         // A pod without a record may need any of the rules.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
