@@ -44,7 +44,7 @@ const CONNTRACK_TIMEOUTS: [&str; 5] = [
 ];
 
 pub struct Cluster {
-    has_v2: bool,
+    pub has_v2: bool,
     event: Event,
     objects: BTreeMap<String, Report>,
     marker_port: u16,

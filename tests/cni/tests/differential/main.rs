@@ -4,6 +4,7 @@
 //! their closing.
 
 mod barrier;
+mod closing;
 mod cluster;
 mod listed;
 mod lockstep;
@@ -41,7 +42,8 @@ const EXPECTED: [&str; 10] = [
 ];
 
 /// Promise: through endpoint changes, policies, restarts and the nodes' settings, socket calls have the same results on both data paths,
-/// except as the manual lists. Negative controls: wrong backends in eBPF are found, and so is a rule that the agent has not seen.
+/// and closed connections leave the same in conntrack, except as the manual lists.
+/// Negative controls: wrong backends in eBPF are found, and so is a rule that the agent has not seen.
 #[test]
 fn programs_see_the_same_on_both_paths() {
     let first = setting("BERTH_SEED");
@@ -54,6 +56,7 @@ fn programs_see_the_same_on_both_paths() {
 
     let began = Instant::now();
     let mut lockstep = Lockstep::start();
+    lockstep.clusters.iter().for_each(closing::check);
     an_ignored_rule_is_found(&mut lockstep);
     wrong_backends_are_found(&mut lockstep);
     for batch in seeds.chunk_by(|one, next| one / BATCH == next / BATCH) {

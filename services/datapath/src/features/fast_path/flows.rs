@@ -94,6 +94,11 @@ impl FlowValue {
         self.expires_seconds > now && self.progress & SEEN_BOTH_FINS != SEEN_BOTH_FINS
     }
 
+    /// The number of ends that have closed. A reset closes both.
+    pub fn closed_ends(&self) -> u32 {
+        (self.progress & SEEN_BOTH_FINS).count_ones()
+    }
+
     pub fn is_fast_and_open(&self, now: u32) -> bool {
         self.state == FAST && self.is_open(now)
     }

@@ -11,17 +11,22 @@ use super::layout::{
 use crate::Pace;
 use crate::kernel::bpf::Map;
 use crate::kernel::conntrack::{Conntrack, Phase, TCP};
+use crate::kernel::setting;
 use crate::model::error::{During, Error};
 
 /// An entry outlives a stopped agent by ten minutes or more, and one that the agent has lost sight of ends by itself.
 pub const TIMEOUT_SECONDS: u32 = 900;
 const REFRESH_EVERY_SECONDS: u32 = 300;
+/// Each round looks so many entries up, because an administrator may have deleted them.
+const SAMPLE_SIZE: usize = 128;
 
 /// Looks for connections that need an entry. It takes no lock of the node's.
 #[derive(Debug)]
 pub struct Tracker {
     folder: PathBuf,
     pace: Pace,
+    /// The samples take turns, so a single deleted entry is found too.
+    sample_start: usize,
 }
 
 /// The fast path's flows, and conntrack's entries for them.
@@ -39,10 +44,11 @@ impl Tracker {
         Self {
             folder: super::folder(bpf_dir),
             pace: Pace::default(),
+            sample_start: 0,
         }
     }
 
-    /// Call it every second. With very many connections it looks only once a minute, which is still before conntrack forgets their SYNs.
+    /// Call it every second. With very many connections it looks only once a minute.
     pub fn track(&mut self) -> Result<(), Error> {
         if !self.pace.is_due() {
             return Ok(());
@@ -55,10 +61,15 @@ impl Tracker {
             }
             let mut entries = Entries::open(&self.folder)?;
             let now = now_seconds();
+            self.sample_start = (self.sample_start + SAMPLE_SIZE) % keys.len();
+            let (earlier, later) = keys.split_at(self.sample_start);
+            let mut sample = later.iter().chain(earlier).take(SAMPLE_SIZE);
+            let renews_all = sample.any(|key| entries.is_lost(key, now));
             let mut outcome = Ok(());
             for key in &keys {
-                if entries.state(key).tracked_until_seconds + REFRESH_EVERY_SECONDS
-                    <= now + TIMEOUT_SECONDS
+                let is_due = entries.state(key).tracked_until_seconds + REFRESH_EVERY_SECONDS
+                    <= now + TIMEOUT_SECONDS;
+                if (renews_all || is_due)
                     && let Some(flow) = entries
                         .connections
                         .get(key)
@@ -87,7 +98,8 @@ impl Entries {
         self.connections.get(key).or_else(|| self.recent.get(key))
     }
 
-    /// Gives a fast flow an entry with this time-out, unless conntrack knows better. Then the flow is conntrack's.
+    /// Gives a fast flow an entry with this time-out, unless conntrack knows better. Then the flow is conntrack's, and so is a
+    /// half-closed one.
     pub fn track(
         &mut self,
         key: &FlowKey,
@@ -107,33 +119,63 @@ impl Entries {
         if request.protocol == TCP && (found.is_translated || found.phase == Phase::Closing) {
             return self.forget(key);
         }
-        // Any other entry has sequence numbers that are outdated by now.
-        if found.phase == Phase::Established && self.state(key).tracked_until_seconds > 0 {
+        let written = if flow.closed_ends() > 0 {
+            let seconds = close_wait_seconds().unwrap_or(timeout_seconds);
             self.conntrack
-                .set_timeout(request, timeout_seconds)
-                .during(STEP)?;
+                .insert(request, Phase::Closing, seconds, found.mark)
+        } else if found.phase == Phase::Established && self.state(key).tracked_until_seconds > 0 {
+            self.conntrack.set_timeout(request, timeout_seconds)
         } else {
+            // Any other entry has sequence numbers that are outdated by now.
             self.conntrack
-                .insert(request, timeout_seconds, found.mark)
-                .during(STEP)?;
-        }
+                .insert(request, Phase::Established, timeout_seconds, found.mark)
+        };
+        written.during(STEP)?;
+        self.confirm(key, flow, timeout_seconds)
+    }
+
+    /// Tells the programs of the entry that was written for `flow`. Until then they forward a FIN or a reset unseen by conntrack.
+    fn confirm(
+        &mut self,
+        key: &FlowKey,
+        flow: &FlowValue,
+        timeout_seconds: u32,
+    ) -> Result<(), Error> {
         let state = TcpState {
             tracked_until_seconds: now_seconds() + timeout_seconds,
             ..self.state(key)
         };
-        if let Some(states) = &mut self.states {
+        if self
+            .flow(key)
+            .is_some_and(|latest| latest.closed_ends() == flow.closed_ends())
+            && let Some(states) = &mut self.states
+        {
             states.insert(key, &state)?;
         }
-        // The connection or its pod may have ended meanwhile, unseen by conntrack.
-        let has_closed = self
-            .flow(key)
-            .is_some_and(|it| it.state == FAST && !it.is_open(now_seconds()));
+        let latest = self.flow(key).filter(|latest| latest.state == FAST);
+        let has_closed = latest.as_ref().is_some_and(|it| !it.is_open(now_seconds()));
         if has_closed || !self.has_current_pods(key, flow) {
-            self.conntrack
-                .remove(request)
-                .during("delete a conntrack entry")?;
+            let removed = self.conntrack.remove(key.request(flow));
+            return removed.during("delete a conntrack entry");
         }
-        Ok(())
+        match latest {
+            Some(latest) if latest.closed_ends() > flow.closed_ends() => {
+                self.track(key, &latest, timeout_seconds)
+            }
+            Some(latest) if latest.closed_ends() > 0 => self.forget(key),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the programs rely on an entry that conntrack no longer has.
+    fn is_lost(&mut self, key: &FlowKey, now: u32) -> bool {
+        let Some(flow) = self.connections.get(key) else {
+            return false;
+        };
+        flow.is_fast_and_open(now)
+            && self.state(key).tracked_until_seconds > now
+            && matches!(self.conntrack.find(key.request(&flow)), Ok(None))
+            && self.has_current_pods(key, &flow)
     }
 
     /// Takes a flow off the fast path.
@@ -159,4 +201,9 @@ impl Entries {
         let veth = |address| self.pods.get(&address).map_or(0, |pod| pod.link);
         key.addresses.map(veth) == flow.links
     }
+}
+
+fn close_wait_seconds() -> Option<u32> {
+    let text = setting("netfilter/nf_conntrack_tcp_timeout_close_wait").unwrap_or_default();
+    text.trim().parse().ok()
 }
