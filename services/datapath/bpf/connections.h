@@ -81,7 +81,7 @@ INLINE enum verdict leave_to_stack(struct __sk_buff *skb, const struct packet *p
 // Follows a segment of an answered connection. Returns the flags that count, or -1 if the connection ends and
 // conntrack knows it. Conntrack then sees the end itself, and so its entry ends as that of any connection.
 INLINE int follow_segment(struct __sk_buff *skb, const struct packet *packet, const struct flow_key *key,
-                          __u32 side, __u8 progress) {
+                          __u32 side, __u8 progress, __u8 offered_fin) {
     __u8 flags = packet->tcp_flags;
     // Before the handshake's end, a state can only be that of an earlier connection with these ends.
     struct tcp_state *state = progress & SEEN_HANDSHAKE ? bpf_map_lookup_elem(&tcp_states, key) : NULL;
@@ -91,6 +91,9 @@ INLINE int follow_segment(struct __sk_buff *skb, const struct packet *packet, co
         return flags;
     if (!follow_sequence(skb, packet, state, side))
         return flags & ~TCP_RST;
+    // The stack has dropped this FIN before, so somebody has deleted the entry.
+    if (flags & TCP_FIN && progress & offered_fin)
+        state->tracked_until_seconds = 0;
     return flags & (TCP_FIN | TCP_RST) && is_tracked(state) ? -1 : flags;
 }
 
@@ -125,10 +128,14 @@ INLINE int track_connection(struct __sk_buff *skb, const struct packet *packet, 
             return verdict;
     }
     int flags = packet->tcp_flags;
+    __u8 offered_fin = is_request ? OFFERED_CLIENT_FIN : OFFERED_SERVER_FIN;
     if (packet->protocol == IPPROTO_TCP && flow->progress && is_open(flow->progress))
-        flags = follow_segment(skb, packet, &key, side, flow->progress);
+        flags = follow_segment(skb, packet, &key, side, flow->progress, offered_fin);
     if (flags < 0) {
-        forget_flow(&key);
+        if (packet->tcp_flags & TCP_RST)
+            forget_flow(&key);
+        else if (!ends->is_wrapped)
+            flow->progress |= offered_fin;
         return ORDINARY_CONNECTION;
     }
     advance(&key, flow, flags, is_request, now);

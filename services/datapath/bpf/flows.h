@@ -24,6 +24,9 @@ enum progress {
     SEEN_HANDSHAKE = 2,
     SEEN_CLIENT_FIN = 4,
     SEEN_SERVER_FIN = 8,
+    // The stack was given this end's FIN. The flow ends when that leaves the node.
+    OFFERED_CLIENT_FIN = 16,
+    OFFERED_SERVER_FIN = 128,
     // Of a candidate.
     PASSED_REQUEST = 32,
     PASSED_REPLY = 64,

@@ -95,15 +95,20 @@ INLINE int to_pod(struct __sk_buff *skb, const struct packet *packet, const stru
     return bpf_redirect(link, 0);
 }
 
+// Sends a packet that `encapsulate` has wrapped.
+INLINE int to_node(struct __sk_buff *skb, __u32 uplink, const struct route *route) {
+    if (set_next_hop(skb, uplink, route->node.words[3]))
+        return bpf_redirect(uplink, 0);
+    return route->path == PATH_TUNNEL_ON_LINK ? to_neighbour(uplink, &route->node, false)
+                                              : bpf_redirect_neigh(uplink, NULL, 0, 0);
+}
+
 INLINE int to_tunnel(struct __sk_buff *skb, const struct packet *packet, __u32 uplink,
                      const struct route *route) {
     count(FAST_TO_TUNNEL);
     int outcome = route->path == PATH_DEVICE ? UNCHANGED : encapsulate(skb, route, packet->traffic_class);
-    if (outcome == ENCAPSULATED && set_next_hop(skb, uplink, route->node.words[3]))
-        return bpf_redirect(uplink, 0);
     if (outcome == ENCAPSULATED)
-        return route->path == PATH_TUNNEL_ON_LINK ? to_neighbour(uplink, &route->node, false)
-                                                  : bpf_redirect_neigh(uplink, NULL, 0, 0);
+        return to_node(skb, uplink, route);
     const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
     if (outcome == DAMAGED || !settings || bpf_skb_store_bytes(skb, 0, route->mac, ETH_ALEN, 0) ||
         bpf_skb_store_bytes(skb, ETH_ALEN, settings->device_mac, ETH_ALEN, 0))
@@ -295,10 +300,22 @@ INLINE enum arrival arrival(struct __sk_buff *skb, const struct packet *packet, 
     return is_holder ? BY_EXPECTED_WAY : BY_OTHER_WAY;
 }
 
+// Gives a SYN to the stack as the driver would. Only its outer packet skips the node's rules.
+INLINE int unwrap_syn(struct __sk_buff *skb, const struct packet *packet) {
+    const struct config *settings = bpf_map_lookup_elem(&config, &(__u32){0});
+    __u16 macs[ETH_ALEN];
+    if (!settings || !settings->is_enabled || skb->gso_size || is_excepted(packet) ||
+        load(skb, TUNNEL_BYTES, macs, sizeof macs))
+        return TC_ACT_UNSPEC;
+    if (decapsulate(skb) || store(skb, 0, macs, sizeof macs))
+        return finish(DROPPED_INTERNAL);
+    return bpf_redirect(settings->device, BPF_F_INGRESS);
+}
+
 // What this does not deliver goes to the driver, and passes `from_link` again on the device.
 INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet) {
     __be32 node = packet->source.words[3];
-    if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE || is_syn(packet) ||
+    if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE ||
         (skb->gso_size && !is_merged_tcp(skb, packet)))
         return TC_ACT_UNSPEC;
     const struct pod *pod = bpf_map_lookup_elem(&pods, &packet->destination);
@@ -306,6 +323,8 @@ INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet) {
     if (!pod || pod->mode != MODE_OVERLAY || !route || route->path == PATH_DIRECT ||
         route->node.words[3] != node || (packet->may_open && bpf_map_lookup_elem(&pods, &packet->source)))
         return TC_ACT_UNSPEC;
+    if (is_syn(packet))
+        return unwrap_syn(skb, packet);
     struct ends ends = {.is_wrapped = true};
     if (!set_destination(&ends, pod, packet) ||
         check_shape(packet, KIND_WHOLE, size_bytes(skb, packet, ETH_HLEN + TUNNEL_BYTES), pod->mtu) !=
@@ -353,6 +372,25 @@ INLINE bool is_plain_traffic(const struct __sk_buff *skb) {
     return ip->protocol == IPPROTO_TCP && flags && !(*flags & (TCP_SYN | TCP_FIN | TCP_RST));
 }
 
+// Wraps a SYN that the stack has forwarded unchanged to the VXLAN device. A marked one is left to the driver,
+// because the agent has proven the node's rules only for outer packets without a mark.
+INLINE int wrap_syn(struct __sk_buff *skb, const struct packet *packet) {
+    const struct pod *pod = bpf_map_lookup_elem(&pods, &packet->source);
+    const struct route *route = bpf_map_lookup_elem(&routes, &packet->destination);
+    if (pod && route && route->path != PATH_DIRECT && route->path != PATH_DEVICE && !skb->mark &&
+        skb->len - ETH_HLEN <= pod->mtu) {
+        int outcome = encapsulate(skb, route, packet->traffic_class);
+        if (outcome == DAMAGED)
+            return finish(DROPPED_INTERNAL);
+        if (outcome == ENCAPSULATED) {
+            skb->tc_index = FAST_INDEX;
+            return to_node(skb, pod->out, route);
+        }
+    }
+    share_outer_port(skb);
+    return TC_ACT_UNSPEC;
+}
+
 // On the egress of all these links. It notes what the node's stack has done to a packet.
 SEC("classifier") int from_stack(struct __sk_buff *skb) {
     if (skb->tc_index == FAST_INDEX || skb->tc_index == DATAGRAM_INDEX) {
@@ -379,16 +417,16 @@ SEC("classifier") int from_stack(struct __sk_buff *skb) {
             renew_lease(&packet);
         return skb->hash == SAMPLE_HASH ? TC_ACT_SHOT : TC_ACT_UNSPEC;
     }
-    if (is_unchanged && is_syn(&packet) && skb->ifindex == tunnel_device())
-        share_outer_port(skb);
     if (!is_unchanged && packet.protocol == IPPROTO_TCP &&
         !(packet.tcp_flags & (TCP_SYN | TCP_FIN | TCP_RST)))
         return TC_ACT_UNSPEC;
     // An upgrade replaces the programs link by link, and the former ones marked all fast packets.
     if (skb->mark == FAST_MARK || skb->mark == FORMER_FAST_MARK)
         return TC_ACT_UNSPEC;
-    if (note_connection(&packet, is_unchanged))
-        return TC_ACT_UNSPEC;
+    if (note_connection(&packet, is_unchanged)) {
+        bool enters_tunnel = is_unchanged && is_syn(&packet) && skb->ifindex == tunnel_device();
+        return enters_tunnel ? wrap_syn(skb, &packet) : TC_ACT_UNSPEC;
+    }
     count(DROPPED_INTERNAL);
     return is_syn(&packet) && kind == KIND_WHOLE ? reserve_ends(skb, &packet) : TC_ACT_SHOT;
 }

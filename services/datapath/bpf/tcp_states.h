@@ -11,7 +11,7 @@ struct tcp_state {
     // The sequence numbers that a true reset from this side can have: from its peer's last acknowledgement to
     // the end of what it has sent.
     __u32 acknowledged[2], sent[2];
-    // Conntrack has an entry for the connection until then. Only the agent writes this.
+    // Conntrack has an entry for the connection until then. The agent sets this, and a lost FIN clears it.
     __u32 tracked_until_seconds;
 };
 

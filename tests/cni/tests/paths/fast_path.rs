@@ -83,7 +83,7 @@ fn pods_talk_past_the_stack() {
     });
 }
 
-/// Promise: over IPv4 the programs write and read the VXLAN header themselves. The driver takes SYNs, and IPv6 inside (control).
+/// Promise: over IPv4 the programs write and read the VXLAN header themselves, also a SYN's. The driver takes IPv6 inside (control).
 #[test]
 fn the_programs_speak_vxlan() {
     with_vxlan(|| {
@@ -97,12 +97,10 @@ fn the_programs_speak_vxlan() {
         }
         ipv6.0.write_all(&[7]).expect("sent");
         life::exchange(&ipv4);
-        assert!(
-            is_cut_off(&pod, &far, far.addresses[0]),
-            "a SYN needs the driver"
-        );
+        world.nodes[0].nft("table inet berth-closed { chain out { type filter hook output priority 0; udp dport 4789 drop; }; }");
+        talk(&pod, &far, (far.addresses[0], PORT));
         ipv6.1.set_nonblocking(true).expect("an option");
-        assert!(ipv6.1.read(&mut [0]).is_err(), "so does IPv6 inside");
+        assert!(ipv6.1.read(&mut [0]).is_err(), "the control");
     });
 }
 

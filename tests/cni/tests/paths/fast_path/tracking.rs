@@ -4,13 +4,15 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Shutdown, SocketAddr};
 
 use berth_cni_tests::admin::{PATIENCE, until};
+use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::node::Node;
-use berth_cni_tests::paths::overlay::Underlay;
-use berth_cni_tests::paths::packets::{PORT, connect, listen};
+use berth_cni_tests::paths::overlay::{Underlay, script};
+use berth_cni_tests::paths::packets::{PORT, connect, listen, talk};
 use berth_cni_tests::paths::{World, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::shell::run;
 use rustix::net::{AddressFamily, SendFlags, SocketType, connect_unspec, ipproto, sendto, socket};
+use serde_json::json;
 
 use super::conntrack::{dial, translate};
 use super::life::exchange;
@@ -73,6 +75,77 @@ fn a_lasting_connection_has_a_true_entry() {
         (&closed.0)
             .read_exact(&mut [0])
             .expect("the other half lives");
+    });
+}
+
+/// Promise: the agent restores deleted entries, and without the agent a close still arrives, although the node drops its first FIN
+/// (control). The ends of that connection can then be used for a new, fast one.
+#[test]
+fn a_flush_loses_no_close() {
+    let mut world = with_v2(World::routed(1));
+    let [pod, near] = ["pod", "near"].map(|name| world.nodes[0].run(name));
+    let node = &mut world.nodes[0];
+    node.nft(&DROP_INVALID.replace("drop", "counter drop"));
+    node.wait_for_fast_path();
+    let own = SocketAddr::new(pod.addresses[0], 20_000);
+    let listener = near.inside(listen);
+    let call = || {
+        let client = dial(&pod, own, SocketAddr::new(near.addresses[0], PORT));
+        (client, listener.accept().expect("a call").0)
+    };
+    let flush = |node: &Node| node.namespace.inside(|| run("conntrack", &["--flush"]));
+    let (mut client, server) = call();
+    until("it has an entry", || is_established(node, own));
+    flush(node);
+    until("the entry is back", || is_established(node, own));
+
+    node.agent.stop();
+    flush(node);
+    server.shutdown(Shutdown::Write).expect("closed");
+    client.set_read_timeout(Some(PATIENCE)).expect("an option");
+    assert_eq!(client.read(&mut [0]).expect("the FIN arrives"), 0);
+    let rules = node
+        .namespace
+        .inside(|| run("nft", &["list table inet proxy"]));
+    assert!(!rules.contains("packets 0 "), "the control");
+
+    node.restart_agent();
+    node.wait_for_fast_path();
+    until("conntrack has the half-closed connection", || {
+        !node.inspect().contains(&format!("TCP {own} "))
+    });
+    client.shutdown(Shutdown::Write).expect("closed");
+    until("both ends have closed", || {
+        entry(node, own).is_some_and(|(_, state)| state == "TIME_WAIT")
+    });
+    assert!(node.carries_fast(&call()));
+}
+
+/// Promise: a host port answers another node's pod, although `br_netfilter` translates its calls before the programs see them. Direct
+/// calls over that bridge are fast (control).
+#[test]
+fn a_host_port_answers_behind_a_bridge() {
+    with_vxlan(|| {
+        let mut world = World::routed(0);
+        let hosts = [1, 2].map(|number| world.machine_on_link(number));
+        script(
+            &hosts[1],
+            "addr flush dev eth0; link add br0 up type bridge; link set eth0 master br0; addr add 10.78.0.2/24 dev br0; \
+             addr add fd00:51::ff2/64 dev br0 nodad; route add default via 10.78.0.9",
+        );
+        for host in hosts {
+            world.join_overlay(host, &["--overlay=direct"]);
+        }
+        let world = with_v2(world);
+        let pod = world.nodes[0].run_with(Pod::new("pod"), &json!({"ipMasq": false}));
+        let ports =
+            json!({"runtimeConfig": {"portMappings": [{"hostPort": 80, "containerPort": PORT}]}});
+        let far = world.nodes[1].run_with(Pod::new("far"), &ports);
+        world.nodes.iter().for_each(Node::wait_for_fast_path);
+        until("the control", || {
+            world.nodes[1].carries_fast(&connect(&pod, &far, (far.addresses[0], PORT)))
+        });
+        assert_eq!(talk(&pod, &far, ([10, 78, 0, 2], 80)), pod.addresses[0]);
     });
 }
 

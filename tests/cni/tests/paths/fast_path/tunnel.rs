@@ -51,7 +51,7 @@ fn merged_packets_skip_the_driver_unless_the_pod_forwards_them() {
         let passes_driver = |server: &Namespace| {
             let before = bytes_through_driver(&world.nodes[1]);
             talk(&pod, server, (far.addresses[0], PORT));
-            // The SYN always does.
+            // A few small packets may do so anyway.
             bytes_through_driver(&world.nodes[1]) > before + 500
         };
         until("the programs unwrap all packets", || !passes_driver(&far));
