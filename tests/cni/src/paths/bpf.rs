@@ -226,8 +226,10 @@ impl Node {
         let program = self.agent.program();
         let [folder, _] = self.bpf.options();
         let mut arguments = vec!["inspect", &folder];
-        // The benchmark's other build may be too old for the flag, and only its pods and counters are read.
-        if program == berth_testkit::process::program("berth-agent") {
+        // The benchmark's other build may be too old for the flag, and then lists its pods without it.
+        if program == berth_testkit::process::program("berth-agent")
+            || run(&program.to_string_lossy(), &["inspect", "--help"]).contains("--all")
+        {
             arguments.push("--all");
         }
         self.namespace
