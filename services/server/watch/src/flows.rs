@@ -24,6 +24,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// How far a node's clock may differ from the leader's.
 pub const CLOCKS_DIFFER_MS: u64 = 2_000;
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// An agent stops searching earlier, so that its partial answer still arrives.
+const SEARCH_WITHIN_MS: u64 = 8_000;
 /// A query waits a little for an agent whose stream has ended this recently, because it is probably restarting.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(30);
 const RESTART_PATIENCE: Duration = Duration::from_secs(3);
@@ -31,7 +33,7 @@ const RESTART_PATIENCE: Duration = Duration::from_secs(3);
 const TIME_EVERY: Duration = Duration::from_secs(30);
 const QUEUED_QUERIES_MAX: usize = 8;
 /// No true record begins so long before its query's period. A forged one would tell an exporting node older holders.
-const RECORD_REACH_MS: u64 = 2 * 3_600_000;
+pub const RECORD_REACH_MS: u64 = 2 * 3_600_000;
 const PROTOCOL_LETTERS_MAX: usize = 16;
 
 /// The agents that record flows. One per process; clones share it.
@@ -181,6 +183,7 @@ impl Agents {
             .queries
             .send(FlowQuery {
                 id,
+                timeout_ms: SEARCH_WITHIN_MS,
                 ..query.clone()
             })
             .await

@@ -132,10 +132,8 @@ impl<'a> Search<'a> {
                     .calls_before(wanted.until_wall_ms.saturating_add(1))
                     .saturating_sub(new.calls_before(wanted.from_wall_ms));
                 let mut key = self.key(&new, selector.place);
-                // A question about callers may count only beginnings, so open connections are summed up apart.
-                key.push(
-                    (wanted.with_lingering && new.record.calls == 0 && new.record.open > 0).into(),
-                );
+                // Open connections are summed up apart, so that the calls keep their own times.
+                key.push((new.record.calls == 0 && new.record.open > 0).into());
                 if let Some(sum) = self.sums.get_mut(&key) {
                     sum.add(&new, calls);
                 } else if self.sums.len() < self.query.limit as usize {

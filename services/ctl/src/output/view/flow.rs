@@ -26,9 +26,13 @@ const HEADER: &[&str] = &[
     "FROM_NODE",
     "TO_NODE",
 ];
-/// The JSON's fields that [`HEADER`] lacks. Scripts read CSV by position, so new ones go to the end.
-const FIELDS: &str = "destination.cluster destination.kind destination.namespace destination.pod \
+/// The JSON's fields that [`HEADER`] lacks.
+const WIDE_FIELDS: &str = "destination.cluster destination.kind destination.namespace destination.pod \
     source.cluster source.kind source.namespace source.pod open";
+/// Scripts read CSV by position, so the fields that repeat a column stay, and new ones go to the end.
+const CSV_FIELDS: &str = "destination.address destination.cluster destination.kind destination.namespace \
+    destination.node destination.pod destination.workload source.address source.cluster source.kind \
+    source.namespace source.node source.pod source.workload open";
 const TABLE: &[&str] = &[
     "FROM", "TO", "PROTOCOL", "PORT", "VERDICT", "CALLS", "OPEN", "LAST",
 ];
@@ -82,10 +86,12 @@ impl Document for Flows {
     }
 
     fn fixed_columns(&self, format: Format) -> Option<Vec<&'static str>> {
-        Some(match format {
-            Format::Table => TABLE.to_vec(),
-            _ => HEADER.iter().copied().chain(FIELDS.split(' ')).collect(),
-        })
+        let fields = match format {
+            Format::Table => return Some(TABLE.to_vec()),
+            Format::Csv => CSV_FIELDS,
+            _ => WIDE_FIELDS,
+        };
+        Some(HEADER.iter().copied().chain(fields.split(' ')).collect())
     }
 
     fn left_out(&self) -> Vec<String> {

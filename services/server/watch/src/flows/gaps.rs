@@ -19,7 +19,7 @@ const FULL: &str = "full";
 
 /// More gaps of one cause become one, and a sentence names no more nodes.
 const LISTED_MAX: usize = 5;
-/// An agent sends fewer.
+/// The most gaps of one answer; an agent sends fewer.
 const OF_NODE_MAX: usize = 1_000;
 
 /// A gap over all periods of the query.

@@ -4,7 +4,7 @@ use super::holders::{Holders, distance_ms};
 use super::verdicts::{Counts, Stages, Tally};
 use super::{NodeFlows, Record, gaps};
 use berth_domain::address::AddressRange;
-use berth_proto::v1::{Flow, FlowEnd, FlowGap, Holding, ListFlowsRequest};
+use berth_proto::v1::{Flow, FlowEnd, FlowGap, FlowStage, Holding, ListFlowsRequest};
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -53,6 +53,8 @@ struct Summary<'a> {
     pairs: HashMap<Pair<'a>, Counts<'a>>,
     /// The gaps of each node that was asked.
     gaps: HashMap<&'a str, &'a [FlowGap]>,
+    /// The ends that any node's coarse record has mixed. All nodes' records must name them alike, or a call would count twice.
+    mixed: HashSet<([IpAddr; 3], u32)>,
 }
 
 /// Lists the flows, the latest first, and the times whose records are too coarse for names.
@@ -63,6 +65,11 @@ pub fn flows(
     request: &ListFlowsRequest,
 ) -> (Vec<Flow>, Vec<FlowGap>) {
     let mut summary = Summary::default();
+    for record in answers.iter().flat_map(|answer| &answer.records) {
+        let ends = [record.source, record.destination].into_iter();
+        let mixed = ends.filter(|end| holders.are_mixed(*end, record));
+        summary.mixed.extend(mixed.map(|end| end_key(end, record)));
+    }
     let mut coarse = HashSet::new();
     for answer in answers {
         summary.gaps.insert(&answer.node, &answer.gaps);
@@ -78,7 +85,10 @@ pub fn flows(
     for (pair, counts) in summary.pairs.iter().filter(|(pair, _)| wanted.has(pair)) {
         for (verdict, tally) in summary.verdicts(pair, counts) {
             let is_asked = !request.denied || ["denied", "audited"].contains(&verdict);
-            if is_asked && !tally.is_empty() && !summary.is_stale(pair, counts, tally) {
+            if is_asked
+                && !tally.is_empty()
+                && let Some(verdict) = summary.unless_stale(pair, verdict, tally)
+            {
                 let sum = sums
                     .entry(pair.flow(verdict, request.by_workload))
                     .or_default();
@@ -88,12 +98,18 @@ pub fn flows(
         }
     }
     let in_period = |wall_ms: u64| wall_ms.min(request.until_wall_ms).max(request.from_wall_ms);
-    let mut flows = Vec::from_iter(sums.into_iter().map(|(flow, tally)| Flow {
-        calls: tally.calls,
-        open: tally.open,
-        first_wall_ms: in_period(tally.first_wall_ms),
-        last_wall_ms: in_period(tally.last_wall_ms),
-        ..flow
+    let mut flows = Vec::from_iter(sums.into_iter().map(|(flow, tally)| {
+        let times = tally
+            .called_wall_ms
+            .unwrap_or([tally.first_wall_ms, tally.last_wall_ms]);
+        let [first_wall_ms, last_wall_ms] = times.map(in_period);
+        Flow {
+            calls: tally.calls,
+            open: tally.open,
+            first_wall_ms,
+            last_wall_ms,
+            ..flow
+        }
     }));
     flows.sort_by_key(|flow| (Reverse(flow.last_wall_ms), flow.port));
     (flows, coarse.into_iter().collect())
@@ -123,7 +139,9 @@ impl<'a> Summary<'a> {
                 .during(address, record)
                 .min_by_key(|one| distance_ms(one, last_ms, last_ms));
             let holder = match nearest {
-                Some(one) if one.kind == "pod" && holders.are_mixed(address, record) => {
+                Some(one)
+                    if one.kind == "pod" && self.mixed.contains(&end_key(address, record)) =>
+                {
                     Holder::Mixed
                 }
                 Some(one) => Holder::Known(one),
@@ -139,8 +157,10 @@ impl<'a> Summary<'a> {
             protocol: &record.protocol,
             port: record.port,
         };
+        let may_be_denied = record.stage == FlowStage::Sent
+            && self.has_gap(node, |gap| gap.cause == gaps::DENIALS_FULL);
         let counts = self.pairs.entry(pair).or_default();
-        if pair.destination.pod_node() == Some(node) {
+        if pair.destination.pod_node() == Some(node) && !may_be_denied {
             counts.arrived.add(record);
         } else {
             counts.on_the_way.entry(node).or_default().add(record);
@@ -174,6 +194,13 @@ impl<'a> Summary<'a> {
                 for ((caller, _), share) in callers.into_iter().zip(shares) {
                     self.pairs.entry(caller).or_default().arrived = share;
                 }
+            } else if total_calls(&callers) >= counts.arrived.calls() {
+                // The callers' lines have all these calls as unknown, but a denial must stay in sight.
+                self.pairs
+                    .entry(visible)
+                    .or_default()
+                    .arrived
+                    .keep_denials();
             }
         }
     }
@@ -185,16 +212,15 @@ impl<'a> Summary<'a> {
         arrived: Stages,
         callers: &[(Pair<'_>, Tally)],
     ) -> Option<Vec<Stages>> {
-        let mut all = Tally::default();
-        callers.iter().for_each(|(_, sent)| all.add(*sent));
+        let sent = total_calls(callers);
         // The node that has counted fewer calls may have missed them, at any time of the period.
-        let poorer = if all.calls < arrived.calls() {
+        let poorer = if sent < arrived.calls() {
             visible.source
         } else {
             visible.destination
         };
         let has_gap = matches!(poorer.holder, Holder::Known(one) if self.has_gap(&one.node, |gap| gap.cause != gaps::OPEN_UNKNOWN));
-        if has_gap && all.calls != arrived.calls() {
+        if has_gap && sent != arrived.calls() {
             return None;
         }
         let shares: Option<_> = callers
@@ -215,25 +241,50 @@ impl<'a> Summary<'a> {
         )
     }
 
-    /// A node may track the connection of another node's dead pod for days. The next pod with that address must not inherit it.
-    fn is_stale(&self, pair: &Pair<'_>, counts: &Counts<'_>, tally: Tally) -> bool {
-        let has_record = |node: &str| {
-            counts.on_the_way.contains_key(node)
-                || pair.destination.pod_node() == Some(node) && !counts.arrived.is_empty()
-        };
-        let mut nodes = pair.ends().into_iter().filter_map(End::pod_node);
-        tally.calls == 0
-            && pair.seen_as.is_none()
-            && nodes
-                .any(|node| !has_record(node) && !self.has_gap(node, |gap| overlaps(gap, tally)))
+    /// A node may track the connection of another node's dead pod for days. So a connection that a pod's own node lacks is dropped
+    /// if it is older than the pod. Otherwise it is unknown, since that node may have it as a call of a host port.
+    fn unless_stale(
+        &self,
+        pair: &Pair<'a>,
+        mut verdict: &'static str,
+        tally: Tally,
+    ) -> Option<&'static str> {
+        let counts = self.pairs.get(pair)?;
+        let is_only_open = tally.calls == 0 && tally.open > 0 && pair.seen_as.is_none();
+        for end in pair.ends() {
+            if let Holder::Known(pod) = end.holder
+                && let Some(node) = end.pod_node().filter(|_| is_only_open)
+                && !counts.on_the_way.contains_key(node)
+                && (pair.destination.pod_node() != Some(node) || counts.arrived.is_empty())
+            {
+                if tally.first_wall_ms <= pod.from_wall_ms {
+                    return None;
+                }
+                if verdict == "allowed" && !self.has_gap(node, |gap| overlaps(gap, tally)) {
+                    verdict = "unknown";
+                }
+            }
+        }
+        Some(verdict)
     }
 
-    /// A node that was not asked lacks everything.
+    /// Whether the node's answer has a gap that matters. A node that was not asked lacks everything.
     fn has_gap(&self, node: &str, matters: impl Fn(&FlowGap) -> bool) -> bool {
         self.gaps
             .get(node)
             .is_none_or(|gaps| gaps.iter().any(matters))
     }
+}
+
+fn total_calls(callers: &[(Pair<'_>, Tally)]) -> u64 {
+    callers
+        .iter()
+        .map(|(_, sent)| sent.calls)
+        .fold(0, u64::saturating_add)
+}
+
+fn end_key(end: IpAddr, record: &Record) -> ([IpAddr; 3], u32) {
+    ([end, record.source, record.destination], record.port)
 }
 
 fn overlaps(gap: &FlowGap, tally: Tally) -> bool {

@@ -133,6 +133,11 @@ fn a_call_counts_once_with_its_verdict() {
     ] {
         assert_eq!(listed(vec![calls(Passed, 5)], on_b, false), expected);
     }
+    let unnamed = |stage| vec![record(2, OUTSIDE, stage, 5, 50)];
+    assert_eq!(
+        listed(unnamed(Passed), unnamed(Denied), false),
+        ["web1 denied 5"]
+    );
     let mut both = answers(vec![calls(Passed, 5)], vec![calls(Passed, 3)]);
     both[1].gaps.push(gap(gaps::NOT_RECORDED, 60));
     assert_eq!(lines(&both, false), ["web1 allowed 3", "web1 unknown 2"]);
@@ -160,16 +165,21 @@ fn verdicts_cross_nat() {
     assert_eq!(joined(20), "outside denied 1, web1 allowed 1");
     assert_eq!(
         joined(50),
-        "node allowed 1, node denied 1, outside unknown 1, web1 unknown 1"
+        "node denied 1, outside unknown 1, web1 unknown 1"
     );
 }
 
-/// Promise: open connections count once, and no pod inherits one that its own node does not have.
+/// Promise: open connections count once, and one that the pod's own node lacks is unknown, or dropped if it is older than the pod.
 #[test]
 fn open_connections_are_flows() {
     let pool = || vec![open(1, 3, 150), open(1, 3, 160)];
     assert_eq!(listed(pool(), pool(), false), ["job0 allowed 0++"]);
-    assert!(listed(Vec::new(), pool(), false).is_empty());
+    assert_eq!(listed(Vec::new(), pool(), false), ["job0 unknown 0++"]);
+    let older = Record {
+        first_wall_ms: 128_000,
+        ..open(1, 3, 133)
+    };
+    assert!(listed(Vec::new(), vec![older], false).is_empty());
 }
 
 /// Promise: a probe from the pods' gateway is the node's.
@@ -198,8 +208,8 @@ fn names_are_those_of_the_moment() {
         ..across.clone()
     };
     assert_eq!(
-        listed(vec![coarse], Vec::new(), false),
-        ["coarse", "pod allowed 1"]
+        listed(vec![coarse], vec![call(1, 150)], false),
+        ["coarse", "coarse", "pod allowed 1"]
     );
     let changes = holders().changes(&[across]);
     assert_eq!(

@@ -11,6 +11,8 @@ pub struct Tally {
     pub open: u64,
     pub first_wall_ms: u64,
     pub last_wall_ms: u64,
+    /// The times of the first and the last call, which open connections may outlast.
+    pub called_wall_ms: Option<[u64; 2]>,
 }
 
 /// One node's records of a pair, by their stages.
@@ -45,6 +47,9 @@ impl Tally {
             self.last_wall_ms = self.last_wall_ms.max(other.last_wall_ms);
             self.calls = self.calls.saturating_add(other.calls);
             self.open = self.open.max(other.open);
+            let both = self.called_wall_ms.into_iter().chain(other.called_wall_ms);
+            self.called_wall_ms =
+                both.reduce(|one, other| [one[0].min(other[0]), one[1].max(other[1])]);
         }
     }
 
@@ -84,6 +89,8 @@ impl Stages {
             open: record.open,
             first_wall_ms: record.first_wall_ms,
             last_wall_ms: record.last_wall_ms,
+            called_wall_ms: (record.calls > 0)
+                .then_some([record.first_wall_ms, record.last_wall_ms]),
         });
     }
 
@@ -104,6 +111,11 @@ impl Stages {
         }
     }
 
+    pub fn keep_denials(&mut self) {
+        self.passed = Tally::default();
+        self.sent = Tally::default();
+    }
+
     /// The share of one of the callers behind a node's address. None = the calls of its time had no verdict, or both.
     pub fn share(&self, sent: Tally) -> Option<Self> {
         let part = |tally: Tally| {
@@ -117,20 +129,25 @@ impl Stages {
             passed: part(self.admitted()),
             sent: Tally::default(),
             denied: part(self.denied),
-            audited: part(self.audited),
+            audited: Tally {
+                calls: part(self.audited).calls.min(self.audited.calls),
+                ..part(self.audited)
+            },
         };
         (share.passed.is_empty() != share.denied.is_empty()).then_some(share)
     }
 }
 
 impl Counts<'_> {
-    /// The calls that were on their way to the destination's node.
+    /// The calls that were on their way to the destination's node. A node that has denied some overrules the others.
     pub fn sent(&self) -> Tally {
-        largest(
-            self.on_the_way
-                .values()
-                .flat_map(|one| [one.passed, one.sent]),
-        )
+        let passed = |one: &Stages| largest([one.passed, one.sent]);
+        let denying = self
+            .on_the_way
+            .values()
+            .filter(|one| !one.denied.is_empty());
+        let fewest = denying.map(passed).min_by_key(|one| one.calls);
+        fewest.unwrap_or_else(|| largest(self.on_the_way.values().map(passed)))
     }
 
     /// `is_guarded`: the destination is a pod, so its node has the last word. `has_gap`: that node may have missed calls.

@@ -13,7 +13,7 @@ use berthd_allocator::sessions::Expected;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_watch::flows::callers::{NodeView, Sighting};
-use berthd_watch::flows::{NodeFlows, gaps};
+use berthd_watch::flows::{NodeFlows, RECORD_REACH_MS, gaps};
 use futures::stream::{self, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::IpAddr;
@@ -25,8 +25,6 @@ const PEERS_MAX: usize = 8;
 const MARGIN_MS_MAX: u64 = 31 * 24 * 3_600_000;
 /// The margin of `whohas`, which is the default of `enrich`.
 const USUAL_MARGIN_MS: u64 = 2_000;
-/// A coarse record reaches this far beyond a sighting, and its pods must be known.
-const RECORD_REACH_MS: u64 = 3_600_000;
 const CONCURRENT_NODES: usize = 16;
 
 /// One node, and the place of each sighting's selector in the query to it.

@@ -26,7 +26,7 @@ const ALL_RECORDS_MAX: usize = 400_000;
 const RECORDS_MIN: usize = 100;
 /// Every node gets the wanted addresses. With more ranges, the leader alone filters.
 const SPANS_MAX: usize = 1_000;
-/// Each of these costs a question to the history.
+/// Each checked gap costs a question to the history.
 const CHECKED_GAPS_MAX: usize = 50;
 /// The size of an answer's flows, with room below the 4 MiB that gRPC clients accept.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
@@ -64,9 +64,7 @@ pub(super) async fn list(
                 first.complete(more);
             }
         }
-        known = holders(service, caller, of_addresses(&ends(&answers), false))
-            .await?
-            .0;
+        known = holders_in(service, caller, &answers).await?;
     }
     let gaps = Vec::from_iter(answers.iter().flat_map(|one| one.gaps.iter().cloned()));
     let mut gaps = with_pods(service, caller, gaps).await?;
@@ -283,7 +281,7 @@ async fn ask(
 ) -> Result<(Vec<NodeFlows>, Holders), Failure> {
     let agents = &service.flow_agents;
     let answers = join_all(nodes.iter().map(|node| agents.ask(node, query))).await;
-    let (known, _) = holders(service, caller, of_addresses(&ends(&answers), false)).await?;
+    let known = holders_in(service, caller, &answers).await?;
     let changes = Vec::from_iter(answers.iter().map(|answer| known.changes(&answer.records)));
     if changes.iter().all(Vec::is_empty) {
         return Ok((answers, known));
@@ -306,8 +304,17 @@ async fn ask(
                 .await
         });
     let answers = join_all(split).await;
-    let (known, _) = holders(service, caller, of_addresses(&ends(&answers), false)).await?;
+    let known = holders_in(service, caller, &answers).await?;
     Ok((answers, known))
+}
+
+async fn holders_in(
+    service: &AdminService,
+    caller: &Caller,
+    answers: &[NodeFlows],
+) -> Result<Holders, Failure> {
+    let listings = of_addresses(&ends(answers), false);
+    Ok(holders(service, caller, listings).await?.0)
 }
 
 /// Each address in the answers, with the time of its calls.
