@@ -160,10 +160,11 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     info!(socket = %arguments.socket.display(), node = parts.session.identity.node, "ready");
     let metrics = leak(Metrics::new());
     let mut certificates = spawn_streams(parts, metrics, arguments)?;
-    let export = if arguments.flows_export {
+    let export = if let Some(flows) = parts.flows.filter(|_| arguments.flows_export) {
         let client = client(arguments)?;
         certificates.extend(client.certificates());
-        Some(Export::start(&arguments.state_dir, &client, parts.session))
+        let state_dir = &arguments.state_dir;
+        Some(Export::start(flows, state_dir, &client, parts.session))
     } else {
         Export::forget(&arguments.state_dir);
         None

@@ -14,13 +14,14 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::Flows;
 use crate::clock::wall_ms;
 use crate::session::Session;
 use spool::Spool;
 
 /// The leader asks for a longer interval in a large cluster.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// A period ends so long ago that its windows are saved, and its query forces no reading.
+/// A period ends so long ago that its denials have been read.
 const DELAY_MS: u64 = 7_000;
 /// Halving a shorter period does not shrink its answer, because one window has all of it.
 const PERIOD_MIN_MS: u64 = 5_000;
@@ -44,7 +45,12 @@ struct Exporter {
 
 impl Export {
     /// Goes on where an earlier run has stopped, or else begins now.
-    pub fn start(state_dir: &Path, client: &Client, session: &'static Session) -> Self {
+    pub fn start(
+        flows: &'static Flows,
+        state_dir: &Path,
+        client: &Client,
+        session: &'static Session,
+    ) -> Self {
         let exporter = Exporter {
             client: client.within(ANSWER_WITHIN),
             session,
@@ -54,7 +60,7 @@ impl Export {
         // The position is saved at once, so that an early crash loses no call. The first round reports a failure.
         drop(exporter.spool.begin(wall_ms()));
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(exporter.run(stopped));
+        let task = tokio::spawn(exporter.run(flows, stopped));
         Self { stop, task }
     }
 
@@ -74,9 +80,13 @@ impl Export {
 }
 
 impl Exporter {
-    async fn run(mut self, mut stopped: oneshot::Receiver<()>) {
+    async fn run(mut self, flows: &'static Flows, mut stopped: oneshot::Receiver<()>) {
         while timeout(self.interval, &mut stopped).await.is_err() {
-            if let Err(reason) = self.export(wall_ms().saturating_sub(DELAY_MS)).await {
+            // A period that ends within the saved windows forces no reading.
+            let saved = spawn_blocking(|| flows.store.lock().until_wall_ms).await;
+            let saved_ms = saved.ok().flatten().unwrap_or(0);
+            let end_wall_ms = saved_ms.min(wall_ms().saturating_sub(DELAY_MS));
+            if let Err(reason) = self.export(end_wall_ms).await {
                 warn!(
                     reason,
                     "cannot export flows, and will catch up later; if this lasts, see `berthctl check`"

@@ -21,12 +21,10 @@ pub(super) async fn list(
     let own = v1::ListFlowsRequest {
         node: node.clone(),
         from_wall_ms: request.from_wall_ms.max(oldest_wall_ms),
-        until_wall_ms: request.until_wall_ms.max(oldest_wall_ms + 1) - 1,
+        until_wall_ms: request.until_wall_ms.max(oldest_wall_ms),
         ..Default::default()
     };
     let mut listing = listing::list(service, caller, own).await?;
-    // A listing includes its end, but an export's next period begins there.
-    listing.until_wall_ms += 1;
     if request.from_wall_ms < oldest_wall_ms {
         listing.gaps.push(v1::FlowGap {
             message: format!(
