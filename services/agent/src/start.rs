@@ -197,7 +197,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     parts.pods.flush_or_warn();
     parts.announcer.stop().await;
     if let Some(flows) = parts.flows {
-        flows.stop().await;
+        flows.stop(parts.policy).await;
     }
     if let Some(export) = export {
         export.stop().await;

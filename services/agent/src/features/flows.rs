@@ -15,13 +15,14 @@ use std::time::{Duration, Instant};
 
 use berth_address::octets;
 use berth_datapath::flows::{self as tables, FlowRecorder};
-use berth_datapath::{Attachment, CountedFlow, Denials, Node, Problem, Request, Settings};
+use berth_datapath::{Attachment, CountedFlow, Denials, Node, Pace, Problem, Request, Settings};
 use berth_proto::v1::{FlowAnswer, FlowQuery, FlowRecord, FlowStage, FlowWindow};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::Parts;
+use super::policy::{Policy, report};
 use crate::clock::{boot_time_ms, wall_ms};
 use crate::kernel::links::Links;
 use crate::mutex::Mutex;
@@ -29,7 +30,7 @@ use crate::pods::record::Key;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use export::spool::Spool;
 use offset::ClockOffset;
-use search::Search;
+use search::{LATE_MS, Search};
 use store::Store;
 
 /// A DEL and the agent's stop wait no longer for the last calls.
@@ -46,7 +47,7 @@ pub struct Flows {
     /// A search and a merge exclude each other, because the merge deletes files that the search has listed.
     files: Mutex<()>,
     offset: Mutex<ClockOffset>,
-    /// Locked for a whole round, so that the windows are in order.
+    /// The store is locked for a whole round, so that the windows are in order.
     store: Mutex<Store>,
     recorder: Mutex<FlowRecorder>,
     denials: Mutex<UnsavedDenials>,
@@ -56,6 +57,24 @@ pub struct Flows {
 struct UnsavedDenials {
     flows: Vec<(FlowStage, CountedFlow)>,
     missed: u64,
+    /// The last reading; none = there was none, or policies are off.
+    read_at: Option<Instant>,
+    /// Two readings were so far apart that denials may be lost, or lie in a window where no search looks.
+    is_late: bool,
+}
+
+impl UnsavedDenials {
+    fn note_delay(&mut self) {
+        let limit = Duration::from_millis(LATE_MS);
+        self.is_late |= self.read_at.is_some_and(|at| at.elapsed() > limit);
+    }
+
+    fn take(&mut self) -> Self {
+        self.note_delay();
+        let taken = std::mem::take(self);
+        self.read_at = taken.read_at;
+        taken
+    }
 }
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
@@ -67,17 +86,20 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         });
         return vec![removal.every(None)];
     };
-    let recording = Reconciler::new("record the flows of a pod", |round| {
+    let mut pace = Pace::default();
+    let recording = Reconciler::new("record the flows of a pod", move |round| {
         let direct = links.read(direct_attachments);
         let pods = links.read(|node| node.requests().flat_map(Request::ips).collect());
         let followed = flows.recorder.lock().follow(pods, direct);
         if matches!(round.cause, Cause::Timer) {
-            let problem = flows.record().err().map(|cause| {
+            let problem = pace.run(|| flows.record()).err().map(|cause| {
                 let message = format!("this node records no flows, or only some: {cause}");
                 Problem::new("FlowsNotRecorded", message)
             });
             round.problems = Vec::from_iter(problem);
-            round.interval = Some(USUAL_INTERVAL.max(flows.recorder.lock().pause()));
+            // Readings take half of the usual share of a core, because the fast path polls the same connections.
+            let pause = 2 * (pace.pause() + flows.recorder.lock().pause());
+            round.interval = Some(USUAL_INTERVAL.max(pause));
         }
         followed
     });
@@ -117,7 +139,7 @@ impl Flows {
             size_bytes,
             files: Mutex::default(),
             offset: Mutex::new(ClockOffset {
-                booted_wall_ms: None,
+                booted_wall_ms: [None; 2],
                 last_ms: store
                     .inherited
                     .as_ref()
@@ -125,7 +147,10 @@ impl Flows {
             }),
             store: Mutex::new(store),
             recorder: Mutex::new(FlowRecorder::new(settings, resumed_at)),
-            denials: Mutex::default(),
+            denials: Mutex::new(UnsavedDenials {
+                read_at: settings.policy.and(resumed_at),
+                ..UnsavedDenials::default()
+            }),
         }
     }
 
@@ -137,6 +162,8 @@ impl Flows {
             FlowStage::Denied
         };
         let mut unsaved = self.denials.lock();
+        unsaved.note_delay();
+        unsaved.read_at = Some(Instant::now());
         for denied in [&denials.ingress, &denials.egress] {
             if unsaved.flows.len() < UNSAVED_DENIALS_MAX {
                 unsaved
@@ -166,7 +193,8 @@ impl Flows {
     }
 
     /// Saves the last window.
-    pub async fn stop(&'static self) {
+    pub async fn stop(&'static self, policy: &Policy) {
+        drop(timeout(READ_WITHIN, report::count_denials(policy)).await);
         if let Ok(Ok(Err(reason))) = timeout(READ_WITHIN, spawn_blocking(|| self.record())).await {
             warn!(
                 reason,
@@ -180,7 +208,7 @@ impl Flows {
         let asked_ms = wall_ms();
         let search = Search::new(query, asked_ms);
         if Instant::now() < deadline
-            && !self.has_saved(search.needed_until_ms)
+            && !self.has_saved(search.needed_until_ms + search.slack_max_ms)
             && let Err(reason) = self.record()
         {
             debug!(
@@ -189,7 +217,8 @@ impl Flows {
             );
         }
         let _files = self.files.lock();
-        let windows = store::windows(&self.folder, search.from_wall_ms..=search.until_wall_ms);
+        let from_wall_ms = search.from_wall_ms.saturating_sub(search.slack_max_ms);
+        let windows = store::windows(&self.folder, from_wall_ms..=search.until_wall_ms);
         FlowAnswer {
             oldest_wall_ms: store::oldest_wall_ms(&self.folder),
             ..search.run(windows, || Instant::now() >= deadline, wall_ms)
@@ -216,7 +245,12 @@ impl Flows {
         let until_wall_ms = wall_ms();
         let clock_offset_ms = self.offset.lock().end_window(until_wall_ms, boot_time_ms());
         let (calls, read) = self.recorder.lock().take(until);
-        let denials = std::mem::take(&mut *self.denials.lock());
+        let denials = self.denials.lock().take();
+        let late_from_ms = store
+            .until_wall_ms
+            .filter(|_| denials.is_late && !calls.is_incomplete);
+        let unread =
+            late_from_ms.map(|from_ms| sum::gap("denials_full", from_ms, until_wall_ms, 0));
         let passed = calls
             .passed
             .into_iter()
@@ -234,7 +268,7 @@ impl Flows {
             missed_denials: denials.missed,
             knows_open: !calls.lacks_open,
             clock_offset_ms,
-            gaps: Vec::new(),
+            gaps: Vec::from_iter(unread),
         });
         read.map_err(|error| error.to_string())?;
         if let Some(error) = calls.conntrack_error {

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use berth_proto::v1::FlowWindow;
 use prost::bytes::Bytes;
 
-use super::sum::{Sum, add_gap, gaps_of};
+use super::sum::{GRID_MS, Sum, add_gap, gaps_of, slack_ms};
 
 /// A new window has level 0. The last level gives up all precision within its windows.
 pub const LAST_LEVEL: u8 = 3;
@@ -41,7 +41,7 @@ pub fn merge_next(
     level: u8,
     exported_ms: u64,
 ) -> Option<FlowWindow> {
-    let length_ms = if level == 1 { 300_000 } else { 3_600_000 };
+    let length_ms = if level == 1 { GRID_MS } else { 3_600_000 };
     let mut next = windows.next();
     let mut merged = FlowWindow {
         from_wall_ms: next.as_ref()?.from_wall_ms,
@@ -55,16 +55,17 @@ pub fn merge_next(
     };
     while let Some(window) = next {
         merged.until_wall_ms = window.until_wall_ms;
+        merged.clock_offset_ms = merged.clock_offset_ms.max(slack_ms(&window) as i64);
         for gap in gaps_of(&window) {
             add_gap(&mut merged.gaps, gap);
         }
         let records = window.records.into_iter();
         let mut sums = Vec::from_iter(records.map(|one| Sum::new(one, merged.until_wall_ms)));
         sums.sort_unstable_by_key(|sum| sum.first_wall_ms);
-        sums.into_iter().for_each(|sum| merger.add(sum));
+        sums.into_iter().for_each(|sum| merger.add(sum, length_ms));
         next = windows.next_if(|next| {
             next.from_wall_ms == merged.until_wall_ms
-                && next.until_wall_ms <= merged.from_wall_ms + length_ms
+                && next.from_wall_ms / length_ms == merged.from_wall_ms / length_ms
                 && merger.sums.len() < RECORDS_MAX
         });
     }
@@ -76,7 +77,8 @@ pub fn merge_next(
 }
 
 impl Merger {
-    fn add(&mut self, new: Sum) {
+    /// No sum crosses a multiple of `length_ms`, so periods that end there count the same before and after the merge.
+    fn add(&mut self, new: Sum, length_ms: u64) {
         let record = &new.record;
         let source_since_ms = self.note(&record.source, &new);
         let present_since_ms = self.note(&record.destination, &new).max(source_since_ms);
@@ -86,7 +88,8 @@ impl Merger {
             new.first_wall_ms < self.exported_ms,
             new.last_wall_ms < self.exported_ms,
         ];
-        let key = new.key(&group.map(u8::from));
+        let mut key = new.key(&group.map(u8::from));
+        key.extend_from_slice(&(new.last_wall_ms / length_ms).to_le_bytes());
         let place = self.latest.entry(key).or_insert(usize::MAX);
         let may_join = |old: &Sum| {
             if record.seen_as.is_empty() {

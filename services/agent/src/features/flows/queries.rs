@@ -18,7 +18,7 @@ use crate::features::policy::{Policy, report};
 use crate::session::Session;
 use crate::watch::{FIRST_PAUSE, LONGEST_PAUSE, OPENED_WITHIN, wait_for_session};
 
-/// See flows.proto.
+/// A query without a time-out gets this one.
 const USUAL_TIMEOUT_MS: u64 = 8_000;
 /// Further queries get no answer, and the leader reports that.
 const WAITING_MAX: usize = 64;
@@ -77,7 +77,7 @@ async fn receive_all(
             .map_err(|status| status.message().to_owned())?;
         let query = query.ok_or("the server closed the stream")?;
         if query.now_wall_ms > 0 {
-            flows.offset.lock().booted_wall_ms = query.now_wall_ms.checked_sub(boot_time_ms());
+            flows.offset.lock().hear(query.now_wall_ms, boot_time_ms());
         }
         let timeout_ms = match query.timeout_ms {
             0 => USUAL_TIMEOUT_MS,

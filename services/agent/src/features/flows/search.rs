@@ -8,7 +8,7 @@ use berth_proto::v1::{
     FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowSelector, FlowStage, FlowWindow,
 };
 
-use super::sum::{Sum, add_gap, gap, gaps_of};
+use super::sum::{CLOCKS_DIFFER_MS, Sum, add_gap, gap, gaps_of, slack_ms};
 
 /// Denials are read at other moments than calls, so a record may be this much older than its window.
 pub const LATE_MS: u64 = 5_000;
@@ -23,8 +23,10 @@ pub struct Search<'a> {
     pub until_wall_ms: u64,
     /// The end of the selected periods, or the present.
     pub needed_until_ms: u64,
+    /// A search for callers widens records by up to this, because a clock that is slightly off must not rule a caller out.
+    pub slack_max_ms: u64,
     sums: HashMap<Vec<u8>, Sum>,
-    /// The newest first.
+    /// The answer's gaps, the newest first.
     gaps: Vec<FlowGap>,
 }
 
@@ -53,8 +55,10 @@ impl<'a> Search<'a> {
             .map(|one| one.until_wall_ms)
             .max()
             .unwrap_or(0);
+        let seeks_callers = selectors.clone().any(|one| !one.seen_as.is_empty());
         Self {
             query,
+            slack_max_ms: if seeks_callers { CLOCKS_DIFFER_MS } else { 0 },
             selectors: selectors
                 .clone()
                 .zip(0..)
@@ -117,12 +121,15 @@ impl<'a> Search<'a> {
     }
 
     fn add_records(&mut self, window: FlowWindow) {
+        let slack_ms = slack_ms(&window).min(self.slack_max_ms);
         let earliest_ms = window.from_wall_ms.saturating_sub(LATE_MS);
         let selectors = self.selectors.iter();
-        let selectors =
-            Vec::from_iter(selectors.filter(|one| one.overlaps(earliest_ms, window.until_wall_ms)));
+        let selectors = Vec::from_iter(
+            selectors.filter(|one| one.overlaps(earliest_ms, window.until_wall_ms + slack_ms)),
+        );
         for record in window.records {
-            let new = Sum::new(record, window.until_wall_ms);
+            let mut new = Sum::new(record, window.until_wall_ms + slack_ms);
+            new.first_wall_ms = new.first_wall_ms.saturating_sub(2 * slack_ms);
             for selector in &selectors {
                 if !selector.meets(&new) || !selector.admits(&new.record) {
                     continue;

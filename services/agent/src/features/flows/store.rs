@@ -172,8 +172,13 @@ fn merge(folder: &Path, sources: &[Segment], level: u8, exported_ms: u64) -> io:
     let Some((first, last)) = sources.first().zip(sources.last()) else {
         return Ok(());
     };
-    let encoded = sources.iter().flat_map(Segment::read);
+    let encoded = sources
+        .iter()
+        .map(Segment::read)
+        .collect::<io::Result<Vec<_>>>()?;
     let mut windows = encoded
+        .into_iter()
+        .flatten()
         .flat_map(|one| FlowWindow::decode(one.as_slice()))
         .peekable();
     let merged = std::iter::from_fn(|| merge_next(&mut windows, level, exported_ms));
@@ -208,9 +213,8 @@ impl Segment {
         })
     }
 
-    fn read(&self) -> Vec<Vec<u8>> {
-        let bytes = fs::read(&self.path).unwrap_or_else(|error| unreadable(&self.path, &error));
-        journal::read(&bytes).records
+    fn read(&self) -> io::Result<Vec<Vec<u8>>> {
+        Ok(journal::read(&fs::read(&self.path)?).records)
     }
 }
 
@@ -256,10 +260,12 @@ pub fn windows(
     });
     let earlier = segments.partition_point(|one| one.from_wall_ms < from_ms);
     let segments = segments.split_off(earlier.saturating_sub(1));
-    let encoded = segments
-        .into_iter()
-        .rev()
-        .flat_map(|one| one.read().into_iter().rev());
+    let encoded = segments.into_iter().rev().flat_map(|one| {
+        let encoded = one
+            .read()
+            .unwrap_or_else(|error| unreadable(&one.path, &error));
+        encoded.into_iter().rev()
+    });
     let wanted = encoded.filter(move |bytes| {
         let mut head = FlowWindow::default();
         // The decoding fails where the bytes are cut, which is behind the times.

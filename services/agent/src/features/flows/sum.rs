@@ -3,7 +3,11 @@
 use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
 
 /// A node's clock may differ so far from the leader's.
-const CLOCKS_DIFFER_MS: u64 = 2_000;
+pub const CLOCKS_DIFFER_MS: u64 = 2_000;
+/// Merged records end at multiples of this time.
+pub const GRID_MS: u64 = 300_000;
+/// A merged record may begin so long before such a multiple, as its first part did.
+const OVERHANG_MS: u64 = 45_000;
 /// Further gaps widen the last one of their cause.
 const GAPS_MAX: usize = 200;
 
@@ -49,11 +53,17 @@ impl Sum {
         if wall_ms > self.last_wall_ms {
             return calls;
         }
-        if !self.record.is_coarse || calls == 0 || wall_ms <= self.first_wall_ms {
+        let mark_ms = self.first_wall_ms.next_multiple_of(GRID_MS);
+        let overhangs = mark_ms <= self.last_wall_ms.min(self.first_wall_ms + OVERHANG_MS);
+        let first_ms = if overhangs {
+            mark_ms
+        } else {
+            self.first_wall_ms
+        };
+        if !self.record.is_coarse || calls == 0 || wall_ms <= first_ms {
             return 0;
         }
-        let passed_ms = wall_ms - 1 - self.first_wall_ms;
-        1 + (calls - 1).saturating_mul(passed_ms) / (self.last_wall_ms - self.first_wall_ms)
+        1 + (calls - 1).saturating_mul(wall_ms - 1 - first_ms) / (self.last_wall_ms - first_ms)
     }
 
     /// Adds the other one, but only so many of its calls.
@@ -83,6 +93,16 @@ pub fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> F
         until_wall_ms,
         missed,
         ..FlowGap::default()
+    }
+}
+
+/// The error of the window's times. A larger offset is a gap instead.
+pub fn slack_ms(window: &FlowWindow) -> u64 {
+    let offset_ms = window.clock_offset_ms.unsigned_abs();
+    if offset_ms > CLOCKS_DIFFER_MS {
+        0
+    } else {
+        offset_ms
     }
 }
 

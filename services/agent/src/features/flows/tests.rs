@@ -248,11 +248,38 @@ fn adjacent_periods_count_no_call_twice() {
     }
 }
 
+/// Promise: a merge moves no call into another hour.
+#[test]
+fn whole_hours_keep_their_calls() {
+    let busy = FlowRecord {
+        span_ms: 4_000,
+        ..call(80)
+    };
+    let fine = [3_592, 3_597, 3_602, 3_607].map(|second| window(second, vec![busy.clone(); 2]));
+    let coarse = merged(&merged(&fine, 1), 2);
+    assert_eq!(calls(&search(&query(3_600, 7_200), &coarse)), 8);
+}
+
+/// Promise: a clock that is slightly off rules no caller out, also after a merge. With a right clock the call is too early (control).
+#[test]
+fn a_small_offset_hides_no_caller() {
+    let mut query = query(105, 105);
+    query.selectors[0].seen_as = vec![POD.to_vec().into()];
+    let found = [-1_500, 0].map(|clock_offset_ms| {
+        let window = FlowWindow {
+            clock_offset_ms,
+            ..window(105, vec![call(80)])
+        };
+        search(&query, &merged(&[window], 1)).records.len()
+    });
+    assert_eq!(found, [1, 0]);
+}
+
 /// Promise: a past skew of the clock and a time without open connections stay gaps, also in merged windows. So is a search's rest.
 #[test]
 fn doubtful_times_stay_gaps() {
     let mut offset = ClockOffset {
-        booted_wall_ms: Some(0),
+        booted_wall_ms: [Some(0); 2],
         last_ms: 0,
     };
     let mut windows = [105, 110, 115, 120, 125].map(|second| window(second, Vec::new()));

@@ -120,6 +120,9 @@ fn with_message(gap: FlowGap, between: &str) -> FlowGap {
         FULL => format!(
             "{nodes} missed {missed} calls {period}, because the kernel's set was full; look there for a pod that scans"
         ),
+        DENIALS_FULL if missed == 0 => format!(
+            "{nodes} may have missed denied calls {period}, because the agent was down or busy; see its log"
+        ),
         DENIALS_FULL => format!(
             "{nodes} missed {missed} denied calls {period}, because the kernel's set was full; look there for a pod that scans"
         ),
