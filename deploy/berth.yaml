@@ -85,7 +85,7 @@ data:
   subnets.json: |
     [
       {
-        "cidr": "10.244.0.0/16",
+        "cidr": "10.144.0.0/16",
         "name": "pods",
         "zone": "default"
       }
@@ -1250,7 +1250,7 @@ spec:
                   maxLength: 64
                   type: string
                   x-kubernetes-validations:
-                  - message: must be an IPv4 subnet such as 10.244.0.0/16
+                  - message: must be an IPv4 subnet such as 10.144.0.0/16
                     rule: self.matches('^ *[0-9.]+/[0-9.]+ *$')
                 cloudID:
                   description: The id of this vSwitch in a VPC, such as vsw-0abc. Berth reads its
@@ -1292,7 +1292,7 @@ spec:
                   maxLength: 64
                   type: string
                   x-kubernetes-validations:
-                  - message: must be an IPv6 subnet such as fd00:244::/64, or auto with cloudID
+                  - message: must be an IPv6 subnet such as fd00:144::/64, or auto with cloudID
                     rule: self.matches(':.*/[0-9]+ *$') || self == 'auto'
                 ipv6Gateway:
                   description: The IPv6 gateway. Defaults to the subnet's first address; set it
@@ -1829,6 +1829,8 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
             - name: BERTH_AGENT_SECONDARY_ONLY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
+            - name: BERTH_AGENT_BESIDE_CIDRS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
             - name: BERTH_CLUSTER
               value: "default"
             - name: BERTH_CNI_BIN_DIR
@@ -1890,6 +1892,8 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_UPLINK, optional: true}}
             - name: BERTH_AGENT_SECONDARY_ONLY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
+            - name: BERTH_AGENT_BESIDE_CIDRS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
             - name: BERTH_AGENT_NETWORK_POLICY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_NETWORK_POLICY, optional: true}}
             - name: BERTH_AGENT_FLOWS
