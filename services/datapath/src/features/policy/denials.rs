@@ -52,6 +52,16 @@ pub fn rules(direction: Direction) -> Vec<Rule> {
     steps.map(Rule::from).collect()
 }
 
+impl DeniedPackets {
+    /// Moves the other's packets here.
+    pub(crate) fn append(&mut self, other: &mut Self) {
+        let other = std::mem::take(other);
+        self.total = self.total.saturating_add(other.total);
+        self.missed = self.missed.saturating_add(other.missed);
+        self.flows.extend(other.flows);
+    }
+}
+
 impl Counters {
     /// Adds what the table has counted since the last call.
     pub fn read(&mut self, nftables: &mut Nftables, into: &mut Denials) -> io::Result<()> {

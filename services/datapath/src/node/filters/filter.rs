@@ -10,6 +10,8 @@ pub struct Filter {
     pub table: ManagedTable,
     is_taken_over: bool,
     counters: Counters,
+    /// The last denials of sets that have been deleted.
+    unread: Denials,
 }
 
 impl Filter {
@@ -41,11 +43,18 @@ impl Filter {
         self.is_taken_over = true;
         if !self.has_rules() {
             self.counters = Counters::default();
+        } else if wanted.sets.is_empty()
+            && let Ok(socket) = self.table.socket()
+        {
+            // The sets go with the last isolated pod. A failed reading must not keep the old rules.
+            drop(self.counters.read(socket, &mut self.unread));
         }
         self.table.write(wanted)
     }
 
     pub fn read(&mut self, into: &mut Denials) -> Result<(), Error> {
+        into.ingress.append(&mut self.unread.ingress);
+        into.egress.append(&mut self.unread.egress);
         if !self.has_rules() {
             return Ok(());
         }

@@ -115,10 +115,10 @@ impl SandboxFilter {
     }
 
     pub fn read(&mut self, into: &mut Denials) -> Result<(), Error> {
-        if self.rules.has_rules() {
-            self.inside(|this| this.rules.read(into))?;
+        if !self.rules.has_rules() {
+            return self.rules.read(into);
         }
-        Ok(())
+        self.inside(|this| this.rules.read(into)).map(drop)
     }
 
     /// Returns the sockets that the work has used. It skips a sandbox that is gone.

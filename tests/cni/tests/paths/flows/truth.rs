@@ -295,6 +295,8 @@ impl Run {
 
     fn remove_node(&mut self, node: usize) {
         while let Some(at) = self.callers.iter().position(|one| one.node == node) {
+            // The last pod takes the node's sets of denials with it.
+            self.call(at, Kind::DeniedOnLeaving);
             self.stop_pod(at);
         }
         self.world.nodes[node].agent.stop();
