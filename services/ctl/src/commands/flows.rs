@@ -80,6 +80,7 @@ enum Grouping {
 impl Flows {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let is_retention = self.retention;
+        let until = self.until;
         let request = self.into_request()?;
         let answer = match session
             .patient_client()
@@ -103,6 +104,10 @@ impl Flows {
         }
         let until_wall_ms = answer.until_wall_ms;
         let mut flows = flow::Flows::from(answer);
+        // The document repeats the end that was asked for, not the millisecond before it.
+        if let Some(until) = until.filter(|_| until_wall_ms == request.until_wall_ms) {
+            flows.until = until.rfc3339();
+        }
         if flows.items.is_empty() {
             let names = v1::ListHintsRequest {
                 namespace: request.namespace.clone(),

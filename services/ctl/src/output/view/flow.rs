@@ -43,7 +43,7 @@ const RETENTION: &[&str] = &["NODE", "OLDEST"];
 pub struct Flows {
     /// The latest first.
     pub items: Vec<v1::Flow>,
-    /// The period as it was understood. Its end is not included.
+    /// The period as it was understood. An end that `--until` gave is not included.
     pub since: String,
     pub until: String,
     pub gaps: Vec<v1::FlowGap>,
@@ -56,7 +56,7 @@ impl From<v1::ListFlowsResponse> for Flows {
         Self {
             items: answer.flows,
             since: Moment(answer.from_wall_ms).rfc3339(),
-            until: Moment(answer.until_wall_ms + 1).rfc3339(),
+            until: Moment(answer.until_wall_ms).rfc3339(),
             gaps: answer.gaps,
             hints: Vec::new(),
         }
