@@ -35,7 +35,7 @@ const REFUSED: [[&str; 4]; 21] = [
         "cannot both be set",
     ],
     ["VSwitch", "a", "zone: a", "set cidr, ipv6Cidr or both"],
-    ["VSwitch", "a", "cidr: 10.0.0.0", "such as 10.244.0.0/16"],
+    ["VSwitch", "a", "cidr: 10.0.0.0", "such as 10.144.0.0/16"],
     ["VSwitch", "a", "ipv6Cidr: 10.0.0.0/8", "an IPv6 subnet"],
     ["VSwitch", "a", "cidr: 10.0.0.0/8, exlude: []", "exlude"],
     [
