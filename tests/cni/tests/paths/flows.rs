@@ -39,7 +39,13 @@ fn list(answer: &Value, key: &str) -> Vec<Value> {
 }
 
 fn gap(world: &World, cause: &str) -> Option<Value> {
-    let gaps = list(&world.berthctl("flows --port 1"), "gaps");
+    let mut gaps = Vec::new();
+    // An answer that ran out of time says nothing about the records' other gaps.
+    until("the agent finishes its answer", || {
+        gaps = list(&world.berthctl("flows --port 1"), "gaps");
+        println!("gaps: {gaps:?}");
+        gaps.iter().all(|gap| gap["cause"] != "timeout")
+    });
     gaps.into_iter().find(|gap| gap["cause"] == cause)
 }
 
