@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::output::Document;
 use crate::output::table;
 
-/// With these, the text has 24 lines at most, and a few more beside another network. JSON has everything.
+/// The limits of the lists keep the text within 24 lines, or a few more beside another network. JSON has everything.
 const SUBNETS_MAX: usize = 4;
 const REASONS_MAX: usize = 7;
 const NAMESPACES_MAX: usize = 8;

@@ -70,7 +70,7 @@ impl Facts {
     }
 
     /// The kubelet's last message about the pod's network, if the first came at least `for_ms` ago.
-    /// With `must_repeat`, the messages themselves must span that time.
+    /// The messages themselves must span that time if `must_repeat` is set.
     pub fn sandbox_failure(
         &self,
         pod: &NamedPod,
