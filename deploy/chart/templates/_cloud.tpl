@@ -17,6 +17,7 @@
 roll a failed upgrade back; in values.yaml, --reuse-values would miss them. */}}
 {{- define "berth.serverConfig" }}
 {{- $config := mergeOverwrite (dict "cluster_version_hold_off_s" 600 "cluster_version_waits_for_agents" true) (.Values.server.config | default dict) }}
+{{- $config = mergeOverwrite (dict "allow_flows_export" ((.Values.flows).export | default false)) $config }}
 {{- if (.Values.cloud).vSwitches }}
   {{- $config = mergeOverwrite (dict "cloud" "alibaba" "default_pool" "default") $config }}
 {{- end }}

@@ -69,6 +69,8 @@ pub struct Config {
     pub session_times: Times,
     /// Facts whose source was silent for longer decide nothing, ms.
     pub facts_stale_after_ms: u64,
+    /// Whether nodes may ask for the pods' names in their flows.
+    pub allow_flows_export: bool,
     /// Kept free on the disk for the last writes, MiB.
     pub ballast_mib: u64,
     /// Below so many free MiB the leader refuses ADD and admin writes.
@@ -179,6 +181,7 @@ impl Config {
             hold: hold(&options)?,
             session_times: session_times(&options)?,
             facts_stale_after_ms: facts_stale_after_ms(&options)?,
+            allow_flows_export: options.allow_flows_export.unwrap_or(true),
             ballast_mib: options.ballast_mib.unwrap_or(options::BALLAST_MIB),
             disk_low_mib: options.disk_low_mib.unwrap_or(options::DISK_LOW_MIB),
             retention: retention(&options),
@@ -223,6 +226,7 @@ impl Config {
             cluster_version_waits_for_agents: Some(self.hold.waits_for_agents),
             session_ttl_s: Some(self.session_times.ttl_ms / 1_000),
             facts_stale_after_s: Some(self.facts_stale_after_ms / 1_000),
+            allow_flows_export: Some(self.allow_flows_export),
             allow_few_pods: Some(self.allow_few_pods),
             orphan_after_s: Some(self.orphan_after_ms.unwrap_or(0) / 1_000),
             log_format: Some(self.log_format),

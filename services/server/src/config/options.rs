@@ -111,6 +111,9 @@ pub struct Options {
     /// address then wait [default: 120]
     #[arg(long, env = "BERTH_FACTS_STALE_AFTER_S")]
     pub facts_stale_after_s: Option<u64>,
+    /// Tell agents the pods' names in their flows, which their --flows-export needs [default: true]
+    #[arg(long, env = "BERTH_ALLOW_FLOWS_EXPORT", num_args = 0..=1, default_missing_value = "true")]
+    pub allow_flows_export: Option<bool>,
     /// Disk space in MiB to reserve, so that the server can still start when the disk is full [default: 64]
     #[arg(long, env = "BERTH_BALLAST_MIB")]
     pub ballast_mib: Option<u64>,

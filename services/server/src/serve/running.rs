@@ -45,6 +45,7 @@ pub(super) struct Running {
     network: Network,
     policies: NetworkPolicies,
     last_backup: Option<LastBackup>,
+    allows_flows_export: bool,
     local_member: LocalMember,
     replica: Arc<dyn Replica>,
     membership: Arc<Membership>,
@@ -121,6 +122,7 @@ impl Running {
         let mut running = Self {
             network,
             policies,
+            allows_flows_export: config.allow_flows_export,
             last_backup: super::backups::start(
                 config,
                 &local_member.cluster_id,
@@ -271,6 +273,7 @@ impl Running {
             own,
             self.policies.clone(),
             forecaster,
+            self.allows_flows_export,
         );
         let gateway = Gateway {
             routes: listeners::services(&self.engine.backend(), admin, &self.policies),

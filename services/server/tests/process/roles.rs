@@ -137,3 +137,22 @@ async fn each_call_with_each_identity() {
     }
     assert_eq!(wrong, Vec::<String>::new());
 }
+
+/// Promise: a node learns no names from the flows' export while the servers forbid it. Otherwise it is answered (control).
+#[tokio::test]
+async fn a_forbidden_export_of_flows_is_refused() {
+    for is_allowed in [false, true] {
+        let directory = directory();
+        let option = format!("--allow-flows-export={is_allowed}");
+        let berthd = Berthd::dev(directory.path(), &[&option]);
+        world(&mut berthd.admin().await, "10.0.3.0/24").await;
+        let request = v1::ExportFlowsRequest {
+            node: "worker-1".into(),
+            ..Default::default()
+        };
+        let mut flows = v1::flows_client::FlowsClient::new(berthd.channel().await);
+        let refusal = flows.export(request).await.err();
+        let expected = (!is_allowed).then_some(tonic::Code::PermissionDenied);
+        assert_eq!(refusal.map(|status| status.code()), expected);
+    }
+}

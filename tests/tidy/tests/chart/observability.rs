@@ -23,6 +23,9 @@ fn one_value_exports_flows() {
     for name in ["BERTH_AGENT_FLOWS", "BERTH_AGENT_FLOWS_EXPORT"] {
         assert!(on.contains(&format!("{name}\n              value: \"true\"")));
     }
+    assert!(on.contains("BERTH_ALLOW_FLOWS_EXPORT: \"true\""));
+    let off = rendered(&[PLAIN[0]]).expect("it renders");
+    assert!(off.contains("BERTH_ALLOW_FLOWS_EXPORT: \"false\""));
     assert!(rendered(&[PLAIN[0], "flows.export=true", "flows.enabled=false"]).is_err());
 }
 

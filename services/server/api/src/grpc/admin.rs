@@ -81,6 +81,7 @@ pub struct AdminService {
     certificates: OwnCertificates,
     network_policies: NetworkPolicies,
     flow_agents: Agents,
+    allows_flows_export: bool,
 }
 
 /// Calls that set something at the same time, as long as their names differ.
@@ -95,10 +96,12 @@ impl AdminService {
         certificates: OwnCertificates,
         network_policies: NetworkPolicies,
         forecaster: Forecaster,
+        allows_flows_export: bool,
     ) -> Self {
         let version = env!("CARGO_PKG_VERSION");
         Self {
             flow_agents: Agents::new(backend.reads.clone()),
+            allows_flows_export,
             backend,
             membership,
             version,

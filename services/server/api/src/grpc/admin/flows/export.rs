@@ -17,6 +17,13 @@ pub(super) async fn list(
     request: v1::ExportFlowsRequest,
 ) -> Result<v1::ExportFlowsResponse, Failure> {
     let node = calling_node(caller, &request.node)?.to_string();
+    if !service.allows_flows_export {
+        return Err(Failure::Denied {
+            principal: caller.principal.to_string(),
+            what: "export flows; set flows.export=true in the chart, or allow_flows_export on the servers"
+                .into(),
+        });
+    }
     let oldest_wall_ms = now_wall_ms().saturating_sub(AGE_MAX_MS);
     let own = v1::ListFlowsRequest {
         node: node.clone(),
