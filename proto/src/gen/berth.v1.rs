@@ -3990,7 +3990,7 @@ pub struct ListFlowsResponse {
     #[prost(message, repeated, tag = "5")]
     pub retention: ::prost::alloc::vec::Vec<FlowRetention>,
 }
-/// How far back a node's records reach.
+/// The time of a node's oldest record.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlowRetention {
@@ -4164,7 +4164,7 @@ pub struct ExportFlowsRequest {
     /// The caller's node.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
-    /// As in ListFlowsRequest. The part that is older than a day becomes a gap.
+    /// The period, as in ListFlowsRequest. The part that is older than a day becomes a gap.
     #[prost(uint64, tag = "2")]
     pub from_wall_ms: u64,
     #[prost(uint64, tag = "3")]
@@ -4224,7 +4224,7 @@ pub struct FlowSelector {
     pub destinations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(uint32, repeated, tag = "6")]
     pub ports: ::prost::alloc::vec::Vec<u32>,
-    /// Only the stages DENIED and AUDITED.
+    /// The record's stage must be DENIED or AUDITED.
     #[prost(bool, tag = "7")]
     pub denied: bool,
     /// A record also matches during its `linger_ms`. Only then does a missing record rule a caller out.
@@ -4327,7 +4327,7 @@ pub struct FlowRecord {
     /// The most connections that one reading found open. The destination has answered them.
     #[prost(uint64, tag = "11")]
     pub open: u64,
-    /// In a window: how long after the record's end a connection may have stayed in use.
+    /// The time after the record's end for which a connection may have stayed in use. Only windows have it.
     #[prost(uint64, tag = "12")]
     pub linger_ms: u64,
     /// The record was merged from several, so it may include pauses, and calls of each holder that its addresses had during its span.
