@@ -3,6 +3,7 @@
 //! Knows nothing of what the messages mean. The Rust is committed; `tests/generated.rs` re-derives and compares it. With the feature
 //! `json` what servers answer is written as JSON, too: `tests/generated/json.rs` says how.
 
+pub mod flow_gap;
 #[cfg(feature = "json")]
 #[allow(clippy::ptr_arg, reason = "serde passes a reference to the field")]
 pub mod json;

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use berth_address::octets;
 use berth_datapath::flows::{self as tables, FlowRecorder};
 use berth_datapath::{Attachment, CountedFlow, Denials, Node, Pace, Problem, Request, Settings};
+use berth_proto::flow_gap;
 use berth_proto::v1::{FlowAnswer, FlowQuery, FlowRecord, FlowStage, FlowWindow};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -250,7 +251,7 @@ impl Flows {
             .until_wall_ms
             .filter(|_| denials.is_late && !calls.is_incomplete);
         let unread =
-            late_from_ms.map(|from_ms| sum::gap("denials_full", from_ms, until_wall_ms, 0));
+            late_from_ms.map(|from_ms| sum::gap(flow_gap::DENIALS_FULL, from_ms, until_wall_ms, 0));
         let passed = calls
             .passed
             .into_iter()

@@ -21,8 +21,8 @@ use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// How far a node's clock may differ from the leader's.
-pub const CLOCKS_DIFFER_MS: u64 = 2_000;
+pub use gaps::CLOCKS_DIFFER_MS;
+
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// An agent stops searching earlier, so that its partial answer still arrives.
 const SEARCH_WITHIN_MS: u64 = 8_000;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use berth_client::{Client, fail_open_limit, output};
+use berth_proto::flow_gap;
 use berth_proto::json::rfc3339;
 use berth_proto::v1::{ExportFlowsRequest, Flow, ListFlowsResponse};
 use serde_json::{Value, json};
@@ -110,11 +111,11 @@ impl Exporter {
             let until_wall_ms = end_wall_ms.min(from_wall_ms + length_ms);
             let listing = self.list(from_wall_ms, until_wall_ms - 1).await?;
             let has_gap = |cause: &str| listing.gaps.iter().any(|gap| gap.cause == cause);
-            if (has_gap("cut") || has_gap("timeout")) && length_ms > PERIOD_MIN_MS {
+            if (has_gap(flow_gap::CUT) || has_gap(flow_gap::TIMEOUT)) && length_ms > PERIOD_MIN_MS {
                 length_ms /= 2;
                 continue;
             }
-            if has_gap("no_answer") || has_gap("timeout") {
+            if has_gap(flow_gap::NO_ANSWER) || has_gap(flow_gap::TIMEOUT) {
                 return Err("the leader did not get this node's records".into());
             }
             from_wall_ms = self.write(Some(listing)).await?;

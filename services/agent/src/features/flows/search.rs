@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 
 use berth_address::{AddressRange, from_octets, merge};
+use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
 use berth_proto::v1::{
     FlowAnswer, FlowGap, FlowQuery, FlowRecord, FlowSelector, FlowStage, FlowWindow,
 };
 
-use super::sum::{CLOCKS_DIFFER_MS, Sum, add_gap, gap, gaps_of, slack_ms};
+use super::sum::{Sum, add_gap, gap, gaps_of, slack_ms};
 
 /// Denials are read at other moments than calls, so a record may be this much older than its window.
 pub const LATE_MS: u64 = 5_000;
@@ -81,15 +82,15 @@ impl<'a> Search<'a> {
         now_wall_ms: impl FnOnce() -> u64,
     ) -> FlowAnswer {
         let mut covered_from_ms = self.needed_until_ms;
-        let mut cause_of_rest = "not_recorded";
+        let mut cause_of_rest = flow_gap::NOT_RECORDED;
         for window in windows {
             if is_overdue() {
-                cause_of_rest = "timeout";
+                cause_of_rest = flow_gap::TIMEOUT;
                 break;
             }
             if window.until_wall_ms < covered_from_ms {
                 self.add_gap(gap(
-                    "not_recorded",
+                    flow_gap::NOT_RECORDED,
                     window.until_wall_ms,
                     covered_from_ms,
                     0,
@@ -101,7 +102,7 @@ impl<'a> Search<'a> {
             }
             self.add_records(window);
         }
-        if self.from_wall_ms < covered_from_ms || cause_of_rest == "timeout" {
+        if self.from_wall_ms < covered_from_ms || cause_of_rest == flow_gap::TIMEOUT {
             let until_ms = covered_from_ms.max(self.from_wall_ms);
             self.add_gap(gap(cause_of_rest, self.from_wall_ms, until_ms, 0));
         }
@@ -151,7 +152,12 @@ impl<'a> Search<'a> {
                 } else {
                     add_gap(
                         &mut self.gaps,
-                        gap("cut", new.first_wall_ms, new.lingers_until_ms(), calls),
+                        gap(
+                            flow_gap::CUT,
+                            new.first_wall_ms,
+                            new.lingers_until_ms(),
+                            calls,
+                        ),
                     );
                 }
             }

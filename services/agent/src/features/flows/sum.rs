@@ -1,9 +1,8 @@
 //! The arithmetic of records and gaps, which searching and coarsening share. Pure.
 
+use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
 use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
 
-/// A node's clock may differ so far from the leader's.
-pub const CLOCKS_DIFFER_MS: u64 = 2_000;
 /// Merged records end at multiples of this time.
 pub const GRID_MS: u64 = 300_000;
 /// A merged record may begin so long before such a multiple, as its first part did.
@@ -110,16 +109,16 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
     let is_skewed = window.clock_offset_ms.unsigned_abs() > CLOCKS_DIFFER_MS;
     let mut gaps = window.gaps.clone();
     for (cause, applies, missed) in [
-        ("not_recorded", window.is_incomplete, 0),
+        (flow_gap::NOT_RECORDED, window.is_incomplete, 0),
         (
-            "open_unknown",
+            flow_gap::OPEN_UNKNOWN,
             !window.knows_open && !window.is_incomplete,
             0,
         ),
-        ("clock", is_skewed, 0),
-        ("full", window.missed > 0, window.missed),
+        (flow_gap::CLOCK, is_skewed, 0),
+        (flow_gap::FULL, window.missed > 0, window.missed),
         (
-            "denials_full",
+            flow_gap::DENIALS_FULL,
             window.missed_denials > 0,
             window.missed_denials,
         ),
@@ -131,7 +130,7 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
 
 /// Joins the gap with the last one of its cause, if they touch. An answer has one cut at most.
 pub fn add_gap(gaps: &mut Vec<FlowGap>, new: FlowGap) {
-    let must_join = gaps.len() >= GAPS_MAX || new.cause == "cut";
+    let must_join = gaps.len() >= GAPS_MAX || new.cause == flow_gap::CUT;
     let touches = |old: &FlowGap| {
         old.from_wall_ms <= new.until_wall_ms && new.from_wall_ms <= old.until_wall_ms
     };

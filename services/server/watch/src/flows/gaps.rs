@@ -5,17 +5,7 @@ use berth_proto::v1::{FlowGap, FlowQuery};
 use berthd_leader::wall_clock::date;
 use std::collections::{BTreeMap, BTreeSet};
 
-pub const NO_ANSWER: &str = "no_answer";
-pub const REMOVED: &str = "removed";
-pub const CUT: &str = "cut";
-pub(super) const CLOCK: &str = "clock";
-pub(super) const DENIALS_FULL: &str = "denials_full";
-pub const NOT_RECORDED: &str = "not_recorded";
-pub const OPEN_UNKNOWN: &str = "open_unknown";
-pub(super) const TIMEOUT: &str = "timeout";
-pub(super) const COARSE: &str = "coarse";
-pub(super) const UNNAMED: &str = "unnamed";
-const FULL: &str = "full";
+pub use berth_proto::flow_gap::*;
 
 /// More gaps of one cause become one, and a sentence names no more nodes.
 const LISTED_MAX: usize = 5;

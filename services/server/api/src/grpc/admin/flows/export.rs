@@ -2,7 +2,7 @@
 
 use super::{AdminService, calling_node, listing};
 use crate::grpc::principal::Caller;
-use berth_proto::v1;
+use berth_proto::{flow_gap, v1};
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 
@@ -40,7 +40,7 @@ pub(super) async fn list(
             nodes: vec![node],
             from_wall_ms: request.from_wall_ms,
             until_wall_ms: oldest_wall_ms,
-            cause: "not_exported".into(),
+            cause: flow_gap::NOT_EXPORTED.into(),
             missed: 0,
         });
     }
