@@ -6,21 +6,34 @@ use crate::tree::Tree;
 
 const MANUAL: &str = "deploy/docs/";
 const CODE_MAP: &str = "deploy/docs/architecture.md";
+const SERVICES_INDEX: &str = "services/README.md";
 const INDEX: &str = "deploy/docs/README.md";
 
-/// Every member stands in the code map, as `folder/` or `folder`.
+/// Every member stands in the code map, as `folder/` or `folder`, or has a link in the index of services/.
 pub fn code_map(tree: &Tree) -> Vec<String> {
     let (members, page) = match (manifest::members(tree), tree.text(CODE_MAP)) {
         (Ok(members), Some(page)) => (members, page),
         (Err(finding), _) => return vec![finding],
         (_, None) => return vec![format!("{CODE_MAP} is missing")],
     };
+    let linked: Vec<String> = links(tree.text(SERVICES_INDEX).unwrap_or_default())
+        .filter_map(|link| resolve(SERVICES_INDEX, link.trim_end_matches("/OVERVIEW.md")))
+        .collect();
     let named = |folder: &str| {
-        page.contains(&format!("`{folder}`")) || page.contains(&format!("`{folder}/`"))
+        page.contains(&format!("`{folder}`"))
+            || page.contains(&format!("`{folder}/`"))
+            || linked.iter().any(|link| link == folder)
     };
     let missing = members.iter().filter(|member| !named(&member.folder));
     missing
-        .map(|member| format!("{CODE_MAP}: add a row for `{}`", member.folder))
+        .map(|member| {
+            let list = if member.folder.starts_with("services/") {
+                SERVICES_INDEX
+            } else {
+                CODE_MAP
+            };
+            format!("{list}: add a row for `{}`", member.folder)
+        })
         .collect()
 }
 
@@ -174,7 +187,7 @@ mod tests {
         ]);
         assert_eq!(
             code_map(&tree),
-            ["deploy/docs/architecture.md: add a row for `services/a`"]
+            ["services/README.md: add a row for `services/a`"]
         );
         let findings = what_it_names(&tree);
         assert_eq!(findings.len(), 3, "{findings:?}");
