@@ -32,6 +32,7 @@ pub(super) enum Step {
         replica: Replica,
         node: usize,
     },
+    /// The pod has terminated, and releases its address.
     Stop {
         replica: Replica,
     },
@@ -108,13 +109,14 @@ impl<'a> Plan<'a> {
         let mut random = self.random();
         let replicas = self.replicas.clone();
         let nodes = self.churn.nodes as usize;
+        let termination = Duration::from_secs_f64(self.churn.termination_seconds);
         self.steps.add_workload(times.map(move |at| Entry {
             at,
             step: Step::Start {
                 replica: replicas.next(Kind::Job),
                 node: random.below(nodes),
             },
-            until: Some(at + stay(&mut random)),
+            until: Some(at + stay(&mut random) + termination),
         }));
     }
 
@@ -229,6 +231,13 @@ impl<'a> Plan<'a> {
 
     fn random(&mut self) -> Random {
         Random::new(self.seeds.number())
+    }
+}
+
+impl Replica {
+    /// Spreads the pods of a drained node over the others.
+    pub(super) fn eviction_offset(self, node: usize) -> usize {
+        (mix(self.index << 32 | node as u64) >> 40) as usize
     }
 }
 

@@ -16,7 +16,6 @@ use tokio::time::{Instant, sleep_until};
 use super::plan::{Kind, Plan, Replica, Step};
 use super::scheduler::Scheduler;
 use super::{Driver, Pod};
-use crate::random::mix;
 use crate::report::timeline::Monitor;
 use crate::report::{ADD, ADD_INITIAL, ADD_STATIC, DEL, HAND_OVER, NO_ROOM, NODE};
 use crate::scenario::Churn;
@@ -41,6 +40,9 @@ pub(super) struct Player<D> {
     slots: RefCell<HashMap<Replica, Rc<Mutex<Slot>>>>,
     /// False for scenarios that older releases could run: their reports count initial pods like all others.
     counts_initial_apart: bool,
+    termination: Duration,
+    /// The pods that terminate beside their successors, by node.
+    terminating: RefCell<HashMap<usize, JoinSet<()>>>,
     end: Cell<Instant>,
     /// Pods that were not started, because the time was up or too many steps waited.
     pub(super) skipped: Cell<u64>,
@@ -54,6 +56,8 @@ impl<D: Driver> Player<D> {
             scheduler: RefCell::new(Scheduler::new(churn)),
             slots: RefCell::default(),
             counts_initial_apart: !churn.has_only_short_forms(),
+            termination: Duration::from_secs_f64(churn.termination_seconds),
+            terminating: RefCell::default(),
             end: Cell::new(Instant::now()),
             skipped: Cell::new(0),
         }
@@ -81,12 +85,13 @@ impl<D: Driver> Player<D> {
             }
         }
         sleep_until(self.end.get()).await;
-        while let Some(ended) = tasks.join_next().await {
-            resume_panic(ended);
+        tasks.join_all().await;
+        for pods in self.terminating.take().into_values() {
+            pods.join_all().await;
         }
     }
 
-    async fn perform(&self, step: Step, due: Instant) {
+    async fn perform(self: &Rc<Self>, step: Step, due: Instant) {
         match step {
             Step::Start { replica, node } => self.create(replica, node, due).await,
             Step::Stop { replica } => self.delete(replica).await,
@@ -164,7 +169,7 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    async fn roll(&self, mut replicas: Range<u64>, surge: u32, ready: Duration) {
+    async fn roll(self: &Rc<Self>, mut replicas: Range<u64>, surge: u32, ready: Duration) {
         let kind = Kind::Deployment;
         while !replicas.is_empty() {
             let batch = replicas.by_ref().take(surge as usize);
@@ -173,7 +178,7 @@ impl<D: Driver> Player<D> {
     }
 
     /// The old pod stays if the new one fails.
-    async fn update(&self, replica: Replica, ready: Duration) {
+    async fn update(self: &Rc<Self>, replica: Replica, ready: Duration) {
         let Some(slot) = self.slot_or_skip(replica) else {
             return;
         };
@@ -184,13 +189,21 @@ impl<D: Driver> Player<D> {
         let placed = self.place(replica, 0, replica.index as usize + 1);
         if let Some(new) = self.start(ADD, placed, Instant::now()).await {
             self.pause(ready).await;
-            self.vacate(&mut slot).await;
+            self.terminate(&mut slot).await;
             slot.pod = Some(new);
         }
     }
 
-    async fn drain(&self, node: usize, replicas: &[Replica], down: Duration, replaces: bool) {
+    async fn drain(
+        self: &Rc<Self>,
+        node: usize,
+        replicas: &[Replica],
+        down: Duration,
+        replaces: bool,
+    ) {
         join_all(replicas.iter().map(|replica| self.evict(*replica, node))).await;
+        let terminating = self.terminating.borrow_mut().remove(&node);
+        terminating.unwrap_or_default().join_all().await;
         let is_removed = replaces
             && self
                 .timed(NODE, Instant::now(), self.driver.remove_node(node))
@@ -205,18 +218,24 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    async fn evict(&self, replica: Replica, node: usize) {
+    async fn evict(self: &Rc<Self>, replica: Replica, node: usize) {
         let slot = self.slot(replica);
         let mut slot = slot.lock().await;
         if slot.pod.is_some_and(|pod| pod.node == node) {
-            let offset = mix(replica.index << 32 | node as u64) >> 40;
-            self.recreate(&mut slot, replica, node, offset as usize)
+            if replica.kind != Kind::Static {
+                self.terminate(&mut slot).await;
+            }
+            self.recreate(&mut slot, replica, node, replica.eviction_offset(node))
                 .await;
         }
     }
 
     async fn recreate(&self, slot: &mut Slot, replica: Replica, near: usize, offset: usize) {
-        let (begun, hands_over) = (Instant::now(), slot.pod.is_some_and(|pod| pod.is_static()));
+        let hands_over = slot.pod.is_some_and(|pod| pod.is_static());
+        if hands_over && !self.termination.is_zero() {
+            self.pause(self.termination).await;
+        }
+        let begun = Instant::now();
         self.vacate(slot).await;
         slot.pod = self
             .start(
@@ -227,6 +246,24 @@ impl<D: Driver> Player<D> {
             .await;
         if hands_over && slot.pod.is_some() {
             self.monitor.record(HAND_OVER, begun, &Ok(()));
+        }
+    }
+
+    /// Frees the slot while its pod terminates, because only a StatefulSet waits for the old pod.
+    async fn terminate(self: &Rc<Self>, slot: &mut Slot) {
+        let Some(pod) = slot.pod.filter(|_| !self.termination.is_zero()) else {
+            return self.vacate(slot).await;
+        };
+        let mut old = std::mem::take(slot);
+        let player = Rc::clone(self);
+        let mut terminating = self.terminating.borrow_mut();
+        let tasks = terminating.entry(pod.node).or_default();
+        tasks.spawn_local(async move {
+            player.pause(player.termination).await;
+            player.vacate(&mut old).await;
+        });
+        while let Some(ended) = tasks.try_join_next() {
+            resume_panic(ended);
         }
     }
 

@@ -1,5 +1,7 @@
 //! Scenarios on a driver in memory, in simulated time.
 
+mod sizing;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 

@@ -138,6 +138,12 @@ fn drop_address_keys(churn: &mut Churn) -> Vec<String> {
     if churn.thresholds.subnet_used_percent.take().is_some() {
         notes.push("thresholds.subnet_used_percent is not checked, because Kubernetes does not know the subnets".to_owned());
     }
+    if churn.termination_seconds > 0.0 {
+        notes.push(
+            "termination_seconds delays each pod's deletion, and the grace period stays 1 s"
+                .to_owned(),
+        );
+    }
     let mut stays = churn.replay.iter().flat_map(|replay| &replay.trace.stays);
     if !churn.stateful_sets().is_empty() || stays.any(|stay| stay.claim.is_some()) {
         notes.push("pods of stateful_set and statics ask for no static address, so a hand-over ends when the new pod has any address".to_owned());

@@ -26,12 +26,14 @@ pub struct Churn {
     pub cidrs: Vec<String>,
     /// Of each vSwitch; 0 = the servers' default.
     pub cooling_ms: u64,
-    /// Counted from when the Deployments and StatefulSets have their pods.
+    /// The churn's length, counted from when the initial pods run.
     pub seconds: u32,
     /// Single pods arrive as a Poisson process.
     pub arrivals_per_second: f64,
     /// How long such a pod stays: exponential, with this mean.
     pub stay_seconds_mean: f64,
+    /// A pod keeps its address for this long after its stay, or after its deletion.
+    pub termination_seconds: f64,
     /// With `reschedules_per_second`, a short form of one StatefulSet.
     pub statics: Option<u32>,
     pub reschedules_per_second: f64,
@@ -157,6 +159,11 @@ impl Churn {
         every_seconds: Option<u32>,
     ) -> impl ExactSizeIterator<Item = u32> + use<> {
         (at_seconds..self.seconds).step_by(every_seconds.unwrap_or(u32::MAX).max(1) as usize)
+    }
+
+    pub(crate) fn longest_life_seconds(&self) -> f64 {
+        let stays = self.jobs.iter().map(|jobs| jobs.run_seconds);
+        stays.fold(self.stay_seconds_mean, f64::max) + self.termination_seconds
     }
 
     pub(crate) fn pods_per_node(&self) -> Option<u32> {

@@ -31,6 +31,11 @@ impl Churn {
                 .is_none_or(|replay| !replay.trace.stays.is_empty()),
             "replay is not a key of scenarios; use --replay FILE",
         )?;
+        number("termination_seconds", self.termination_seconds)?;
+        require(
+            self.replay.is_none() || self.termination_seconds == 0.0,
+            "the recorded times of a replay include each pod's termination; remove termination_seconds",
+        )?;
         self.check_workloads()?;
         let starts = self.pod_starts();
         require(
@@ -49,9 +54,8 @@ impl Churn {
 
     /// A high estimate: all that start within the longest stay.
     fn pods_at_once(&self) -> u64 {
-        let stays = self.jobs.iter().map(|jobs| jobs.run_seconds);
         let mut window = self.clone();
-        window.seconds = stays.fold(self.stay_seconds_mean, f64::max).max(1.0).ceil() as u32;
+        window.seconds = self.longest_life_seconds().max(1.0).ceil() as u32;
         for jobs in &mut window.jobs {
             jobs.at_seconds = 0;
         }
