@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
 use crate::{Error, text_file};
-pub use churn::{Churn, Deployment, Drain, Jobs, RollingUpdate, Rollout, StatefulSet};
+pub use churn::{Churn, Deployment, Drain, Jobs, RollingUpdate, Rollout, Stage, StatefulSet};
 pub use units::{Amount, whole_seconds};
 
 /// Beyond this, a subnet counts as full.
@@ -170,7 +170,12 @@ impl Scenario {
         let kind = kind.as_ref().and_then(Value::as_str).unwrap_or_default();
         let scenario = match kind.trim().to_lowercase().as_str() {
             "allocate" => table.try_into().map(Self::Allocate),
-            "churn" => table.try_into().map(Self::Churn),
+            "churn" => table.try_into().map(|mut churn: Churn| {
+                if churn.seconds == 0 {
+                    churn.seconds = churn.stages_seconds();
+                }
+                Self::Churn(churn)
+            }),
             _ => return Err("kind must be \"churn\" or \"allocate\"".to_owned()),
         };
         scenario.map_err(|error| units::in_plain_words(&error.to_string()))

@@ -92,7 +92,7 @@ impl<'a> Plan<'a> {
     fn add_jobs(&mut self) {
         let churn = self.churn;
         let mean = Duration::from_secs_f64(churn.stay_seconds_mean);
-        let times = arrivals(self.random(), churn.arrivals_per_second);
+        let times = single_arrivals(self.random(), churn);
         self.add_pods(times, move |random| random.exponential(mean));
         for jobs in &churn.jobs {
             let bursts = churn.times(jobs.at_seconds, jobs.every_seconds);
@@ -253,6 +253,16 @@ impl Replicas {
 
 fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
+}
+
+/// With stages, a process of one arrival a second is stretched to the changing rate.
+fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Duration> + '_> {
+    if churn.stages.is_empty() {
+        return Box::new(arrivals(random, churn.arrivals_per_second));
+    }
+    let times =
+        arrivals(random, 1.0).map_while(|count| churn.seconds_until_arrival(count.as_secs_f64()));
+    Box::new(times.map(Duration::from_secs_f64))
 }
 
 /// A Poisson process.

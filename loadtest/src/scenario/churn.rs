@@ -1,11 +1,13 @@
 //! A cluster and its workloads, as a scenario describes them.
 
+mod arrivals;
 mod check;
 
 use serde::{Deserialize, Serialize};
 
 use super::{Amount, Thresholds};
 use crate::scenario::replay::Replay;
+pub use arrivals::Stage;
 
 /// The servers use this if `cooling_ms` is 0.
 const DEFAULT_COOLING_MS: u64 = 30_000;
@@ -30,6 +32,8 @@ pub struct Churn {
     pub seconds: u32,
     /// Single pods arrive as a Poisson process.
     pub arrivals_per_second: f64,
+    /// The stages change that rate over time.
+    pub stages: Vec<Stage>,
     /// How long such a pod stays: exponential, with this mean.
     pub stay_seconds_mean: f64,
     /// A pod keeps its address for this long after its stay, or after its deletion.
@@ -200,7 +204,8 @@ impl Churn {
         let repeated =
             |count: u32, at, every| f64::from(count) * self.times(at, every).len() as f64;
         let seconds = f64::from(self.seconds);
-        let (mut lasting, mut others) = (0.0, self.arrivals_per_second * seconds);
+        let mut lasting = 0.0;
+        let mut others = self.mean_arrivals(seconds);
         for deployment in self.deployments() {
             lasting += f64::from(deployment.replicas);
             if let Some(update) = deployment.rolling_update {
@@ -244,6 +249,9 @@ impl Churn {
     /// Multiplies all counts and rates of pods.
     pub(crate) fn scale_pods(&mut self, factor: f64) {
         self.arrivals_per_second *= factor;
+        for stage in &mut self.stages {
+            stage.arrivals_per_second *= factor;
+        }
         self.reschedules_per_second *= factor;
         if let Some(statics) = &mut self.statics {
             multiply(statics, factor);
@@ -309,7 +317,13 @@ impl Churn {
         if self.statics.unwrap_or(0) == 0 && self.reschedules_per_second > 0.0 {
             warnings.push("reschedules_per_second has no effect; set statics too".to_owned());
         }
-        if self.arrivals_per_second == 0.0 && self.stay_seconds_mean > 0.0 {
+        if self.stages_seconds() > seconds {
+            warnings.push(format!(
+                "stages last {} s, but the run ends after {seconds} s; raise seconds",
+                self.stages_seconds()
+            ));
+        }
+        if self.highest_arrival_rate() == 0.0 && self.stay_seconds_mean > 0.0 {
             warnings
                 .push("stay_seconds_mean has no effect; set arrivals_per_second too".to_owned());
         }

@@ -30,6 +30,17 @@ fn bad_settings_are_refused() {
         ("mixed", "drain.0.nodes=100%", "leave one"),
         ("mixed", "deployment.0.rolling_update.surge=0.25", "\"25%\""),
         ("mixed", "deployment.0.rolling_update.surge=0%", "surge"),
+        (
+            "mixed",
+            "stages={duration='1m',target=5}",
+            "arrivals_per_second",
+        ),
+        (
+            "mixed",
+            "stages={seconds=1,arrivals_per_second=-1}",
+            "stages",
+        ),
+        ("mixed", "termination_seconds=-1", "termination_seconds"),
         ("mixed", "nodes=0", "nodes"),
         ("mixed", "thresholds.p99=3", "p99"),
         ("mixed", "deployment.0.rolling_update.serge=3", "serge"),

@@ -32,3 +32,28 @@ fn terminating_pods_keep_their_addresses() {
         assert_eq!(measured, peaks, "{workloads}");
     }
 }
+
+fn churn(workloads: &str) -> Churn {
+    let Scenario::Churn(churn) = scenario(workloads) else {
+        panic!("not churn")
+    };
+    churn
+}
+
+/// Promise: stages ramp the arrivals up and down or change them at once, follow a scale, and keep their last rate.
+#[test]
+fn arrivals_follow_the_stages() {
+    let mut ramps = churn(
+        "stay_seconds_mean = 600
+        stages = [{ seconds = 4, arrivals_per_second = 400 }, { seconds = '4s', arrivals_per_second = 0 },
+                  { seconds = 0, arrivals_per_second = '6000/m' }]",
+    );
+    ramps.scale_pods(4.0);
+    let mut counts = [0_u32; 5];
+    for (at, step) in Plan::new(&ramps).steps {
+        counts[at.as_secs() as usize / 2] += u32::from(matches!(step, plan::Step::Start { .. }));
+    }
+    for (count, mean) in counts.into_iter().zip([800, 2_400, 2_400, 800, 800]) {
+        assert!(count.abs_diff(mean) < mean / 8, "{counts:?}");
+    }
+}

@@ -12,10 +12,13 @@ const NUMBER_MAX: f64 = 1e12;
 impl Churn {
     pub(crate) fn check(&self) -> Result<(), String> {
         number("arrivals_per_second", self.arrivals_per_second)?;
+        for stage in &self.stages {
+            number("stages.arrivals_per_second", stage.arrivals_per_second)?;
+        }
         number("reschedules_per_second", self.reschedules_per_second)?;
         number("stay_seconds_mean", self.stay_seconds_mean)?;
         require(
-            self.arrivals_per_second == 0.0 || self.stay_seconds_mean > 0.0,
+            self.highest_arrival_rate() == 0.0 || self.stay_seconds_mean > 0.0,
             "stay_seconds_mean must be more than 0",
         )?;
         require(
@@ -56,6 +59,8 @@ impl Churn {
     fn pods_at_once(&self) -> u64 {
         let mut window = self.clone();
         window.seconds = self.longest_life_seconds().max(1.0).ceil() as u32;
+        window.arrivals_per_second = self.highest_arrival_rate();
+        window.stages.clear();
         for jobs in &mut window.jobs {
             jobs.at_seconds = 0;
         }
