@@ -70,14 +70,20 @@ pub(crate) fn search(
     Ok(report)
 }
 
+fn scaled(base: &Churn, factor: f64) -> Churn {
+    let mut scaled = base.clone();
+    scaled.scale_pods(factor);
+    scaled.standing_pods.get_or_insert(true);
+    scaled.thresholds.add_p99_ms.get_or_insert(ADD_P99_MS);
+    scaled
+}
+
 fn try_factor(
     base: &Churn,
     factor: f64,
     run: impl FnOnce(Scenario) -> Result<Report, Error>,
 ) -> Result<(Report, Trial), Error> {
-    let mut scaled = base.clone();
-    scaled.scale_pods(factor);
-    scaled.thresholds.add_p99_ms.get_or_insert(ADD_P99_MS);
+    let scaled = scaled(base, factor);
     let scenario = Scenario::Churn(scaled.clone());
     scenario.check().map_err(refused)?;
     let report = run(scenario)?;

@@ -45,12 +45,16 @@ impl<'a> Agenda<'a> {
         self.advance(Box::new(workload));
     }
 
+    pub(super) fn add_step(&mut self, at: Duration, step: Step) {
+        self.insert(Entry::new(at, step), None);
+    }
+
     /// Adds the stop of the pod that `start` starts, if it has one.
     pub(super) fn add_stop(&mut self, start: &Entry) {
         if let Step::Start { replica, .. } = start.step
             && let Some(until) = start.until
         {
-            self.insert(Entry::new(until, Step::Stop { replica }), None);
+            self.add_step(until, Step::Stop { replica });
         }
     }
 

@@ -86,7 +86,37 @@ impl<'a> Plan<'a> {
                 plan.add_copy(replay, copy, Rc::clone(&zones));
             }
         }
+        // Standing pods come last, so that they change no other workload's random numbers.
+        plan.add_standing_pods();
         plan
+    }
+
+    fn add_standing_pods(&mut self) {
+        let churn = self.churn;
+        let mut random = self.random();
+        let mean = Duration::from_secs_f64(churn.stay_seconds_mean);
+        let termination = Duration::from_secs_f64(churn.termination_seconds);
+        for _ in 0..churn.standing_single_pods() {
+            // A pod is either partway through its termination, or running. The rest of an exponential stay is like a new stay.
+            let mut left = (termination + mean).mul_f64(random.share());
+            if left > termination {
+                left = termination + random.exponential(mean);
+            }
+            self.add_standing(1, left);
+        }
+        for jobs in &churn.jobs {
+            for left_seconds in churn.standing_bursts(jobs) {
+                self.add_standing(jobs.pods, Duration::from_secs_f64(left_seconds));
+            }
+        }
+    }
+
+    fn add_standing(&mut self, pods: u32, left: Duration) {
+        let kind = Kind::Job;
+        for index in self.add_initial(kind, pods) {
+            let replica = Replica { kind, index };
+            self.steps.add_step(left, Step::Stop { replica });
+        }
     }
 
     fn add_jobs(&mut self) {

@@ -121,7 +121,7 @@ impl<D: Driver> Player<D> {
     }
 
     async fn start_initial(&self, replica: Replica, node: usize) {
-        let request = if self.counts_initial_apart {
+        let request = if self.counts_initial_apart || replica.kind == Kind::Job {
             ADD_INITIAL
         } else {
             request(replica)

@@ -2,6 +2,7 @@
 
 mod arrivals;
 mod check;
+mod standing;
 
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +31,8 @@ pub struct Churn {
     pub cooling_ms: u64,
     /// The churn's length, counted from when the initial pods run.
     pub seconds: u32,
+    /// Whether the run begins with the single pods and Jobs that would run by now. The default is true only in a search.
+    pub standing_pods: Option<bool>,
     /// Single pods arrive as a Poisson process.
     pub arrivals_per_second: f64,
     /// The stages change that rate over time.
@@ -204,7 +207,7 @@ impl Churn {
         let repeated =
             |count: u32, at, every| f64::from(count) * self.times(at, every).len() as f64;
         let seconds = f64::from(self.seconds);
-        let mut lasting = 0.0;
+        let mut lasting = self.standing_count();
         let mut others = self.mean_arrivals(seconds);
         for deployment in self.deployments() {
             lasting += f64::from(deployment.replicas);

@@ -42,6 +42,10 @@ pub(super) fn in_plain_words(message: &str) -> String {
             "expected a whole number from 0 to 4294967295",
         ),
         ("expected u64", "expected a whole number of 0 or more"),
+        (
+            "expected a boolean",
+            "expected true or false, in lower case and without quotes,",
+        ),
         ("expected f64", "expected a number"),
         (
             "map, expected a sequence",

@@ -5,6 +5,8 @@ use crate::scenario::require;
 
 /// Each running pod takes memory; those that have ended take none.
 const PODS_AT_ONCE_MAX: u64 = 50_000_000;
+/// The plan holds all standing pods before the first one starts.
+const STANDING_PODS_MAX: f64 = 2e6;
 const NODES_MAX: u32 = 1_000_000;
 /// Of rates and times; larger ones would overflow a `Duration`.
 const NUMBER_MAX: f64 = 1e12;
@@ -40,6 +42,13 @@ impl Churn {
             "the recorded times of a replay include each pod's termination; remove termination_seconds",
         )?;
         self.check_workloads()?;
+        let standing = self.standing_count();
+        require(
+            standing <= STANDING_PODS_MAX,
+            &format!(
+                "a run can begin with {STANDING_PODS_MAX} standing pods, not {standing}; make it smaller, or set standing_pods = false"
+            ),
+        )?;
         let starts = self.pod_starts();
         require(
             starts > 0,

@@ -1,0 +1,41 @@
+//! The pods that would run at the start, if the churn had always gone on.
+
+use super::{Churn, Jobs};
+
+impl Churn {
+    /// The rate at which single pods arrived before the run.
+    pub(super) fn earlier_arrival_rate(&self) -> f64 {
+        if self.standing_pods == Some(true) {
+            self.arrivals_per_second
+        } else {
+            0.0
+        }
+    }
+
+    /// Little's law gives their number: the rate times the mean life.
+    pub(crate) fn standing_single_pods(&self) -> u32 {
+        let life_seconds = self.stay_seconds_mean + self.termination_seconds;
+        (self.earlier_arrival_rate() * life_seconds).round() as u32
+    }
+
+    /// The seconds that each earlier burst has left. Jobs that begin after more than one period had no earlier bursts.
+    pub(crate) fn standing_bursts(
+        &self,
+        jobs: &Jobs,
+    ) -> impl ExactSizeIterator<Item = f64> + use<> {
+        let life_seconds = jobs.run_seconds + self.termination_seconds;
+        let ages = match jobs.every_seconds {
+            Some(every) if self.standing_pods == Some(true) && jobs.at_seconds <= every => {
+                every - jobs.at_seconds..life_seconds.ceil() as u32
+            }
+            _ => 0..0,
+        };
+        ages.step_by(jobs.every_seconds.unwrap_or(1).max(1) as usize)
+            .map(move |age| life_seconds - f64::from(age))
+    }
+
+    pub(super) fn standing_count(&self) -> f64 {
+        let pods = |jobs: &Jobs| f64::from(jobs.pods) * self.standing_bursts(jobs).len() as f64;
+        f64::from(self.standing_single_pods()) + self.jobs.iter().map(pods).sum::<f64>()
+    }
+}
