@@ -2,6 +2,7 @@
 
 mod agenda;
 mod berth;
+mod forecast;
 mod plan;
 mod player;
 pub(crate) mod pod;
@@ -23,6 +24,7 @@ use crate::report::{ADD, ADD_STATIC, DEL, Report, Round};
 use crate::scenario::{Churn, Scenario};
 use crate::{Error, interrupt};
 pub(crate) use berth::{BerthDriver, address_states};
+pub(crate) use forecast::forecast;
 use plan::{Kind, Plan, Replica};
 use player::Player;
 

@@ -50,6 +50,7 @@ fn page(runs: &[Run]) -> std::io::Result<String> {
             [first, second] => comparison::tables(*first, *second),
             _ => runs.iter().map(|run| comparison::tiles(run.1)).collect(),
         },
+        cards(runs, "Forecast", sections::forecast),
         cards(runs, "Thresholds", sections::thresholds),
         cards(runs, "Search", sections::search),
         cards(runs, "Failures", sections::failures),

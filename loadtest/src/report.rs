@@ -2,6 +2,7 @@
 
 mod correctness;
 pub(crate) mod elections;
+mod forecast;
 mod limit;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub use crate::recorder::Latency;
 use crate::scenario::Scenario;
 pub use correctness::Correctness;
 pub use elections::Election;
+pub use forecast::{Forecast, SubnetForecast};
 pub use limit::Limit;
 pub(crate) use limit::used_percent;
 pub use thresholds::Verdict;
@@ -68,6 +70,8 @@ pub struct Report {
     pub thresholds: Vec<Verdict>,
     /// What gave way first, if a threshold was missed. After a search: in the lowest trial that failed.
     pub limit: Option<Limit>,
+    /// Only churn with simulated pods has a forecast.
+    pub forecast: Option<Forecast>,
     pub tester: Option<Tester>,
     /// What a reader must know to interpret the result.
     #[serde(default)]
@@ -141,6 +145,7 @@ impl Report {
             target: None,
             elections: Vec::new(),
             limit: None,
+            forecast: None,
             tester: Some(tester),
             notes: Vec::new(),
             search: Vec::new(),
@@ -154,12 +159,15 @@ impl Report {
     /// Adds the verdict on the pods that had not begun when the time was up.
     pub(crate) fn judge_skipped(&mut self, limit_percent: f64, skipped: u64, begun: u64) {
         let percent = 100.0 * skipped as f64 / (skipped + begun).max(1) as f64;
-        self.thresholds.push(Verdict {
-            name: thresholds::SKIPPED_PERCENT.to_owned(),
-            limit: limit_percent,
-            measured: Some(percent),
-            met: percent <= limit_percent,
-        });
+        self.add_verdicts([Verdict::new(
+            thresholds::SKIPPED_PERCENT,
+            limit_percent,
+            Some(percent),
+        )]);
+    }
+
+    fn add_verdicts(&mut self, verdicts: impl IntoIterator<Item = Verdict>) {
+        self.thresholds.extend(verdicts);
         self.passed = self.holds();
         self.limit = limit::find(self);
     }
@@ -187,6 +195,8 @@ impl Report {
         let mut lines: Vec<String> = self.thresholds.iter().map(Verdict::line).collect();
         lines
             .extend(limit::fullest(&self.timeline).map(|usage| format!("fullest subnet: {usage}")));
+        let forecast = self.forecast.iter().flat_map(Forecast::lines);
+        lines.extend(forecast.map(|line| format!("forecast: {line}")));
         lines.extend(self.elections.iter().map(Election::line));
         lines.extend(self.tester.as_ref().map(Tester::line));
         lines.extend(self.notes.iter().map(|note| format!("note: {note}")));

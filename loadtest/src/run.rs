@@ -196,6 +196,7 @@ async fn churned(
     if is_local || search_multiple.is_some() || !story.has_old_format() {
         story.thresholds.forbid_full_subnets();
     }
+    let forecast = churn::forecast(story)?;
     let wanted = Wanted {
         prefix: setup::PREFIX,
         cidrs: &story.cidrs,
@@ -225,6 +226,13 @@ async fn churned(
     };
     report.request = "pods' ADD and DEL".to_owned();
     report.payload_bytes = driver.payload_bytes();
+    let cidrs: Vec<_> = driver
+        .prepared
+        .subnets
+        .iter()
+        .map(|subnet| subnet.cidr.as_str())
+        .collect();
+    report.judge_forecast(forecast, &cidrs);
     report.notes.extend(story.address_warnings());
     Ok(audited(report, cluster, &driver.prepared, &driver.book.take()).await)
 }

@@ -98,6 +98,8 @@ pub struct Thresholds {
     pub hand_over_p99_ms: Option<f64>,
     /// Of the fullest subnet at its fullest: bound, held and cooling addresses.
     pub subnet_used_percent: Option<f64>,
+    /// The same share if the scenario went on. The limit may exceed 100.
+    pub forecast_used_percent: Option<f64>,
     /// Of the pods that were to start during the churn: those that had not begun at its end.
     pub skipped_percent: Option<f64>,
 }
@@ -240,6 +242,10 @@ impl Allocate {
     fn check(&self) -> Result<(), String> {
         require(!self.in_flight.contains(&0), "in_flight must not be 0")?;
         require(
+            self.thresholds.forecast_used_percent.is_none(),
+            "an allocate scenario has no forecast; remove forecast_used_percent from its thresholds",
+        )?;
+        require(
             self.thresholds.skipped_percent.is_none(),
             "an allocate scenario skips nothing; remove skipped_percent from its thresholds",
         )?;
@@ -267,7 +273,20 @@ impl Thresholds {
         }
     }
 
+    /// Failed pods take no address, so a subnet may be too small by the share of tolerated failures.
+    pub(crate) fn forecast_limit_percent(&self) -> f64 {
+        let tolerated = (10_000.0 / (100.0 - self.failed_percent).max(1e-4)).ceil();
+        self.forecast_used_percent
+            .or(self.subnet_used_percent)
+            .unwrap_or(tolerated)
+    }
+
     fn check(&self) -> Result<(), String> {
+        require(
+            self.forecast_used_percent
+                .is_none_or(|percent| percent.is_finite() && percent > 0.0),
+            "thresholds.forecast_used_percent must be a number above 0",
+        )?;
         require(
             self.subnet_used_percent
                 .is_none_or(|percent| (0.0..=100.0).contains(&percent)),

@@ -1,7 +1,7 @@
 //! Before a load: vSwitches, nodes, and the facts that a Kubernetes side would report.
 
 mod plan;
-mod ranges;
+pub(crate) mod ranges;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

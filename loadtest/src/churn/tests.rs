@@ -3,7 +3,7 @@
 mod sizing;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use tokio::time::sleep;
 
@@ -17,6 +17,9 @@ struct Memory {
     running: RefCell<BTreeMap<u64, Pod>>,
     started: RefCell<Vec<Pod>>,
     peak: Cell<usize>,
+    /// The times of the releases whose addresses still cool, for the default period.
+    cooling: RefCell<VecDeque<Instant>>,
+    peak_with_cooling: Cell<usize>,
     absent: RefCell<Vec<usize>>,
 }
 
@@ -32,11 +35,22 @@ impl Driver for Memory {
         running.insert(pod.number, *pod);
         self.started.borrow_mut().push(*pod);
         self.peak.set(self.peak.get().max(running.len()));
+        let mut cooling = self.cooling.borrow_mut();
+        let cooled = cooling.partition_point(|released| released.elapsed().as_secs() >= 30);
+        cooling.drain(..cooled);
+        self.peak_with_cooling.set(
+            self.peak_with_cooling
+                .get()
+                .max(running.len() + cooling.len()),
+        );
         Ok(())
     }
 
     async fn stop(&self, pod: &Pod) -> Result<(), String> {
         self.running.borrow_mut().remove(&pod.number);
+        if !pod.is_static() {
+            self.cooling.borrow_mut().push_back(Instant::now());
+        }
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use super::Run;
 use super::charts::milliseconds;
 use super::markup::{Html, Unit, card, element, table, text};
 use crate::report::{
-    ADD, ADD_INITIAL, ADD_STATIC, HAND_OVER, Report, Round, TRANSACTION, used_percent,
+    ADD, ADD_INITIAL, ADD_STATIC, Forecast, HAND_OVER, Report, Round, TRANSACTION, used_percent,
 };
 
 /// Name, unit and value.
@@ -50,6 +50,11 @@ fn key_figures(report: &Report) -> Vec<KeyFigure> {
         ("Failures", Unit::Count, Some(failed as f64)),
         ("Most pods at once", Unit::Count, pods.reduce(f64::max)),
         ("Fullest subnet", Unit::Percent, usages.reduce(f64::max)),
+        (
+            "Addresses needed",
+            Unit::Count,
+            report.forecast.as_ref().map(Forecast::needed_addresses),
+        ),
     ];
     let of_run = of_run
         .into_iter()

@@ -37,6 +37,10 @@ pub(super) fn verdict(report: &Report) -> Option<Html> {
     )
 }
 
+pub(super) fn forecast(report: &Report) -> Option<Html> {
+    list(&report.forecast.as_ref()?.lines())
+}
+
 pub(super) fn thresholds(report: &Report) -> Option<Html> {
     let rows = report.thresholds.iter().map(|verdict| {
         let unit = if verdict.name.ends_with("_ms") {

@@ -135,8 +135,21 @@ fn drop_address_keys(churn: &mut Churn) -> Vec<String> {
             set.join(", ")
         ));
     }
-    if churn.thresholds.subnet_used_percent.take().is_some() {
-        notes.push("thresholds.subnet_used_percent is not checked, because Kubernetes does not know the subnets".to_owned());
+    for (key, limit) in [
+        (
+            "subnet_used_percent",
+            churn.thresholds.subnet_used_percent.take(),
+        ),
+        (
+            "forecast_used_percent",
+            churn.thresholds.forecast_used_percent.take(),
+        ),
+    ] {
+        if limit.is_some() {
+            notes.push(format!(
+                "thresholds.{key} is not checked, because Kubernetes does not know the subnets"
+            ));
+        }
     }
     if churn.termination_seconds > 0.0 {
         notes.push(

@@ -5,7 +5,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::thresholds::{FAILED_PERCENT, HAND_OVER_P99_MS, SKIPPED_PERCENT, SUBNET_USED_PERCENT};
+use super::thresholds::{
+    FAILED_PERCENT, FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT, HAND_OVER_P99_MS,
+    SKIPPED_PERCENT, SUBNET_USED_PERCENT,
+};
 use super::{NO_ROOM, Point, Report};
 use crate::scenario::FULL_PERCENT;
 
@@ -80,7 +83,12 @@ fn of_cause(report: &Report, cause: &str) -> (&'static str, &'static str) {
 }
 
 fn of_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str) {
-    if threshold == SUBNET_USED_PERCENT || (threshold.starts_with("add_") && ran_out(report)) {
+    if threshold == FORECAST_NODE_USED_PERCENT {
+        return NODE_ROOM;
+    }
+    if matches!(threshold, SUBNET_USED_PERCENT | FORECAST_USED_PERCENT)
+        || (threshold.starts_with("add_") && ran_out(report))
+    {
         return of_full_subnet(report);
     }
     match slowest_part(report) {
@@ -104,7 +112,11 @@ fn of_full_subnet(report: &Report) -> (&'static str, &'static str) {
         .unwrap_or(100.0);
     let is_filled =
         |usage: Usage| usage.percent(usage.count("bound") + usage.count("held")) >= 0.9 * allowed;
-    if usages(&report.timeline).any(is_filled) {
+    let will_fill = report.forecast.as_ref().is_some_and(|forecast| {
+        forecast.fullest_percent(|subnet| subnet.pods)
+            > report.scenario.thresholds().forecast_limit_percent()
+    });
+    if will_fill || usages(&report.timeline).any(is_filled) {
         ADDRESSES
     } else {
         COOLING
@@ -140,12 +152,16 @@ pub(super) fn fullest(timeline: &[Point]) -> Option<Usage<'_>> {
 }
 
 /// Warm addresses do not count, because a full subnet takes them back.
-pub(crate) fn used_percent(states: &BTreeMap<String, u64>) -> f64 {
-    let used = ["bound", "held", "cooling"]
+pub(super) fn used(states: &BTreeMap<String, u64>) -> u64 {
+    let counts = ["bound", "held", "cooling"]
         .into_iter()
         .filter_map(|state| states.get(state));
+    counts.copied().fold(0, u64::saturating_add)
+}
+
+pub(crate) fn used_percent(states: &BTreeMap<String, u64>) -> f64 {
     let all: f64 = states.values().map(|count| *count as f64).sum();
-    100.0 * used.map(|count| *count as f64).sum::<f64>() / all.max(1.0)
+    100.0 * used(states) as f64 / all.max(1.0)
 }
 
 fn usages(timeline: &[Point]) -> impl Iterator<Item = Usage<'_>> {

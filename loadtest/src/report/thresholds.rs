@@ -7,6 +7,8 @@ use crate::scenario::Thresholds;
 
 pub(super) const FAILED_PERCENT: &str = "failed_percent";
 pub(super) const SUBNET_USED_PERCENT: &str = "subnet_used_percent";
+pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
+pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";
 
@@ -67,12 +69,7 @@ pub(super) fn judge(
         ),
     ];
     let verdicts = all.into_iter().filter_map(|(name, limit, measured)| {
-        limit.map(|limit| Verdict {
-            name: name.to_owned(),
-            limit,
-            measured,
-            met: measured.is_some_and(|measured| measured <= limit),
-        })
+        limit.map(|limit| Verdict::new(name, limit, measured))
     });
     verdicts.collect()
 }
@@ -89,6 +86,15 @@ fn failed_percents(round: &Round) -> impl Iterator<Item = f64> {
 }
 
 impl Verdict {
+    pub(super) fn new(name: &str, limit: f64, measured: Option<f64>) -> Self {
+        Self {
+            name: name.to_owned(),
+            limit,
+            measured,
+            met: measured.is_some_and(|measured| measured <= limit),
+        }
+    }
+
     pub fn line(&self) -> String {
         let result = match self.measured {
             None => {

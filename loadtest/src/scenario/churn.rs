@@ -155,7 +155,7 @@ impl Churn {
         self.statics.is_some() && self.has_only_short_forms()
     }
 
-    fn drains(&self) -> impl Iterator<Item = &Drain> {
+    pub(crate) fn drains(&self) -> impl Iterator<Item = &Drain> {
         self.drain.iter().chain(&self.node_replacement)
     }
 
@@ -282,7 +282,7 @@ impl Churn {
     }
 
     /// The key, `at_seconds` and `every_seconds` of all that is scheduled.
-    fn schedules(&self) -> Vec<(&'static str, u32, Option<u32>)> {
+    pub(crate) fn schedules(&self) -> Vec<(&'static str, u32, Option<u32>)> {
         let updates = self
             .deployments()
             .into_iter()
@@ -344,15 +344,6 @@ impl Churn {
                 "cooling_ms is 0 or absent, so the default of 30 s applies; 1 is the shortest"
                     .to_owned(),
             );
-        }
-        let longest = self
-            .jobs
-            .iter()
-            .map(|jobs| jobs.run_seconds)
-            .fold(3.0 * self.stay_seconds_mean, f64::max);
-        let steady_seconds = (longest + self.effective_cooling_ms() as f64 / 1_000.0).ceil();
-        if f64::from(self.seconds) < steady_seconds {
-            warnings.push(format!("the use of addresses can grow for about {steady_seconds} s, longer than this run; to size subnets, use --seconds {steady_seconds}"));
         }
         warnings
     }

@@ -17,10 +17,10 @@ const SPARE: [IpNet; 2] = [
 ];
 
 /// One subnet's ranges, IPv4 first.
-pub(super) type Ranges = Vec<IpNet>;
+pub(crate) type Ranges = Vec<IpNet>;
 
 /// Each entry is a CIDR, or one of each family with a comma between them.
-pub(super) fn parse(cidrs: &[String]) -> Result<Vec<Ranges>, Error> {
+pub(crate) fn parse(cidrs: &[String]) -> Result<Vec<Ranges>, Error> {
     let refused = |reason: String| Error::Refused(format!("cidrs: {reason}"));
     let mut all: Vec<Ranges> = Vec::new();
     for entry in cidrs {

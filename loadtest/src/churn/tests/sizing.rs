@@ -57,3 +57,93 @@ fn arrivals_follow_the_stages() {
         assert!(count.abs_diff(mean) < mean / 8, "{counts:?}");
     }
 }
+
+/// The most addresses in use at once. Only the player runs, because a timeline would take most of the test's time.
+async fn measured_peak(churn: &Churn) -> u64 {
+    let driver = Rc::new(Memory::default());
+    let player = Rc::new(Player::new(
+        churn,
+        Rc::clone(&driver),
+        Rc::new(Monitor::new(Duration::ZERO)),
+    ));
+    LocalSet::new()
+        .run_until(player.play(Plan::new(churn)))
+        .await;
+    driver.peak_with_cooling.get() as u64
+}
+
+/// Promise: a minute with standing pods, and its forecast, are within a tenth of the peak of three lifetimes with
+/// another seed. A minute without standing pods is not.
+#[tokio::test(start_paused = true)]
+async fn a_minute_predicts_three_lifetimes() {
+    for workloads in [
+        "arrivals_per_second = 5\nstay_seconds_mean = 300\ntermination_seconds = 30",
+        "jobs = [{ pods = 40, run_seconds = 300, every_seconds = 45 }]
+        drain = [{ nodes = 1, at_seconds = 50, down_seconds = 5 }]",
+        "arrivals_per_second = 3\nstay_seconds_mean = 300\ntermination_seconds = 10
+        stateful_set = [{ replicas = 100, moves_per_second = 0.1 }]
+        deployment = [{ replicas = 200, rolling_update = { every_seconds = 100, surge = 50, ready_seconds = 10 } }]",
+    ] {
+        let mut run = churn(workloads);
+        run.cidrs.truncate(1);
+        run.seconds = 60;
+        let predicted = forecast(&run).unwrap().subnets[0].needed_addresses;
+        let from_empty = measured_peak(&run).await;
+        run.standing_pods = Some(true);
+        let minute = measured_peak(&run).await;
+        run.seconds = 900;
+        run.seed += 1;
+        let long = measured_peak(&run).await;
+        let peaks = [predicted, minute, from_empty];
+        assert_eq!(peaks.map(|peak| peak.abs_diff(long) <= long / 10), [true, true, false], "{peaks:?}, {long}: {workloads}");
+    }
+}
+
+/// Promise: the forecast counts a spike by its length, and a rollout that comes after the run's end.
+#[tokio::test(start_paused = true)]
+async fn the_forecast_sees_beyond_the_run() {
+    for workloads in [
+        "stay_seconds_mean = 60
+        stages = [{ seconds = 60, arrivals_per_second = 50 }, { seconds = 60, arrivals_per_second = 0 }]",
+        "deployment = [{ replicas = 100, rolling_update = { at_seconds = 30, surge = 10, ready_seconds = 7 } }]",
+    ] {
+        let mut run = churn(workloads);
+        run.cidrs.truncate(1);
+        let predicted = forecast(&run).unwrap().subnets[0].needed_addresses;
+        run.seconds = 120;
+        let long = measured_peak(&run).await;
+        assert!((long..=long + long / 8).contains(&predicted), "{predicted}, {long}");
+    }
+}
+
+fn judged(churn: Churn) -> Report {
+    let forecast = forecast(&churn).unwrap();
+    let mut report = played(Scenario::Churn(churn), 0, None).0;
+    report.judge_forecast(forecast, &["unsampled"]);
+    report
+}
+
+/// Promise: a short run passes on the prefixes that it names, but neither on longer ones nor on too few nodes.
+#[test]
+fn a_load_that_cannot_last_fails() {
+    let mut run = churn("arrivals_per_second = 10\nstay_seconds_mean = 600");
+    run.seconds = 1;
+    for (cidr, limit) in [
+        ("10.0.0.0/20,fd00::/64", Some("addresses")),
+        ("10.0.0.0/19,fd00::/116", Some("addresses")),
+        ("10.0.0.0/19,fd00::/115", None),
+    ] {
+        run.cidrs = vec![cidr.to_owned()];
+        let report = judged(run.clone());
+        let text = report.table();
+        assert!(
+            text.contains("a /19 is enough") && text.contains("a /115 is enough"),
+            "{text}"
+        );
+        assert_eq!(report.passed, limit.is_none());
+        assert_eq!(report.limit.map(|limit| limit.kind).as_deref(), limit);
+    }
+    run.enis_per_node = 2;
+    run.addresses_per_eni = 100;
+    assert_eq!(judged(run).limit.unwrap().kind, "node room");
+}

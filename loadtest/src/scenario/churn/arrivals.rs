@@ -56,6 +56,23 @@ impl Churn {
         None
     }
 
+    /// The mean number of single pods that run at this time, or ended at most `linger_seconds` before it.
+    pub(crate) fn mean_single_pods(&self, at_seconds: f64, linger_seconds: f64) -> f64 {
+        let stay = self.stay_seconds_mean;
+        if stay == 0.0 {
+            return 0.0;
+        }
+        let since = at_seconds - linger_seconds;
+        let mut pods = self.earlier_arrival_rate() * (stay - since.min(0.0));
+        for ramp in self.ramps(since) {
+            // This step solves d(pods)/dt = rate - pods / stay.
+            let ended = -(-ramp.seconds / stay).exp_m1();
+            pods += (ramp.start_rate * stay - pods) * ended
+                + ramp.slope * stay * (ramp.seconds - stay * ended);
+        }
+        (pods + self.mean_arrivals(at_seconds) - self.mean_arrivals(since)).max(0.0)
+    }
+
     /// The stages up to this time. The last rate continues after them.
     fn ramps(&self, until_seconds: f64) -> impl Iterator<Item = Ramp> {
         let mut start_seconds = 0.0;

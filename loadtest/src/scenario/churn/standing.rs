@@ -34,7 +34,7 @@ impl Churn {
             .map(move |age| life_seconds - f64::from(age))
     }
 
-    pub(super) fn standing_count(&self) -> f64 {
+    pub(crate) fn standing_count(&self) -> f64 {
         let pods = |jobs: &Jobs| f64::from(jobs.pods) * self.standing_bursts(jobs).len() as f64;
         f64::from(self.standing_single_pods()) + self.jobs.iter().map(pods).sum::<f64>()
     }

@@ -1,0 +1,143 @@
+//! Works out how many addresses a scenario needs if it goes on, without servers or a clock.
+//!
+//! Single pods are too many to play for hours, so a formula counts them. The other workloads follow their plan.
+
+mod dry_run;
+
+use crate::Error;
+use crate::report::{Forecast, SubnetForecast};
+use crate::scenario::{Churn, replay};
+use crate::setup::ranges;
+use dry_run::{Change, DryRun};
+
+/// The number of single pods has a Poisson distribution, and exceeds this margin for about 0.2 % of the time.
+const STANDARD_DEVIATIONS: f64 = 3.0;
+/// The formula's peak is sought at this many times during the stages.
+const STAGE_SAMPLES: u32 = 1_000;
+
+pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
+    let mut steady = churn.clone();
+    if churn.stages.is_empty() {
+        // A cluster's updates and bursts meet its standing pods, even if this run begins without them.
+        steady.standing_pods = Some(true);
+    }
+    let cooling_ms = match replay::cooling_ms(churn) {
+        0 => churn.effective_cooling_ms(),
+        ms => ms,
+    };
+    let cooling_seconds = cooling_ms as f64 / 1_000.0;
+    let subnets = ranges::parse(&churn.cidrs)?;
+    let mut run = DryRun::new(&steady);
+    let stopped_at_seconds = run.play(&scheduled_workloads(&steady, cooling_seconds));
+    let subnets = subnets.iter().zip(&run.zones).map(|(cidrs, zone)| {
+        let peak = |cooling_seconds| peak(&steady, &zone.changes, zone.share, cooling_seconds);
+        SubnetForecast::new(cidrs, peak(0.0), peak(cooling_seconds))
+    });
+    let node_used_percent = churn.pods_per_node().map(|room| {
+        let changes: Vec<_> = run
+            .zones
+            .iter()
+            .flat_map(|zone| &zone.changes)
+            .copied()
+            .collect();
+        100.0 * peak(&steady, &changes, 1.0, 0.0) as f64
+            / (f64::from(room) * f64::from(churn.nodes))
+    });
+    Ok(Forecast {
+        subnets: subnets.collect(),
+        node_used_percent,
+        stopped_at_seconds,
+    })
+}
+
+/// The scenario without single pods and static pods' moves, and long enough for its peak.
+fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
+    let mut scheduled = Churn {
+        arrivals_per_second: 0.0,
+        stay_seconds_mean: 0.0,
+        stages: Vec::new(),
+        reschedules_per_second: 0.0,
+        ..churn.clone()
+    };
+    for set in &mut scheduled.stateful_set {
+        set.moves_per_second = 0.0;
+    }
+    if scheduled.standing_count() > dry_run::STEPS_MAX as f64 / 4.0 {
+        // Earlier bursts would fill the memory before the limit of steps applies.
+        scheduled.standing_pods = None;
+    }
+    // A replay ends with its history, and its length sets its speed.
+    if churn.replay.is_none() {
+        let starts = churn.schedules().into_iter().map(|(_, at, _)| at);
+        let last_start = starts.fold(churn.stages_seconds(), u32::max);
+        let settling = scheduled.longest_life_seconds() + cooling_seconds + cycle_seconds(churn);
+        scheduled.seconds = last_start.saturating_add((3.0 * settling).ceil() as u32);
+    }
+    scheduled
+}
+
+/// The time within which repeated workloads coincide, each rollout ends, and drains reach all nodes.
+fn cycle_seconds(churn: &Churn) -> f64 {
+    let periods: Vec<u64> = churn
+        .schedules()
+        .into_iter()
+        .filter_map(|(_, _, every)| every.map(u64::from))
+        .collect();
+    let longest = periods.iter().copied().max().unwrap_or(1);
+    let repetitions = (1..60_u64).find(|count| {
+        periods
+            .iter()
+            .all(|period| (count * longest).is_multiple_of(*period))
+    });
+    let rollouts = churn.deployments().into_iter().filter_map(|deployment| {
+        let update = deployment.rolling_update?;
+        let batches = deployment
+            .replicas
+            .div_ceil(update.surge.of(deployment.replicas).max(1));
+        Some(f64::from(batches) * (update.ready_seconds + dry_run::BATCH_CALLS.as_secs_f64()))
+    });
+    let drains = churn.drains().filter_map(|drain| {
+        Some(
+            f64::from(drain.every_seconds?) * f64::from(churn.nodes)
+                / f64::from(drain.nodes.of(churn.nodes)),
+        )
+    });
+    rollouts
+        .chain(drains)
+        .fold((repetitions.unwrap_or(60) * longest) as f64, f64::max)
+}
+
+/// The most addresses in use at once, by these changes and this share of the single pods.
+fn peak(churn: &Churn, changes: &[Change], share: f64, cooling_seconds: f64) -> u64 {
+    let linger_seconds = churn.termination_seconds + cooling_seconds;
+    let single_pods = |at_seconds| {
+        let mean = share * churn.mean_single_pods(at_seconds, linger_seconds);
+        mean + STANDARD_DEVIATIONS * mean.sqrt()
+    };
+    let mut changes = changes.to_vec();
+    for change in changes.iter_mut().filter(|change| change.pods < 0.0) {
+        change.at_seconds += cooling_seconds;
+    }
+    let stages_seconds = f64::from(churn.stages_seconds());
+    changes.extend((0..=STAGE_SAMPLES).map(|sample| Change {
+        at_seconds: (stages_seconds + linger_seconds) * f64::from(sample)
+            / f64::from(STAGE_SAMPLES),
+        pods: 0.0,
+    }));
+    changes.sort_by(|a, b| {
+        a.at_seconds
+            .total_cmp(&b.at_seconds)
+            .then(a.pods.total_cmp(&b.pods))
+    });
+    let settled = single_pods(stages_seconds + linger_seconds + 20.0 * churn.stay_seconds_mean);
+    let mut used = 0.0;
+    let mut peak = 0.0_f64;
+    for change in changes {
+        used += change.pods;
+        peak = peak.max(used + single_pods(change.at_seconds));
+        if change.at_seconds >= stages_seconds {
+            peak = peak.max(used + settled);
+        }
+    }
+    peak.max(settled).round() as u64
+}

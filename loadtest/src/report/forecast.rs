@@ -1,0 +1,149 @@
+//! Judges the subnets by the addresses that the load needs in the long run, and names the size that is enough.
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+
+use super::thresholds::{FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT};
+use super::{Report, Verdict, limit};
+use crate::scenario::Thresholds;
+
+/// The peak use if the scenario goes on, and every pod gets its address at once.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Forecast {
+    pub subnets: Vec<SubnetForecast>,
+    /// The pods' share of all nodes' room, if the scenario limits that.
+    pub node_used_percent: Option<f64>,
+    /// The forecast ended early at this time, because the scenario has too many steps.
+    pub stopped_at_seconds: Option<u64>,
+}
+
+/// One entry of the scenario's `cidrs`.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct SubnetForecast {
+    /// The peak of bound and held addresses.
+    pub pods: u64,
+    /// The peak including cooling addresses, in each family.
+    pub needed_addresses: u64,
+    pub families: Vec<Family>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Family {
+    pub cidr: String,
+    pub usable_addresses: u64,
+    /// The longest prefix that holds the needed addresses within the thresholds.
+    pub sufficient_prefix_length: Option<u8>,
+}
+
+impl Report {
+    /// `played_cidrs` are the timeline's names of the subnets, which differ from the scenario's on a shared cluster.
+    pub(crate) fn judge_forecast(&mut self, mut forecast: Forecast, played_cidrs: &[&str]) {
+        let thresholds = self.scenario.thresholds();
+        let limit_percent = thresholds
+            .forecast_limit_percent()
+            .min(thresholds.subnet_used_percent.unwrap_or(100.0));
+        for (subnet, cidr) in forecast.subnets.iter_mut().zip(played_cidrs) {
+            let samples = self
+                .timeline
+                .iter()
+                .filter_map(|point| point.addresses.get(*cidr));
+            let needed = samples
+                .map(limit::used)
+                .fold(subnet.needed_addresses, u64::max);
+            subnet.needed_addresses = needed;
+            for family in &mut subnet.families {
+                let bits = if family.cidr.contains(':') { 128 } else { 32 };
+                family.sufficient_prefix_length = (0..=bits - 2)
+                    .rfind(|length| percent(needed, usable(bits, *length)) <= limit_percent);
+            }
+        }
+        let verdicts = forecast.verdicts(thresholds);
+        self.forecast = Some(forecast);
+        self.add_verdicts(verdicts);
+    }
+}
+
+impl Forecast {
+    pub(crate) fn verdicts(&self, thresholds: &Thresholds) -> Vec<Verdict> {
+        let limit = thresholds.forecast_limit_percent();
+        let used = self.fullest_percent(|subnet| subnet.needed_addresses);
+        let mut verdicts = vec![Verdict::new(FORECAST_USED_PERCENT, limit, Some(used))];
+        if self.node_used_percent.is_some() && thresholds.failed_percent == 0.0 {
+            verdicts.push(Verdict::new(
+                FORECAST_NODE_USED_PERCENT,
+                limit.max(100.0),
+                self.node_used_percent,
+            ));
+        }
+        verdicts
+    }
+
+    pub(super) fn fullest_percent(&self, count: fn(&SubnetForecast) -> u64) -> f64 {
+        let percents = self
+            .families()
+            .map(|(subnet, family)| percent(count(subnet), family.usable_addresses));
+        percents.fold(0.0, f64::max)
+    }
+
+    pub(crate) fn needed_addresses(&self) -> f64 {
+        self.subnets
+            .iter()
+            .map(|subnet| subnet.needed_addresses as f64)
+            .sum()
+    }
+
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let lines = self.families().map(|(subnet, family)| {
+            let advice = family.sufficient_prefix_length.map_or_else(
+                || "no prefix is enough, so lower the load or raise the thresholds".to_owned(),
+                |length| format!("a /{length} is enough"),
+            );
+            let needed = subnet.needed_addresses;
+            let percent = percent(needed, family.usable_addresses);
+            format!(
+                "{} needs up to {needed} addresses, {percent:.0} % of its size; {advice}",
+                family.cidr
+            )
+        });
+        let warning = self.stopped_at_seconds.map(|seconds| {
+            format!("only the first {seconds} s of Jobs, updates and drains count; schedule later ones earlier")
+        });
+        lines.chain(warning).collect()
+    }
+
+    fn families(&self) -> impl Iterator<Item = (&SubnetForecast, &Family)> {
+        self.subnets
+            .iter()
+            .flat_map(|subnet| subnet.families.iter().map(move |family| (subnet, family)))
+    }
+}
+
+impl SubnetForecast {
+    pub(crate) fn new(cidrs: &[IpNet], pods: u64, needed_addresses: u64) -> Self {
+        let families = cidrs.iter().map(|cidr| Family {
+            cidr: cidr.to_string(),
+            usable_addresses: usable(cidr.max_prefix_len(), cidr.prefix_len()),
+            sufficient_prefix_length: None,
+        });
+        Self {
+            pods,
+            needed_addresses,
+            families: families.collect(),
+        }
+    }
+}
+
+/// Pods get neither the first address, nor the gateway, nor IPv4's broadcast address. The tiniest subnets lack these.
+fn usable(address_bits: u8, prefix_length: u8) -> u64 {
+    let size = 2_u64.saturating_pow((address_bits - prefix_length).into());
+    let reserved = if address_bits == 32 { 3 } else { 2 };
+    if size > reserved {
+        size - reserved
+    } else {
+        size
+    }
+}
+
+fn percent(count: u64, all: u64) -> f64 {
+    100.0 * count as f64 / all as f64
+}
