@@ -25,6 +25,7 @@ use crate::scenario::{Churn, Scenario};
 use crate::{Error, interrupt};
 pub(crate) use berth::{BerthDriver, address_states};
 pub(crate) use forecast::forecast;
+pub(crate) use plan::drawn_arrivals;
 use plan::{Kind, Plan, Replica};
 use player::Player;
 

@@ -8,6 +8,7 @@ mod limit;
 mod tests;
 mod thresholds;
 pub(crate) mod timeline;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -24,6 +25,7 @@ pub use limit::Limit;
 pub(crate) use limit::used_percent;
 pub use thresholds::Verdict;
 pub use timeline::{Point, Tester};
+pub use trial::Trial;
 
 // The names of requests in a report.
 pub(crate) const ADD: &str = "ADD";
@@ -81,17 +83,6 @@ pub struct Report {
     pub search: Vec<Trial>,
     #[serde(default)]
     pub timeline: Vec<Point>,
-}
-
-/// One run of a search.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Trial {
-    /// The scenario's pods and rates were multiplied by this.
-    pub factor: f64,
-    /// Pods that asked for an address, without those that run from the start.
-    pub pods_per_second: f64,
-    pub passed: bool,
-    pub limit: Option<Limit>,
 }
 
 /// One measured stretch.
@@ -221,8 +212,8 @@ impl Report {
         let missed = (!missed.is_empty()).then(|| format!("missed {}", missed.join(", ")));
         let best = self.search.iter().rfind(|trial| trial.passed).map(|best| {
             format!(
-                "the highest churn that met the thresholds is {} times the scenario, {:.0} pods/s",
-                best.factor, best.pods_per_second
+                "the highest churn that met the thresholds is {}",
+                best.load()
             )
         });
         if self.interrupted {
@@ -300,20 +291,6 @@ impl Report {
             text += &correctness.line(self.holds());
         }
         text + &self.summary().join("\n") + "\n"
-    }
-}
-
-impl Trial {
-    pub fn line(&self) -> String {
-        let result = match &self.limit {
-            _ if self.passed => "passed".to_owned(),
-            Some(limit) => format!("failed ({})", limit.kind),
-            None => "failed".to_owned(),
-        };
-        format!(
-            "{} times the scenario, {:.0} pods/s: {result}",
-            self.factor, self.pods_per_second
-        )
     }
 }
 

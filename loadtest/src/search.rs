@@ -26,7 +26,7 @@ pub(crate) fn search(
     };
     let mut trials = Vec::new();
     let mut best: Option<Report> = None;
-    let mut factor = 1.0;
+    let mut factor = first_factor(base)?;
     let mut report = loop {
         note(&format!(
             "Trial {} of at most {trials_max}: {factor} times the scenario",
@@ -70,6 +70,19 @@ pub(crate) fn search(
     Ok(report)
 }
 
+/// Halves the load until its forecast fits, so that no trial is spent far above the limit.
+fn first_factor(base: &Churn) -> Result<f64, Error> {
+    for halvings in 0..20 {
+        let factor = 0.5_f64.powi(halvings);
+        let trial = scaled(base, factor);
+        let verdicts = churn::forecast(&trial)?.verdicts(&trial.thresholds);
+        if verdicts.iter().all(|verdict| verdict.met) {
+            return Ok(factor);
+        }
+    }
+    Ok(1.0)
+}
+
 fn scaled(base: &Churn, factor: f64) -> Churn {
     let mut scaled = base.clone();
     scaled.scale_pods(factor);
@@ -93,10 +106,12 @@ fn try_factor(
         .map(|round| round.counts(ADD))
         .map(|(done, failed)| done + failed)
         .sum();
+    // A short trial draws too few single pods to show their rate.
+    let others = adds.saturating_sub(churn::initial_pods(&scaled) + churn::drawn_arrivals(&scaled));
+    let seconds = f64::from(base.seconds);
     let trial = Trial {
         factor,
-        pods_per_second: adds.saturating_sub(churn::initial_pods(&scaled)) as f64
-            / f64::from(base.seconds),
+        pods_per_second: (others as f64 + scaled.mean_arrivals(seconds)) / seconds,
         passed: report.holds(),
         limit: report.limit.clone(),
     };

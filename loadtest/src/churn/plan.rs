@@ -285,6 +285,14 @@ fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
 }
 
+/// The number of single pods that arrive during the run. They take the plan's first seed.
+pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
+    let random = Random::new(Random::new(churn.seed).number());
+    single_arrivals(random, churn)
+        .take_while(|at| *at < seconds(churn.seconds))
+        .count() as u64
+}
+
 /// With stages, a process of one arrival a second is stretched to the changing rate.
 fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Duration> + '_> {
     if churn.stages.is_empty() {

@@ -147,3 +147,22 @@ fn a_load_that_cannot_last_fails() {
     run.addresses_per_eni = 100;
     assert_eq!(judged(run).limit.unwrap().kind, "node room");
 }
+
+/// Promise: a search with short trials begins with standing pods, and finds the rate that a subnet carries for good.
+#[test]
+fn a_search_finds_the_lasting_rate() {
+    let mut base = churn("arrivals_per_second = 10\nstay_seconds_mean = 600");
+    base.cidrs.truncate(1);
+    base.seconds = 1;
+    let report = search(&Scenario::Churn(base), 8, |trial| match trial {
+        Scenario::Churn(trial) => Ok(judged(trial)),
+        Scenario::Allocate(_) => panic!("not churn"),
+    });
+    let report = report.unwrap();
+    assert!(
+        report.result().ends_with("0.33 pods/s"),
+        "{}",
+        report.table()
+    );
+    assert!(report.rounds[0].counts(ADD).0 > 190);
+}
