@@ -39,7 +39,7 @@ Examples:
   berth-loadtest run --local --replay history.json --scale 3 --speed 60
   berth-loadtest search --local --scenario rolling-update
   berth-loadtest scenarios mixed
-  berth-loadtest report before.json after.json --html comparison.html
+  berth-loadtest report before.json after.json --html comparison.html --max-regression 20%
   berth-loadtest kubernetes --context staging --html pods.html
   berth-loadtest clean --kubernetes --kube-context staging
   berth-loadtest run --context production --scenario churn
@@ -77,7 +77,7 @@ pub enum Command {
     Search(SearchArguments),
     /// Run a scenario as real pods, with any network plugin, and measure the time until each has its address
     Kubernetes(KubernetesArguments),
-    /// Make an HTML report from a run's JSON, or show two runs side by side
+    /// Make an HTML report from a run's JSON, or compare two runs and fail on a regression
     Report(ReportArguments),
     /// List the built-in scenarios, or print one as a start for your own
     Scenarios {

@@ -46,7 +46,7 @@ fn main() -> ExitCode {
             arguments.search(|report| reported(report, &arguments.run.output))
         }
         Command::Kubernetes(arguments) => run_real_pods(&arguments),
-        Command::Report(arguments) => arguments.write_html().map(|()| ExitCode::SUCCESS),
+        Command::Report(arguments) => arguments.run().map(status),
         Command::Scenarios { name } => {
             Ok(status(print(&scenario::describe(name.as_deref())).is_ok()))
         }

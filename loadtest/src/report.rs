@@ -4,6 +4,7 @@ mod correctness;
 pub(crate) mod elections;
 mod forecast;
 mod limit;
+mod regression;
 #[cfg(test)]
 mod tests;
 mod thresholds;
@@ -23,6 +24,7 @@ pub use elections::Election;
 pub use forecast::{Forecast, SubnetForecast};
 pub use limit::Limit;
 pub(crate) use limit::used_percent;
+pub use regression::Tolerance;
 pub use thresholds::Verdict;
 pub use timeline::{Point, Tester};
 pub use trial::Trial;

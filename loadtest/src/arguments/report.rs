@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_client::output::note;
-use berth_loadtest::report::Report;
+use berth_client::output::{note, print};
+use berth_loadtest::report::{Report, Tolerance};
 use berth_loadtest::{Error, html};
 use clap::Args;
 
@@ -13,12 +13,15 @@ pub struct ReportArguments {
     /// A file that `run`, `search` or `kubernetes` wrote with --json
     #[arg(value_name = "RUN.json")]
     first: PathBuf,
-    /// Another run, to show beside the first
+    /// A later run, to show beside the first
     #[arg(value_name = "OTHER.json")]
     second: Option<PathBuf>,
     /// Write the page to this file
-    #[arg(long, value_name = "FILE", value_parser = html_file)]
-    html: PathBuf,
+    #[arg(long, value_name = "FILE", value_parser = html_file, required_unless_present = "max_regression")]
+    html: Option<PathBuf>,
+    /// Exit with 1 if the later run failed, or is worse by more than this: 20%, or add_p99_ms=50%; may be repeated
+    #[arg(long, value_name = "[FIGURE=]PERCENT", requires = "second")]
+    max_regression: Vec<Tolerance>,
 }
 
 #[derive(Debug, Args)]
@@ -56,19 +59,27 @@ fn stem(path: &Path) -> String {
 // === impl ReportArguments ===
 
 impl ReportArguments {
-    pub fn write_html(&self) -> Result<(), Error> {
+    /// Writes the page and the comparison. Returns false if the comparison fails.
+    pub fn run(&self) -> Result<bool, Error> {
+        let page = |runs: &[html::Run]| self.html.as_ref().map_or(Ok(()), |path| write(runs, path));
         let first = html::read_report(&self.first)?;
         let Some(other) = &self.second else {
-            return write(&[(&stem(&self.first), &first)], &self.html);
+            return page(&[(&stem(&self.first), &first)]).map(|()| true);
         };
-        let names = [&self.first, other].map(|path| match stem(&self.first) == stem(other) {
-            true => path.display().to_string(),
-            false => stem(path),
+        let mut second = html::read_report(other)?;
+        if !self.max_regression.is_empty() {
+            let text = second.judge_regression(&first, &self.max_regression);
+            drop(print(&text.map_err(Error::Refused)?));
+        }
+        let names = [&self.first, other].map(|path| {
+            if stem(&self.first) == stem(other) {
+                path.display().to_string()
+            } else {
+                stem(path)
+            }
         });
-        write(
-            &[(&names[0], &first), (&names[1], &html::read_report(other)?)],
-            &self.html,
-        )
+        page(&[(&names[0], &first), (&names[1], &second)])?;
+        Ok(self.max_regression.is_empty() || second.holds())
     }
 }
 

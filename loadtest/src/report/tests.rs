@@ -91,3 +91,33 @@ fn the_limit_is_named() {
     assert_eq!(kind(None, ROOMY, (99.0, 2_000)), "tester");
     assert_eq!(kind(None, ROOMY, (10.0, 70_000)), "tester");
 }
+
+/// Promise: a slower ADD or a lower rate fails a comparison beyond its tolerance, and a missing figure never passes.
+#[test]
+fn a_regression_fails_a_comparison() {
+    let before = report("failed_percent=0", None, ROOMY, IDLE);
+    let mut after = before.clone();
+    after.rounds[0].latency.get_mut(ADD).unwrap().p99_us = 100_000;
+    after.rounds[0].per_second *= 0.9;
+    let passes = |baseline: &Report, later: &Report, flags: &str| {
+        let tolerances: Vec<Tolerance> =
+            flags.split(',').map(|flag| flag.parse().unwrap()).collect();
+        let mut later = later.clone();
+        later
+            .judge_regression(baseline, &tolerances)
+            .ok()
+            .map(|_| later.holds())
+    };
+    for (flags, expected) in [
+        ("25%", Some(true)),
+        ("24", Some(false)),
+        ("ADD-p99-ms = 30 %,11%", Some(true)),
+        ("rate=9%", Some(false)),
+        ("hand_over_p99_ms=9%", None),
+    ] {
+        assert_eq!(passes(&before, &after, flags), expected, "{flags}");
+    }
+    assert_eq!(passes(&after, &before, "0%"), Some(true));
+    after.rounds[0].latency.remove(DEL);
+    assert_eq!(passes(&before, &after, "25%"), None);
+}

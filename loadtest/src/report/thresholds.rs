@@ -11,6 +11,8 @@ pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
 pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";
+/// Initial or static pods stand in where no others start.
+pub(super) const ADDS: [&str; 4] = [ADD, TRANSACTION, ADD_INITIAL, ADD_STATIC];
 
 /// One threshold and its result.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
@@ -29,16 +31,11 @@ pub(super) fn judge(
     used_percent: Option<f64>,
 ) -> Vec<Verdict> {
     let worst_ms = |requests: &[&str], quantile: fn(&Latency) -> u64| {
-        let of_rounds = rounds.iter().filter_map(|round| {
-            let mut latencies = requests
-                .iter()
-                .filter_map(|request| round.latency.get(*request));
-            latencies.find(|latency| latency.count > 0)
-        });
-        of_rounds.map(quantile).max().map(|us| us as f64 / 1_000.0)
+        rounds
+            .iter()
+            .filter_map(|round| latency_ms(round, requests, quantile))
+            .reduce(f64::max)
     };
-    // Initial or static pods stand in where no others start.
-    let adds = [ADD, TRANSACTION, ADD_INITIAL, ADD_STATIC];
     let failed = rounds.iter().flat_map(failed_percents).reduce(f64::max);
     let all = [
         (FAILED_PERCENT, Some(thresholds.failed_percent), failed),
@@ -50,12 +47,12 @@ pub(super) fn judge(
         (
             "add_p50_ms",
             thresholds.add_p50_ms,
-            worst_ms(&adds, |took| took.p50_us),
+            worst_ms(&ADDS, |took| took.p50_us),
         ),
         (
             "add_p99_ms",
             thresholds.add_p99_ms,
-            worst_ms(&adds, |took| took.p99_us),
+            worst_ms(&ADDS, |took| took.p99_us),
         ),
         (
             "del_p99_ms",
@@ -72,6 +69,18 @@ pub(super) fn judge(
         limit.map(|limit| Verdict::new(name, limit, measured))
     });
     verdicts.collect()
+}
+
+/// A quantile of the first of these requests that ever succeeded.
+pub(super) fn latency_ms(
+    round: &Round,
+    requests: &[&str],
+    quantile: fn(&Latency) -> u64,
+) -> Option<f64> {
+    let mut latencies = requests
+        .iter()
+        .filter_map(|request| round.latency.get(*request));
+    Some(quantile(latencies.find(|latency| latency.count > 0)?) as f64 / 1_000.0)
 }
 
 /// Of each kind of request, so that many good DELs or initial pods cannot hide failed ADDs.
