@@ -20,6 +20,8 @@ pub use units::{Amount, whole_seconds};
 /// Beyond this, a subnet counts as full.
 pub(crate) const FULL_PERCENT: f64 = 99.0;
 
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
 /// The name and text of each built-in scenario.
 pub const BUILT_IN: [(&str, &str); 9] = [
     ("mixed", include_str!("../scenarios/mixed.toml")),
@@ -142,12 +144,17 @@ impl Scenario {
             )));
         }
         let mut text = String::new();
-        let read =
-            text_file::open(Path::new(name)).and_then(|mut file| file.read_to_string(&mut text));
+        let read = text_file::open(Path::new(name))
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
         read.map_err(|source| Error::File {
             path: name.into(),
             source,
         })?;
+        require(
+            text.len() as u64 <= FILE_BYTES_MAX,
+            "a scenario can have 1 MiB at most; name a TOML file, or use --replay for a history",
+        )
+        .map_err(refused)?;
         Self::parse_with(&text, check).map_err(refused)
     }
 

@@ -131,3 +131,14 @@ fn values_may_have_units() {
         assert_eq!(written, bare);
     }
 }
+
+/// Promise: an endless file is refused before it fills the memory.
+#[test]
+fn an_endless_file_is_refused() {
+    assert!(
+        Scenario::load("/dev/zero")
+            .unwrap_err()
+            .to_string()
+            .contains("1 MiB")
+    );
+}
