@@ -15,6 +15,8 @@ mod scenario;
 mod search;
 mod storm;
 
+use std::ffi::OsString;
+
 pub use self::kubernetes::KubernetesArguments;
 use berth_loadtest::scenario::BUILT_IN;
 use clap::{Parser, Subcommand};
@@ -104,6 +106,24 @@ pub enum Command {
     Ready(ReadyArguments),
 }
 
+/// Moves the command to the front, so that flags such as `--endpoints` may precede it, as in `berthctl`.
+pub fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
+    let mut at = 1;
+    while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
+        if Command::has_subcommand(word) {
+            words[1..=at].rotate_right(1);
+            break;
+        }
+        match word {
+            "help" | "--version" | "-V" => break,
+            // A context or a host may have the name of a command.
+            "--context" | "--kube-context" | "--endpoints" | "--endpoint" => at += 2,
+            _ => at += 1,
+        }
+    }
+    words
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Arguments, Command};
@@ -130,6 +150,20 @@ mod tests {
                 .to_string()
                 .contains("\"x\" is not a number")
         );
+    }
+
+    /// Promise: the servers may be named before the command or after it.
+    #[test]
+    fn flags_may_precede_the_command() {
+        for line in [
+            "x --endpoints a,b ready",
+            "x --context history ready",
+            "x ready --endpoints a",
+        ] {
+            let words = super::command_first(line.split(' ').map(Into::into).collect());
+            let command = Arguments::try_parse_from(words).unwrap().command;
+            assert!(matches!(command, Command::Ready(_)), "{line}");
+        }
     }
 
     /// Promise: a flag that would have no effect on the scenario is refused by name.

@@ -38,7 +38,8 @@ fn main() -> ExitCode {
         return local::supervise(count.unwrap_or(1))
             .map_or_else(|error| failed(&error), |()| ExitCode::SUCCESS);
     }
-    let command = Arguments::parse().command;
+    let words = arguments::command_first(std::env::args_os().collect());
+    let command = Arguments::parse_from(words).command;
     let _guard = berth_telemetry::init(berth_telemetry::Options::new("berth-loadtest"));
     match command {
         Command::Run(arguments) => loaded(&arguments),
