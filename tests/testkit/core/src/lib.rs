@@ -11,11 +11,11 @@ pub mod random;
 /// `cargo xtask test --long` sets this variable.
 pub const LONG_RUN: &str = "BERTH_LONG";
 
+pub fn is_long_run() -> bool {
+    std::env::var_os(LONG_RUN).is_some()
+}
+
 /// How often a test repeats something: for every change, or in the long run.
 pub fn repetitions<T>(short: T, long: T) -> T {
-    if std::env::var_os(LONG_RUN).is_some() {
-        long
-    } else {
-        short
-    }
+    if is_long_run() { long } else { short }
 }
