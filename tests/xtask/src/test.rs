@@ -4,6 +4,7 @@
 //! lowest priority. The two Kubernetes clusters come last, and run side by side too.
 
 mod built;
+mod long_only;
 pub mod packages;
 mod processor;
 mod scope;
@@ -20,6 +21,7 @@ use clap::{Args, ValueEnum};
 
 use crate::error::{Error, Result};
 use crate::test::built::Program;
+use crate::test::long_only::LongOnly;
 use crate::test::scope::Scope;
 use crate::test::stage::{Stage, Stages};
 use crate::workspace;
@@ -94,8 +96,8 @@ pub enum Name {
     FreshMachine,
 }
 
-const SEEDS: &[&str] = &["--seeds", "10"];
-const SEEDS_LONG: &[&str] = &["--from", "11", "--seeds", "50", "--events", "1250000"];
+const SEEDS: &[&str] = &["--seeds", "2", "--moments", "2000"];
+const SEEDS_LONG: &[&str] = &["--seeds", "60", "--events", "1500000"];
 
 impl Arguments {
     fn scope(&self) -> Scope {
@@ -150,7 +152,16 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         packages::provide()?;
     }
     let (build, programs) = built::build(arguments.scope())?;
-    let selected = scope::select(programs, arguments.scope(), &arguments.filter)?;
+    let mut selected = scope::select(programs.clone(), arguments.scope(), &arguments.filter)?;
+    let mut left_out = 0;
+    if !arguments.long && arguments.filter.is_empty() {
+        let list = LongOnly::read()?;
+        // A portable run builds too few programs to know every name.
+        if !arguments.portable {
+            list.check(&scope::select(programs, Scope::All, &[])?)?;
+        }
+        left_out = list.remove_from(&mut selected);
+    }
     let programs = with_tests(&selected, |test| stage_of(test) == Name::Tests);
     let mut stages = Stages::default();
     stages.add(build);
@@ -183,7 +194,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
             stages.add(Stage::run(name, command)?);
         }
     }
-    sum_up(&stages, &arguments)?;
+    sum_up(&stages, &arguments, left_out)?;
     Ok(stages.held())
 }
 
@@ -290,13 +301,19 @@ fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
     side_by_side::run(Name::PathsV2, &programs, &[("BERTH_TEST_DATA_PATH", "v2")])
 }
 
-fn sum_up(stages: &Stages, arguments: &Arguments) -> Result<()> {
+fn sum_up(stages: &Stages, arguments: &Arguments, left_out: usize) -> Result<()> {
     println!("\n{}", stages.table());
     if arguments.keep_times {
         times::keep(&stages.programs())?;
     }
     if arguments.portable {
         println!("{}", scope::LEFT_OUT);
+    }
+    if left_out > 0 {
+        println!(
+            "not run: {left_out} repetitions in {}; --long runs them",
+            long_only::FILE
+        );
     }
     for complaint in stages.complaints() {
         println!("! {complaint}");
