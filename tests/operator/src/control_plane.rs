@@ -46,6 +46,8 @@ impl ControlPlane {
                 ("etcd-servers", store.as_str().into()),
                 ("bind-address", "127.0.0.1".into()),
                 ("advertise-address", "127.0.0.1".into()),
+                // A test's few callers need no queues, which cost processor time.
+                ("enable-priority-and-fairness", "false".into()),
                 ("allow-privileged", "true".into()),
                 ("secure-port", port.to_string().into()),
                 ("cert-dir", file("certificates").into()),

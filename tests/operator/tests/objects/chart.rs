@@ -129,7 +129,7 @@ async fn kubernetes_accepts_the_chart() {
 }
 
 fn accepts_every_option(api: &Api) {
-    let accepted = |values: &[&str]| api.helm(values).expect("Kubernetes accepts it");
+    let accepted = |values: &[&str]| api.helm_with(&[], values).expect("Kubernetes accepts it");
     accepted(&["replicas=1"]);
     accepted(&[
         "subnets[0].exclude={10.88.0.9-20}",
@@ -147,7 +147,7 @@ fn accepts_every_option(api: &Api) {
         "cloud.credentialsSecret=alibaba",
     ]);
     let refused = api
-        .helm(&["agent.resources.limit.memory=1Gi"])
+        .helm_with(&[], &["agent.resources.limit.memory=1Gi"])
         .expect_err("there is no such field");
     assert!(refused.contains("limit"), "{refused}");
     api.kubectl("delete --namespace=berth statefulset/berth");

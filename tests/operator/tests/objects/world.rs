@@ -121,7 +121,12 @@ impl Api {
         }
     }
 
+    /// Installs or upgrades the chart. Helm's own validation would double the cost, so only the API server validates.
     pub fn helm(&self, values: &[&str]) -> Result<String, String> {
+        self.helm_with(&["--disable-openapi-validation"], values)
+    }
+
+    pub fn helm_with(&self, flags: &[&str], values: &[&str]) -> Result<String, String> {
         let chart = format!("{DEPLOY}/chart");
         let mut arguments = vec!["upgrade", "berth", &chart, "--install", "--reset-values"];
         arguments.extend([
@@ -129,6 +134,7 @@ impl Api {
             "--create-namespace",
             "--set=subnets[0].cidr=10.88.0.0/16",
         ]);
+        arguments.extend(flags);
         arguments.extend(values.iter().flat_map(|value| ["--set", value]));
         self.run("helm", &arguments, "")
     }

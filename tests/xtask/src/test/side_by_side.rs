@@ -24,8 +24,8 @@ const THREADS_PER_CORE: usize = 2;
 const PATIENT: &str = "tests/integration cloud";
 /// These packages' tests read no clock, so they yield the processor to the tests that do.
 const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
-/// It runs one test at a time and depends on election timeouts, so it gets a higher priority than the many tests beside it.
-const PRIORITIZED: &str = "tests/integration faults";
+/// These programs run one test at a time, so they get a higher priority than the many tests beside them.
+const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/operator objects"];
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
@@ -112,7 +112,7 @@ fn lock<T>(shared: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 impl Program {
     /// As cargo would run it, and with the programs that were built beside it.
     fn command(&self, programs: &Path, threads: usize) -> Command {
-        let niceness = if self.name == PRIORITIZED {
+        let niceness = if PRIORITIZED.contains(&self.name.as_str()) {
             "-5"
         } else if DETERMINISTIC
             .iter()
@@ -139,6 +139,8 @@ impl Program {
             .env("RUST_TEST_THREADS", threads.to_string())
             // The tests start Kubernetes' programs hundreds of times, and Go collects garbage most while a heap is small.
             .env("GOGC", "400")
+            // The cores are full anyway, and Go's further threads would spin for work.
+            .env("GOMAXPROCS", "1")
             .stdin(Stdio::null());
         command
     }
