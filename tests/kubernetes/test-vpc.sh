@@ -2,7 +2,7 @@
 # Promise: the commands of the guide for Alibaba Cloud give a network that carries packets on every path, in a shared and an exclusive pool.
 #
 # test-vpc.sh FOLDER: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder. PROXY is kube-proxy's mode.
-# With BERTH_LONG=1 it tries the paths with DataPath V2 too.
+# Without BERTH_LONG=1 it tries only the shared pool; the path tests and the cloud's tests show the other steps.
 set -euo pipefail
 BERTH_BIN_DIR=$(realpath "${1:?usage: test-vpc.sh FOLDER}")
 export BERTH_BIN_DIR NAME=${NAME:-vpc-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=routed LEAN=1 PATIENCE=120
@@ -77,6 +77,14 @@ fill_is() { # RUNNING UNSCHEDULABLE
   [ "$(kubectl get pods --selector app=fill --output json | jq -r '[.items[].status] |
     [map(select(.phase == "Running")), map(select(.conditions[0].reason == "Unschedulable")) | length] | @sh')" = "$*" ]
 }
+remove_berth() {
+  guide Remove 2>&1 | tee "$STATE/uninstall.log"
+  if grep "left in your cloud account" "$STATE/uninstall.log"; then exit 1; fi
+  for node in $(all_nodes); do retry "$PATIENCE" is_clean "$node" || { leftovers_of "$node"; exit 1; }; done
+}
+warns_of_enis() {
+  [[ $(kubectl --namespace berth exec deployment/berth-operator -- berth-operator warn-of-enis berth 2>&1) = *"ENIs are left"* ]]
+}
 
 step "three instances in a VPC, dual stack, kube-proxy with $PROXY"
 start_cluster "$BERTH_BIN_DIR"
@@ -90,8 +98,21 @@ guide "5. A static pod"
 retry "$PATIENCE" berthctl login
 kubectl wait node/n1 --for='jsonpath={.metadata.labels.topology\.kubernetes\.io/zone}=cn-hangzhou-i' --timeout=90s >/dev/null
 
-step "every path on shared ENIs, and a NetworkPolicy"
+step "every path on shared ENIs"
 "$HARNESS/paths.sh"
+
+if ! is_long_run; then
+  step "the guide's removal leaves no ENI"
+  has_bpf n1
+  retry "$PATIENCE" warns_of_enis
+  kubectl delete statefulset db --cascade=foreground >/dev/null
+  end_pods
+  remove_berth
+  step "all as expected"
+  exit
+fi
+
+step "a NetworkPolicy, and the static pod's move"
 try_policy
 move_db n1
 end_pods
@@ -118,14 +139,12 @@ step "both static pods move into the exclusive pool"
 drain_pay n1 n2
 move_db n2
 host_answers_only_pay n2
-if is_long_run; then
-  drain_pay n2 n1
-  move_db n1
-  host_answers_only_pay n1
-  drain_pay n1 n2
-  move_db n2
-  host_answers_only_pay n2
-fi
+drain_pay n2 n1
+move_db n1
+host_answers_only_pay n1
+drain_pay n1 n2
+move_db n2
+host_answers_only_pay n2
 kubectl uncordon --selector kubernetes.io/hostname >/dev/null
 
 step "of five more pods, n2's seven ENIs have room for four"
@@ -137,13 +156,11 @@ kubectl delete deployment fill --cascade=foreground >/dev/null
 step "berthctl check --cloud"
 retry "$PATIENCE" berthctl check --cloud || berthctl check --cloud
 
+step "DataPath V1"
 has_bpf n1
-if is_long_run; then
-  step "DataPath V1"
-  switch_data_path v1
-  retry "$PATIENCE" lacks_bpf n1
-  "$HARNESS/paths.sh"
-fi
+switch_data_path v1
+retry "$PATIENCE" lacks_bpf n1
+"$HARNESS/paths.sh"
 
 step "helm uninstall warns of the ENIs"
 kubectl delete statefulset db pay --cascade=foreground >/dev/null
@@ -155,8 +172,6 @@ grep "ENIs are left" "$STATE/uninstall.log"
 step "after another install, the guide's removal leaves none"
 guide "4. Install" '^helm' >/dev/null
 kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=300s >/dev/null
-guide Remove 2>&1 | tee "$STATE/uninstall.log"
-if grep "left in your cloud account" "$STATE/uninstall.log"; then exit 1; fi
-for node in $(all_nodes); do retry "$PATIENCE" is_clean "$node" || { leftovers_of "$node"; exit 1; }; done
+remove_berth
 
 step "all as expected"

@@ -2,11 +2,11 @@
 # Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
 #
 # test.sh FOLDER [HELM-ARGUMENT...]: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder.
-# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also switches from V1 to V2.
+# It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also stops kube-proxy, and switches to V1 and V2.
 set -euo pipefail
 programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")
 values=(--set 'subnets[0].cidr=10.88.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:88::/64' "${@:2}")
-export NAME=${NAME:-test-$$} NODES=2 STRICT=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=120
+export NAME=${NAME:-test-$$} NODES=2 STRICT=1 LEAN=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=120
 if ! unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null; then
   echo "NOTE: this kernel has no VXLAN, so the nodes share a link and use direct routes"
   TOPOLOGY=lan
@@ -143,26 +143,26 @@ step "flows are recorded by default"
 step "a load test with real pods"
 run_load_test
 
-step "Services without kube-proxy"
-start_opted_out_pod
 read -ra services <<<"$(cluster_ips far)"
-for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok opted-out "$address"; done
-stop_kube_proxy n1
-# The control: kube-proxy's rules are gone, so a pod that depends on them gets no answer.
-in_parallel "${services[*]}" retry "$PATIENCE" is_denied opted-out
-for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok client "$address"; done
-kubectl expose pod near --name late --port 80 >/dev/null
-retry "$PATIENCE" answers_from ok client "$(cluster_ips late)"
-start_kube_proxy n1
-# The uninstall's hooks need kube-proxy's rules to reach the API server.
-retry "$PATIENCE" answers_from ok opted-out "${services[0]}"
-
-step "V1 on the running cluster"
-switch_data_path v1
-for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
-"$HARNESS/paths.sh"
-
 if is_long_run; then
+  step "Services without kube-proxy"
+  start_opted_out_pod
+  for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok opted-out "$address"; done
+  stop_kube_proxy n1
+  # The control: kube-proxy's rules are gone, so a pod that depends on them gets no answer.
+  in_parallel "${services[*]}" retry "$PATIENCE" is_denied opted-out
+  for address in "${services[@]}"; do retry "$PATIENCE" answers_from ok client "$address"; done
+  kubectl expose pod near --name late --port 80 >/dev/null
+  retry "$PATIENCE" answers_from ok client "$(cluster_ips late)"
+  start_kube_proxy n1
+  # The uninstall's hooks need kube-proxy's rules to reach the API server.
+  retry "$PATIENCE" answers_from ok opted-out "${services[0]}"
+
+  step "V1 on the running cluster"
+  switch_data_path v1
+  for node in $(all_nodes); do retry "$PATIENCE" lacks_bpf "$node"; done
+  "$HARNESS/paths.sh"
+
   step "V2 on the running cluster"
   switch_data_path v2
   for node in $(all_nodes); do retry "$PATIENCE" has_bpf "$node"; done
