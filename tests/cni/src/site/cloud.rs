@@ -70,6 +70,9 @@ impl Cloud {
         setup
             .flag("--cloud", "alibaba")
             .flag("--region", "cn-hangzhou")
+            // The simulator needs no TLS, and parsing the system's authorities would slow each start.
+            .variable("SSL_CERT_FILE", "/dev/null")
+            .variable("SSL_CERT_DIR", "")
             .variable("ECS_ENDPOINT", &self.endpoint)
             .variable("VPC_ENDPOINT", &self.endpoint)
             .variable("ALIBABA_CLOUD_ACCESS_KEY_ID", "sim-key")

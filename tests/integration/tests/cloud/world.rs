@@ -136,6 +136,9 @@ impl World {
             .flag("--cloud", "alibaba")
             .flag("--region", "cn-hangzhou")
             .variable("BERTH_TEST_PERIODS", periods)
+            // The simulator needs no TLS, and parsing the system's authorities would slow each start.
+            .variable("SSL_CERT_FILE", "/dev/null")
+            .variable("SSL_CERT_DIR", "")
             .variable("ECS_ENDPOINT", endpoint)
             .variable("VPC_ENDPOINT", endpoint)
             .variable("ALIBABA_CLOUD_ACCESS_KEY_ID", "sim-key")
