@@ -26,7 +26,7 @@ export async function largeDrawings({ page, see, press, type }, url, folder) {
     await see(`(${2 * size} of the rows below)`);
     assert.equal(await page.locator(".box.own").count(), +size);
     assert.deepEqual(await page.evaluate(collisions), []);
-    await page.screenshot({ path: `${folder}/graph${size}.png`, fullPage: true });
+    if (process.env.BERTH_LONG) await page.screenshot({ path: `${folder}/graph${size}.png`, fullPage: true });
   }
   const first = await arrows();
   assert.deepEqual(

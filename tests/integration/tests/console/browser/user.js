@@ -1,4 +1,4 @@
-// What a user does in a browser, and the checks that every page must pass. Screenshots go to the folder.
+// What a user does in a browser, and the checks that every page must pass. The long run saves screenshots in the folder.
 import assert from "node:assert/strict";
 import axe from "axe-core";
 import { launch } from "./chromium.js";
@@ -31,7 +31,7 @@ export async function open(folder) {
     for (const [colorScheme, rules] of [["dark", ["color-contrast"]], ["light"]]) {
       await page.emulateMedia({ colorScheme });
       faults.push(...(await findings(rules)).map((finding) => `${name}, ${colorScheme}: ${finding}`));
-      await page.screenshot({ path: `${folder}/${name}-${colorScheme}.png`, fullPage });
+      if (process.env.BERTH_LONG) await page.screenshot({ path: `${folder}/${name}-${colorScheme}.png`, fullPage });
     }
   }
 
