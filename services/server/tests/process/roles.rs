@@ -126,11 +126,15 @@ async fn each_call_with_each_identity() {
             .services()
             .filter(|one| one.package_name() == "berth.v1")
         {
-            for method in service.methods() {
-                // HTTP/2 closes a connection on which too many requests were denied unread.
+            // HTTP/2 closes a connection on which too many requests were denied unread.
+            for methods in Vec::from_iter(service.methods()).chunks(8) {
                 let channel = authority.channel(&berthd, identity).await;
-                if is_denied(channel, &method).await == allowed(&method).contains(&identity) {
-                    wrong.push(format!("{identity} {}", method.name()));
+                for method in methods {
+                    if is_denied(channel.clone(), method).await
+                        == allowed(method).contains(&identity)
+                    {
+                        wrong.push(format!("{identity} {}", method.name()));
+                    }
                 }
             }
         }
