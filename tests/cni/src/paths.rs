@@ -22,6 +22,7 @@ use berth_cloud_sim::links::{Links, OUTSIDE, OUTSIDE_IPV4};
 use berth_cloud_sim::request::Request;
 use berth_cloud_sim::setup::{SecurityGroup, VSwitch};
 use berth_cloud_sim::{ECS, Simulator};
+use berth_testkit::is_long_run;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::process::{Cluster, Setup};
 use berth_testkit::shell::run;
@@ -65,6 +66,17 @@ enum Ground {
     },
     /// The outside host is the router.
     Router,
+}
+
+/// The first variant of a test. The long run gets all, also when it repeats the tests with DataPath V2.
+pub fn variants<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let is_repeat = std::env::var(bpf::DATA_PATH_VARIABLE).is_ok_and(|version| version == "v2");
+    let count = if is_long_run() || is_repeat {
+        usize::MAX
+    } else {
+        1
+    };
+    all.into_iter().take(count)
 }
 
 /// The addresses of a host or a pod, IPv4 first.

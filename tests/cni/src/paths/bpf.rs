@@ -16,7 +16,7 @@ use super::packets::round_trip;
 use crate::admin::until;
 
 /// The value "v2" selects DataPath V2 for all tests that do not choose their data path themselves.
-const DATA_PATH_VARIABLE: &str = "BERTH_TEST_DATA_PATH";
+pub(super) const DATA_PATH_VARIABLE: &str = "BERTH_TEST_DATA_PATH";
 
 /// The group that this process is in while it has nodes, and how many it has.
 static GROUP: Mutex<Option<(Group, usize)>> = Mutex::new(None);

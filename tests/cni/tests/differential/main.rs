@@ -26,6 +26,7 @@ use sequence::{BATCH, Event, Host, ROUNDS, SERVICES, Service};
 const SHORT_RUN: u64 = 40;
 /// So many sequences of the short run meet the settings.
 const SHORT_REPLAY: usize = 10;
+const SHORT_SETTINGS: usize = 10;
 const LONG_RUN: u64 = 1_000;
 /// A run that lacks one of these has compared too little, or has not used eBPF.
 const EXPECTED: [&str; 10] = [
@@ -69,7 +70,12 @@ fn programs_see_the_same_on_both_paths() {
         let mut transcripts = lockstep.run(batch);
         println!("{:.0?}: again with the nodes' settings", began.elapsed());
         let again = &batch[..batch.len().min(repetitions(SHORT_REPLAY, usize::MAX))];
-        for some in settings::draw(batch[0]).chunks(ROUNDS / 2) {
+        let mut drawn = settings::draw(batch[0]);
+        // A single seed may come from the long run, so it meets all settings.
+        if first.is_none() {
+            drawn.truncate(repetitions(SHORT_SETTINGS, usize::MAX));
+        }
+        for some in drawn.chunks(ROUNDS / 2) {
             transcripts.extend(lockstep.run_with(again, some));
         }
         if !transcripts.is_empty() {

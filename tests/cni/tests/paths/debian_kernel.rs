@@ -13,8 +13,8 @@ use crate::{fast_path, overlay, policy, services, stacked};
 /// The machine does not inherit the environment. It learns of the long run by this filter, which matches no test.
 const LONG_RUN: &str = "long-run";
 
-/// Promise: missing modules are named. Once they are loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the
-/// eBPF programs, and they forward, judge and translate there too.
+/// Promise: missing modules are named. Once they are loaded, trunk members, ipvlan, IPVS and SCTP work. The long run also repeats
+/// other tests here: Linux 6.1 accepts the eBPF programs, and they forward, judge and translate there too.
 #[test]
 fn its_modules_and_its_verifier() {
     if !virtual_machine::is_inside() {
@@ -22,19 +22,27 @@ fn its_modules_and_its_verifier() {
     }
     let repeats_other_tests = std::env::args().any(|word| word == LONG_RUN);
     // These two come first, because a module stays loaded.
-    stacked::trunk_and_ipvlan();
-    println!("The overlay under IPVS");
-    the_overlay_needs_its_module();
-    if repeats_other_tests {
-        overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
+    stacked::trunk_and_ipvlan(repeats_other_tests);
+    let mut world = World::overlay(if repeats_other_tests { 2 } else { 1 }, Underlay::Ipv4, &[]);
+    let kubernetes = world.enforce();
+    until("the module is named", || {
+        is_reported(&world, &["node-1", "modprobe vxlan"])
+    });
+    if !repeats_other_tests {
+        return;
     }
+    println!("The overlay under IPVS");
+    virtual_machine::load_vxlan();
+    virtual_machine::load_ipvs();
+    policy::cluster_cidr::callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Ipvs);
+    drop(kubernetes);
+    drop(world);
+    overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
     println!("Services at the socket");
     services::own_eni::trunk_and_ipvlan();
     println!("The fast path");
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
-    if repeats_other_tests {
-        fast_path::bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));
-    }
+    fast_path::bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));
 }
 
 fn boot() {
@@ -43,15 +51,4 @@ fn boot() {
         format!("debian_kernel:: {long_run} --nocapture --color never --test-threads 2");
     let console = virtual_machine::run_again(&arguments);
     assert!(console.is_some_and(|console| console.contains(" 1 passed")));
-}
-
-fn the_overlay_needs_its_module() {
-    let mut world = World::overlay(2, Underlay::Ipv4, &[]);
-    let kubernetes = world.enforce();
-    until("the module is named", || {
-        is_reported(&world, &["node-1", "modprobe vxlan"])
-    });
-    virtual_machine::load_vxlan();
-    virtual_machine::load_ipvs();
-    policy::cluster_cidr::callers_keep_their_addresses(&mut world, &kubernetes, ProxyMode::Ipvs);
 }

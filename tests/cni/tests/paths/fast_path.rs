@@ -23,6 +23,7 @@ use berth_cni_tests::paths::overlay::{Underlay, script};
 use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, receive, talk};
 use berth_cni_tests::paths::{World, addresses, ip};
 use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_testkit::is_long_run;
 use berth_testkit::shell::try_run;
 use serde_json::json;
 
@@ -76,10 +77,12 @@ pub fn bypasses_the_stack(world: World) {
 #[test]
 fn pods_talk_past_the_stack() {
     with_vxlan(|| {
-        bypasses_the_stack(World::routed(2));
         bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));
         bypasses_the_stack(World::overlay(2, Underlay::Ipv4, &[]));
-        bypasses_the_stack(World::overlay(2, Underlay::Ipv6, &[]));
+        if is_long_run() {
+            bypasses_the_stack(World::routed(2));
+            bypasses_the_stack(World::overlay(2, Underlay::Ipv6, &[]));
+        }
     });
 }
 

@@ -9,7 +9,7 @@ use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::bpf::all_nodes_have_v2;
 use berth_cni_tests::paths::node::{Node, Running, succeeded};
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
-use berth_cni_tests::paths::{World, ip};
+use berth_cni_tests::paths::{World, ip, variants};
 use berth_cni_tests::runtime;
 use berth_testkit::polling::{PATIENCE, wait_for};
 use berth_testkit::process::binary;
@@ -36,11 +36,8 @@ pub fn wait_for_upkeep(node: &Node) {
 /// A DEL does (control).
 #[test]
 fn restarts_lose_no_packet() {
-    for mut world in [
-        World::in_vpc(&["--mode shared"]),
-        World::in_vpc(&["--mode exclusive"]),
-        World::routed(1),
-    ] {
+    for pool in variants([Some("--mode shared"), Some("--mode exclusive"), None]) {
+        let mut world = pool.map_or_else(|| World::routed(1), |pool| World::in_vpc(&[pool]));
         world.berthctl("claim create shop/db-0 --vswitch pods");
         let (node, outside, cluster) = (&mut world.nodes[0], &world.outside, &mut world.cluster);
         let [pod, fixed] = ["pod", "db-0"].map(|name| node.run(name));

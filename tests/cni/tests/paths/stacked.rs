@@ -32,7 +32,7 @@ use crate::reach::{
 
 /// A kernel without VLAN or ipvlan is named. With them such pods talk to everybody whom their security groups and
 /// NetworkPolicies admit, also by SCTP. Under IPVS, pods on every kind of ENI have every path.
-pub fn trunk_and_ipvlan() {
+pub fn trunk_and_ipvlan(repeats_other_tests: bool) {
     let mut world = World::in_vpc(&demo::POOLS);
     let [trunking, _, accelerated] = &world.nodes[..] else {
         panic!("three nodes")
@@ -68,25 +68,27 @@ pub fn trunk_and_ipvlan() {
     let [shared, member, _exclusive, ipvlan] = demo::show(&world);
     everybody_answers(&world, trunking, &member, &[&shared]);
     everybody_answers(&world, accelerated, &ipvlan, &[&member]);
-    everybody_answers(
-        &world,
-        trunking,
-        &ipv6_only(trunking, "member6"),
-        &[&ipvlan],
-    );
-    everybody_answers(
-        &world,
-        accelerated,
-        &ipv6_only(accelerated, "ipvlan6"),
-        &[&ipvlan],
-    );
+    if repeats_other_tests {
+        everybody_answers(
+            &world,
+            trunking,
+            &ipv6_only(trunking, "member6"),
+            &[&ipvlan],
+        );
+        everybody_answers(
+            &world,
+            accelerated,
+            &ipv6_only(accelerated, "ipvlan6"),
+            &[&ipvlan],
+        );
 
-    second_interface_answers(&world, trunking, &member);
-    second_interface_answers(&world, accelerated, &ipvlan);
-    host_port_answers(&world, trunking, &member);
-    host_port_answers(&world, accelerated, &ipvlan);
-    local_dns_answers(trunking, &member);
-    local_dns_answers(accelerated, &ipvlan);
+        second_interface_answers(&world, trunking, &member);
+        second_interface_answers(&world, accelerated, &ipvlan);
+        host_port_answers(&world, trunking, &member);
+        host_port_answers(&world, accelerated, &ipvlan);
+        local_dns_answers(trunking, &member);
+        local_dns_answers(accelerated, &ipvlan);
+    }
 
     let db = trunking.run("db");
     talk(&member, &db, (db.addresses[0], PORT));
@@ -118,7 +120,7 @@ pub fn trunk_and_ipvlan() {
     }
     let kubernetes = world.enforce();
     every_path_works_under_ipvs(&world, &kubernetes);
-    policies_hold(&world, &kubernetes);
+    policies_hold(&world, &kubernetes, repeats_other_tests);
 }
 
 fn every_path_works_under_ipvs(world: &World, kubernetes: &Kubernetes) {
@@ -141,19 +143,23 @@ fn every_path_works_under_ipvs(world: &World, kubernetes: &Kubernetes) {
     }
 }
 
-fn policies_hold(world: &World, kubernetes: &Kubernetes) {
+fn policies_hold(world: &World, kubernetes: &Kubernetes, repeats_other_tests: bool) {
     world.berthctl(
         "claim create shop/a --vswitch pods --security-group sg-db --security-group sg-built-in",
     );
     let pods =
         [(0, "a"), (2, "b"), (2, "c")].map(|(at, name)| kubernetes.run(world, at, name, name));
     assert!(ip(&pods[0], "-details link show eth0").contains("vlan protocol"));
-    agree_with_the_model(kubernetes, &pods, None, 2);
+    if repeats_other_tests {
+        agree_with_the_model(kubernetes, &pods, None, 2);
+    }
     // Only from then on does nftables see the frames that leave a link.
     if kernel_is_at_least(5, 16) {
         a_new_pod_has_source_checks(world, kubernetes, &pods[1]);
     }
-    services_show_the_caller(world, kubernetes, 2, pods.each_ref());
+    if repeats_other_tests {
+        services_show_the_caller(world, kubernetes, 2, pods.each_ref());
+    }
 
     virtual_machine::load_sctp();
     let port = PolicyPort {

@@ -10,7 +10,7 @@ use berth_cni_tests::paths::kubernetes::{app, only, policy};
 use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::overlay::Underlay;
 use berth_cni_tests::paths::packets::{PORT, arrives, connect, is_cut_off, lost_during, talk};
-use berth_cni_tests::paths::{World, ip};
+use berth_cni_tests::paths::{World, ip, variants};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::process::binary;
 use berth_testkit::shell::run;
@@ -226,12 +226,12 @@ fn make_tiny_map(node: &Node, name: &str, key: u32, value: u32) {
 #[test]
 fn a_full_map_changes_no_verdict() {
     with_vxlan(|| {
-        for (name, (key, value)) in [
+        for (name, (key, value)) in variants([
             ("members", (32, 4)),
             ("rules", (16, 24)),
             ("routes", (16, 24)),
             ("pods", (16, 224)),
-        ] {
+        ]) {
             let mut world = World::overlay(2, Underlay::Ipv4, &["--listen", "127.0.0.1:0"]);
             make_tiny_map(&world.nodes[1], name, key, value);
             let kubernetes = world.enforce_with_v2();

@@ -11,7 +11,7 @@ use berth_cni_tests::paths::node::{Node, Running};
 use berth_cni_tests::paths::office::{LAN_RANGE, node_number, on_lan};
 use berth_cni_tests::paths::overlay::{machine, script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, connect, is_cut_off, talk};
-use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip};
+use berth_cni_tests::paths::{POD_CIDRS, World, addresses, ip, variants};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_proto::v1::PolicyPeer;
 use berth_testkit::namespace::Namespace;
@@ -132,7 +132,7 @@ fn every_protocol_passes(one: &Namespace, other: &Namespace) {
 #[test]
 fn a_route_through_any_node_keeps_both_addresses() {
     with_vxlan(|| {
-        for mode in MODES {
+        for mode in variants(MODES) {
             let world = office(mode, 2);
             let (node, far, router) = (&world.nodes[0], world.far(), &world.outside);
             let db = node.run("db");

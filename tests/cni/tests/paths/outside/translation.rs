@@ -9,7 +9,7 @@ use berth_cni_tests::paths::kube_proxy::{Frontend, ProxyMode};
 use berth_cni_tests::paths::office::{LAN_RANGE, node_number, on_lan};
 use berth_cni_tests::paths::overlay::{script, sysctl};
 use berth_cni_tests::paths::packets::{PORT, talk};
-use berth_cni_tests::paths::{POD_CIDRS, addresses};
+use berth_cni_tests::paths::{POD_CIDRS, addresses, variants};
 use berth_cni_tests::virtual_machine::with_vxlan;
 use berth_testkit::namespace::Namespace;
 use berth_testkit::repetitions;
@@ -186,7 +186,7 @@ fn bridged_guest(host: &Namespace, number: u8) -> Namespace {
 #[test]
 fn a_bridged_guest_is_left_alone() {
     with_vxlan(|| {
-        for mode in ["vxlan", "routed"] {
+        for mode in variants(["vxlan", "routed"]) {
             let mut world = office(mode, 1);
             create_vswitch(&world, LAN_RANGE, "--announce link");
             world.berthctl("vswitch create remote --zone cn-hangzhou-i --cidr 203.0.113.0/28 --exclude 203.0.113.2 --announce link");
