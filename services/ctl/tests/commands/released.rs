@@ -93,6 +93,11 @@ fn documents_stay_what_they_were() {
     let files = fs::read_dir(SAMPLES).expect("the samples");
     let mut files: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
     assert!(!files.is_empty());
+    if !berth_testkit_core::is_long_run() {
+        // The newest release has the longest sample, with the fields of all earlier ones.
+        files.sort_by_key(|file| fs::metadata(file).expect("a file").len());
+        files = Vec::from_iter(files.pop());
+    }
     if let Some(program) = &released {
         let version = Command::new(program)
             .arg("--version")

@@ -263,7 +263,7 @@ fn run(seed: u64, mistake: Option<Mistake>) -> Result<usize, String> {
 #[test]
 fn nodes_and_traces_follow_the_specification() {
     let seeds = std::env::var("BERTH_SEEDS")
-        .map_or(repetitions(50, 200), |text| text.parse().expect("a number"));
+        .map_or(repetitions(15, 200), |text| text.parse().expect("a number"));
     let runs =
         (0..seeds).map(|seed| run(seed, None).unwrap_or_else(|why| panic!("seed {seed}: {why}")));
     let percent = 100 * runs.sum::<usize>() / (seeds as usize * ROUNDS * CONNECTIONS_PER_ROUND);

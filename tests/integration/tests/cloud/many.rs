@@ -7,26 +7,28 @@ use berth_testkit::repetitions;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-/// Each of this type has seven ENIs for pods.
-const NODES: usize = 30;
-const ENIS: usize = NODES * 7;
-
-fn pods(name: &str) -> impl Iterator<Item = (usize, String)> {
-    (1..=NODES).flat_map(move |node| (0..7).map(move |n| (node, format!("{name}-{node}-{n}"))))
+fn nodes() -> usize {
+    repetitions(6, 30)
 }
 
-/// Promise: hundreds of ENIs are made together, each listed once on pages of any size, and each changes hands when its pod is replaced, without a call to
+fn pods(name: &str) -> impl Iterator<Item = (usize, String)> {
+    (1..=nodes()).flat_map(move |node| (0..7).map(move |n| (node, format!("{name}-{node}-{n}"))))
+}
+
+/// Promise: many ENIs are made together, each listed once on pages of any size, and each changes hands when its pod is replaced, without a call to
 /// the cloud. How many of each a second is printed.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_enis_are_made_listed_and_changed() {
-    let world = World::usual(NODES, "ecs.g7.4xlarge", "exclusive").await;
+    let world = World::usual(nodes(), "ecs.g7.4xlarge", "exclusive").await;
+    // Each node of this type has seven ENIs for pods.
+    let enis = nodes() * 7;
     let rate = |what: &str, count: usize, began: Instant| {
         let each_s = count as f64 / began.elapsed().as_secs_f64();
         println!("{what}: {each_s:.0} a second");
     };
     let began = Instant::now();
     addresses(world.come(pods("first")).await);
-    rate("ENIs made, attached and bound", ENIS, began);
+    rate("ENIs made, attached and bound", enis, began);
     world.settle().await;
 
     let began = Instant::now();
@@ -48,9 +50,9 @@ async fn many_enis_are_made_listed_and_changed() {
                 break;
             }
         }
-        assert_eq!(seen.len(), ENIS);
+        assert_eq!(seen.len(), enis);
     }
-    rate("ENIs listed", ENIS * lists, began);
+    rate("ENIs listed", enis * lists, began);
 
     let before = world.changes();
     let began = Instant::now();
@@ -61,7 +63,7 @@ async fn many_enis_are_made_listed_and_changed() {
     addresses(world.come(pods("second")).await);
     rate(
         "ENIs given to another pod, with a second of cooling",
-        ENIS,
+        enis,
         began,
     );
     assert_eq!(world.changes(), before, "no ENI was made or taken away");

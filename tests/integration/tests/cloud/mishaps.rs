@@ -145,11 +145,11 @@ async fn from_a_machine_that_is_off() {
     }
 }
 
-/// Promise: with every kind of fault at every call, and a leader killed among them, twenty static pods that change nodes all the time keep
+/// Promise: with every kind of fault at every call, and a leader killed among them, static pods that change nodes all the time keep
 /// their addresses, and nothing is left over.
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_fails() {
-    keep_their_addresses(20, "shared").await;
+    keep_their_addresses(berth_testkit::repetitions(6, 20), "shared").await;
 }
 
 /// Promise: the same where their ENIs move with them.

@@ -27,7 +27,7 @@ fn nothing_is_lost_by_kills() {
     let mut random = Random::new(1);
     let mut leader_kills = Vec::new();
     let begun = Instant::now();
-    let count = wanted("BERTH_KILLS", repetitions(8, 24));
+    let count = wanted("BERTH_KILLS", repetitions(4, 24));
     for fault in KILLS.into_iter().cycle().take(count) {
         let struck = fault.strike(&mut run, &mut random);
         if fault == Fault::KillLeader {

@@ -34,6 +34,14 @@ fn releases_with(file: &str) -> Vec<PathBuf> {
     folders
 }
 
+/// The oldest and the newest of these folders. The long run gets all.
+fn sample(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {
+    if !berth_testkit::is_long_run() && folders.len() > 2 {
+        folders.drain(1..folders.len() - 1);
+    }
+    folders
+}
+
 fn home() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")
 }

@@ -62,8 +62,10 @@ async fn arrives_under(seed: u64, faults: &[Fault]) {
 /// Promise: everything arrives in the end, whichever way the API server fails meanwhile, and if it fails in all of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn everything_arrives_under_every_fault() {
-    for (seed, fault) in Fault::ALL.into_iter().enumerate() {
-        arrives_under(seed as u64 * 10, &[fault]).await;
+    if berth_testkit::is_long_run() {
+        for (seed, fault) in Fault::ALL.into_iter().enumerate() {
+            arrives_under(seed as u64 * 10, &[fault]).await;
+        }
     }
     for seed in 100..repetitions(101, 103) {
         arrives_under(seed, &Fault::ALL).await;

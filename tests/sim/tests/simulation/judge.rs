@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 pub static GROUND: LazyLock<Ground> = LazyLock::new(|| Ground::new().expect("a store"));
 
 pub fn seeds() -> RangeInclusive<u64> {
-    1..=repetitions(2, 12)
+    1..=repetitions(1, 12)
 }
 
 /// The script breaks no rule.

@@ -135,7 +135,7 @@ fn it_does_so_under_faults() {
         plan.wire.duplicate_per_mille,
         plan.wire.late_per_mille,
     ) = (60, 100, 50);
-    for seed in 1..=repetitions(3, 8) {
+    for seed in 1..=repetitions(1, 8) {
         Script::play(&GROUND, &plan, seed, whole_life)
             .unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
     }

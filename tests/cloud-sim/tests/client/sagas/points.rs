@@ -178,8 +178,9 @@ fn a_fault_at_any_call() {
 #[test]
 fn a_crash_at_any_point() {
     let late_ms = [1, 15_000, CALL_LIFE_MS / 2, CALL_LIFE_MS - 30_000];
+    let late_ms = berth_testkit_core::repetitions(&late_ms[3..], &late_ms[..]);
     for saga in SAGAS {
-        for crash in crashes(&run(saga, |_| {}), &late_ms) {
+        for crash in crashes(&run(saga, |_| {}), late_ms) {
             run(saga, |world| world.crash = crash);
         }
     }
@@ -188,7 +189,7 @@ fn a_crash_at_any_point() {
 /// Promise: a fault and a crash together, at any two points, do no harm either.
 #[test]
 fn a_fault_and_a_crash() {
-    let every = berth_testkit_core::repetitions(7, 1);
+    let every = berth_testkit_core::repetitions(47, 1);
     let mut is_tried = (0..every).map(|number| number == 0).cycle();
     for saga in SAGAS {
         for (action, _) in calls(saga).into_iter().filter(|(_, number)| *number == 1) {

@@ -60,7 +60,7 @@ fn plan(world: &World, draw: &mut Random) -> Option<Plan> {
 #[test]
 fn everything_at_once() {
     let mut calls = 0;
-    let seeds = repetitions(20, 150);
+    let seeds = repetitions(5, 150);
     for seed in 0..seeds {
         let mut world = World::new(troubled(), seed);
         let mut draw = Random::new(seed);

@@ -24,6 +24,9 @@ fn a_cluster_that_is_well_is_found_well() {
     while !looking.is_finished() {
         fleet.start(2);
         fleet.end(2);
+        // An unpaced load would lengthen the history that the check replays.
+        let pause_ms = berth_testkit::repetitions(200, 0);
+        std::thread::sleep(std::time::Duration::from_millis(pause_ms));
     }
     let (checked, looked) = looking.join().expect("looked");
     let report = checked.good();

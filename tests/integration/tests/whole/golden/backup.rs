@@ -32,6 +32,7 @@ fn succeeded(command: &mut Command) -> Output {
 /// Promise: a release's backup has what the release said it has, and a server restored from it has every allocation and holding.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_backup_of_every_release_is_restored() {
+    let restored = super::sample(releases_with(BACKUP));
     for release in releases_with(BACKUP) {
         let file = release.join(BACKUP);
         let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).expect("JSON");
@@ -40,6 +41,9 @@ async fn the_backup_of_every_release_is_restored() {
         assert_eq!(golden["replayed"], true);
         for (field, value) in golden.as_object().expect("a document") {
             assert_eq!(&contents[field], value, "{field}");
+        }
+        if !restored.contains(&release) {
+            continue;
         }
 
         let folder = TempDir::with_prefix("berth-golden-").expect("a folder");

@@ -1,6 +1,6 @@
 //! The golden data directory: what a server of the release left behind when it was stopped.
 
-use super::releases;
+use super::{releases, sample};
 use crate::programs::client;
 use berth_client::Client;
 use berth_domain::event::Chain;
@@ -147,7 +147,7 @@ fn a_recovery_reads_the_history_of_every_release_in_place() {
         ballast_bytes: 0,
         ..StoreOptions::default()
     };
-    for release in releases() {
+    for release in sample(releases()) {
         let (_folder, path) = unpacked(&release);
         berthd_recovery::offline::survivor(&path, options).expect("inspected");
         let directory = Directory::open(&path, options).expect("it opens");
@@ -204,7 +204,7 @@ fn new_pod() -> AllocateRequest {
 /// nobody has. Once the cluster version has risen, it removes the release's own history.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_goes_on_with_the_directory_of_every_release() {
-    for release in releases() {
+    for release in sample(releases()) {
         let (folder, path) = unpacked(&release);
         let setup = Setup::default()
             .on(&path)

@@ -189,7 +189,9 @@ fn set_policy(story: &mut Story, policy: Policy) {
 fn one_life_cycle() {
     let orders = orders();
     assert_eq!(orders.len(), 42);
-    for case in cases() {
+    // The cases share the orders out, except in the long run.
+    let stride = std::env::var_os("BERTH_LONG").map_or(7, |_| 1);
+    for (number, case) in cases().into_iter().enumerate() {
         let mut story = started(case);
         story.pass(1);
         let claim = story.claim();
@@ -198,7 +200,7 @@ fn one_life_cycle() {
         let warning = (is_renamed && case.policy != Policy::Delete).then_some(Kind::Unusable);
         assert_eq!(story.warning(), warning, "{case:?}");
         let running = story.play.ledger.clone();
-        for order in &orders {
+        for order in orders.iter().skip(number % stride).step_by(stride) {
             story.play.ledger = running.clone();
             story.past.clear();
             story.elect();
