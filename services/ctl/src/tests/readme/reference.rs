@@ -8,13 +8,46 @@ use clap::{Arg, Command};
 const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berthctl --bins readme";
 
 /// An option that so many commands have, with the same help, is explained once.
-const SHARED_BY: usize = 8;
+const SHARED_BY: usize = 4;
+
+/// A help of this many bytes is worth a link to another noun's command. A shorter one is repeated.
+const LONG_HELP_BYTES: usize = 60;
+
+/// The shared options that every list takes.
+const LIST_OPTIONS: &str =
+    "`--filter`, `--sort-by`, `--no-headers`, `--no-pager`, `--limit`, `--watch`";
+
+/// These commands have a guide that covers the examples and notes of their help, so the page links to it.
+const GUIDES: &[(&str, &str)] = &[
+    ("capacity", "cloud.md#plan-a-cluster"),
+    (
+        "claim template set",
+        "claims.md#keep-addresses-for-a-workload",
+    ),
+    ("cloud release", "cloud.md#return-all-enis"),
+    ("completion", "berthctl.md#type-less"),
+    ("connectivity", "berthctl.md#test-the-network"),
+    ("console", "console.md"),
+    ("enrich", "logs.md"),
+    ("forecast", "capacity.md"),
+    ("import csv", "spreadsheets.md"),
+    ("import pods", "whereabouts.md#any-other-ipam"),
+    ("import terway", "terway.md"),
+    ("import whereabouts", "whereabouts.md"),
+    ("quota set", "tenants.md#set-a-quota"),
+    ("refusals", "history.md#why-was-a-pod-refused"),
+    ("reservation set", "capacity.md#reserve-addresses"),
+    ("status", "berthctl.md"),
+    ("trace", "network-policy.md#see-why"),
+    ("vswitch tag", "capacity.md#tag-and-describe"),
+    ("whohas", "history.md"),
+];
 
 const HEAD: &str = "\
 # Commands
 
-Every command of `berthctl`, which is also `kubectl berth`. [Using berthctl](../berthctl.md) explains formats, filters and contexts.
-For the other programs, see `berth-agent --help`, `berth-operator --help` and
+Every command of `berthctl`, which is also `kubectl berth`. [Using berthctl](../berthctl.md) explains formats, filters
+and contexts. For the other programs, see `berth-agent --help`, `berth-operator --help` and
 [berthd's sample configuration](../../../services/server/config.example.toml).
 ";
 
@@ -44,20 +77,19 @@ fn page() -> String {
     let shared: Vec<Row> = uses.into_keys().collect();
     let mut page = format!("<!-- Generated; do not edit. To update: {REGENERATE} -->\n{HEAD}");
     for (title, nouns) in crate::help::groups(&root) {
-        let nouns = nouns.into_iter().map(|noun| {
-            let name = noun.get_name();
-            (format!("[`{name}`](#berthctl-{name})"), about(noun))
-        });
-        page += &format!("\n**{title}**\n");
-        page += &table("command", &nouns.collect::<Vec<_>>());
+        let links = Vec::from_iter(nouns.iter().map(|noun| link(noun.get_name())));
+        page += &format!("\n* {title}: {}", links.join(", "));
     }
+    page.push('\n');
     page += &examples(&root);
     page += "\n## Options of every command\n";
     page += &table("option", &rows(&root));
     page += "\n## Shared options\n\nEach command names those that it takes.\n";
+    page += &format!("The *list options* are {LIST_OPTIONS}.\n");
     page += &table("option", &shared);
+    let mut explained = BTreeMap::new();
     for (name, command) in &commands {
-        page += &section(name, command, &shared);
+        page += &section(name, command, &shared, &mut explained);
     }
     page
 }
@@ -78,21 +110,70 @@ fn below<'a>(name: &str, command: &'a Command) -> Vec<(String, &'a Command)> {
     found
 }
 
-fn section(name: &str, command: &Command, shared: &[Row]) -> String {
-    let level = "#".repeat(name.split(' ').count());
-    let mut text = format!("\n{level} {name}\n\n{}\n", escaped(&about(command)));
-    let (common, own): (Vec<Row>, Vec<Row>) = rows(command)
-        .into_iter()
-        .partition(|row| shared.contains(row));
-    text += &table("argument", &own);
-    if !common.is_empty() {
-        let names: Vec<String> = common.into_iter().map(|(name, _)| name).collect();
-        text += &format!(
-            "\n[Shared options](#shared-options): {}\n",
-            names.join(", ")
-        );
+/// A command's section. `explained` names the command whose table has each earlier row, so that a repeat is a link.
+fn section<'a>(
+    name: &'a str,
+    command: &Command,
+    shared: &[Row],
+    explained: &mut BTreeMap<Row, &'a str>,
+) -> String {
+    let mut own = Vec::new();
+    let mut common = Vec::new();
+    let mut repeated = BTreeMap::<&str, Vec<String>>::new();
+    for row in rows(command) {
+        let earlier = explained.get(&row).copied();
+        let earlier =
+            earlier.filter(|earlier| noun(earlier) == noun(name) || row.1.len() >= LONG_HELP_BYTES);
+        if shared.contains(&row) {
+            common.push(bare_name(&row.0));
+        } else if let Some(earlier) = earlier {
+            repeated.entry(earlier).or_default().push(bare_name(&row.0));
+        } else {
+            explained.insert(row.clone(), name);
+            own.push(row);
+        }
     }
-    text + &examples(command)
+    let level = "#".repeat(name.split(' ').count());
+    let paragraphs = Vec::from_iter(about(command).split("\n\n").map(escaped));
+    let mut text = format!("\n{level} {name}\n\n{}\n", paragraphs.join("\n\n"));
+    text += &table("argument", &own);
+    for (earlier, names) in repeated {
+        let earlier = link(earlier.trim_start_matches("berthctl "));
+        text += &format!("\nAs in {earlier}: {}\n", names.join(", "));
+    }
+    if !common.is_empty() {
+        let names = common.join(", ").replace(LIST_OPTIONS, "list options");
+        text += &format!("\n[Shared options](#shared-options): {names}\n");
+    }
+    let short_name = name.trim_start_matches("berthctl ");
+    if let Some((_, guide)) = GUIDES.iter().find(|(one, _)| *one == short_name) {
+        text += &format!("\nSee [the guide](../{guide}).\n");
+    } else if own.iter().any(|row| row.0.starts_with("`-")) || !has_only_one_example(command) {
+        text += &examples(command);
+    }
+    text
+}
+
+/// A lone example of a command without options of its own only repeats the heading and the arguments.
+fn has_only_one_example(command: &Command) -> bool {
+    let help = command.get_after_help();
+    help.is_some_and(|help| help.to_string().lines().count() == 2)
+}
+
+fn noun(full_name: &str) -> Option<&str> {
+    full_name.split(' ').nth(1)
+}
+
+fn link(name: &str) -> String {
+    format!("[`{name}`](#berthctl-{})", name.replace(' ', "-"))
+}
+
+/// An argument's spelling without its short form and its value.
+fn bare_name(spelling: &str) -> String {
+    let long = spelling
+        .split([' ', '`'])
+        .find(|word| word.starts_with("--"));
+    long.map_or_else(|| spelling.to_owned(), |long| format!("`{long}`"))
 }
 
 fn about(command: &Command) -> String {
