@@ -6,12 +6,20 @@ use crate::tree::Tree;
 const FOLDER: &str = "proto/berth/v1/";
 /// All calls of `Allocator`, and the one that a node needs first.
 const CALLS: [(&str, &str); 2] = [("Allocator", "rpc "), ("Admin", "rpc RegisterNode(")];
+/// A field's comment begins in one of these ways if no shim can use the field.
+const INTERNAL: [&str; 4] = [
+    "Only for berth-agent",
+    "Only from berth-agent",
+    "Set by the installer",
+    "The servers' answer to `displacement`",
+];
 
 const HEAD: &str = "\
 # gRPC API for shims
 
-The calls that a CNI shim needs, in the package `berth.v1`. [Write your own shim](../shim.md) says how to use them. A field that is left
-out is the same as an empty one, 0 or false. [The .proto files](../../../proto/berth/v1) also have the calls of agents and administrators.
+The calls that a CNI shim needs, in the package `berth.v1`. [Write your own shim](../shim.md) says how to use them.
+A field that is left out is the same as an empty one, 0 or false. [The .proto files](../../../proto/berth/v1) also have
+the calls and fields that only Berth's own programs use.
 
 ## Calls
 ";
@@ -53,6 +61,9 @@ fn message<'a>(text: &'a str, name: &str, used: &mut Vec<&'a str>) -> Generated 
     let (comment, members) = block(text, &format!("message {name}"))?;
     let mut rows = Vec::new();
     for (line, comment) in members {
+        if INTERNAL.iter().any(|start| comment.starts_with(start)) {
+            continue;
+        }
         let declared = line.split_once(" = ").filter(|_| !comment.is_empty());
         let declared = declared.and_then(|(left, _)| left.rsplit_once(' '));
         let (kind, field) = declared.ok_or_else(|| undocumented(name, line))?;

@@ -8,15 +8,21 @@ use crate::tree::Tree;
 const VALUES: &str = "\
 # Chart values
 
-Only `subnets` is required, unless `network.mode` is `secondary`. [Installation details](installation.md#other-clusters) says what to set for which cluster, and
-[values.yaml](../../chart/values.yaml) has examples. Helm refuses a key that the chart does not know.
+Only `subnets` is required, unless `network.mode` is `secondary`. [Installation details](installation.md#other-clusters)
+says what to set for which cluster, and [values.yaml](../../chart/values.yaml) has examples. Helm refuses a key that the
+chart does not know.
 ";
 
 const OBJECTS: &str = "\
 # Objects
 
-The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) explains them, and each has [the condition `Ready`](claims.md#the-condition-ready).
+The kinds of `berth.io/v1beta1`. [Configuration as objects](../objects.md) explains them, and each has
+[the condition `Ready`](claims.md#the-condition-ready). A *label selector* has Kubernetes' usual `matchLabels` and
+`matchExpressions`, with the operators `In`, `NotIn`, `Exists` and `DoesNotExist`.
 ";
+
+/// The chart makes a VSwitch object of each subnet, so that object's page explains the keys.
+const SUBNET_KEY: &str = "As in [a VSwitch](objects.md#vswitch)";
 
 pub fn values(tree: &Tree) -> Generated {
     let schema = read(tree, "deploy/chart/values.schema.json")?;
@@ -26,14 +32,19 @@ pub fn values(tree: &Tree) -> Generated {
             .as_str()
             .and_then(|to| schema.pointer(to.strip_prefix('#')?));
         let default = defaults.pointer(&format!("/{}", path.replace('.', "/")));
+        let meaning = if path.starts_with("subnets[].") && path != "subnets[].name" {
+            SUBNET_KEY.to_owned()
+        } else {
+            text(&field["description"])
+        };
         [
             format!("`{path}`"),
             kind(shared.unwrap_or(field)),
             code_list(default.filter(|value| !is_empty(value)).map(plain)),
-            text(&field["description"]),
+            meaning,
         ]
     });
-    Ok(VALUES.to_owned() + &table(["value", "type", "default", "meaning"], rows))
+    Ok(VALUES.to_owned() + &table(["value", "type", "default", "meaning"], merged(rows)))
 }
 
 pub fn objects(tree: &Tree) -> Generated {
@@ -69,8 +80,23 @@ fn object(definition: &Value) -> String {
         text(&definition["description"]),
         text(&definition["scope"]),
         code_list(items(&definition["names"]["shortNames"]).map(plain)),
-        table(["field", "type", "default", "meaning"], rows),
+        table(["field", "type", "default", "meaning"], merged(rows)),
     )
+}
+
+/// Joins the rows that differ only in their names. Rows without a meaning may be unrelated, so they stay apart.
+fn merged(rows: impl Iterator<Item = [String; 4]>) -> Vec<[String; 4]> {
+    let mut kept: Vec<[String; 4]> = Vec::new();
+    for row in rows {
+        let same = kept
+            .iter_mut()
+            .find(|one| one[1..] == row[1..] && !row[3].is_empty());
+        match same {
+            Some(same) => same[0] += &format!(", {}", row[0]),
+            None => kept.push(row),
+        }
+    }
+    kept
 }
 
 /// YAML or JSON, with sorted keys whichever features `serde_json` was built with.
@@ -87,6 +113,9 @@ fn read(tree: &Tree, path: &str) -> Result<Value, String> {
 /// Every field's path and schema, and whether its parent requires it. A mere group of other fields is left out.
 fn fields<'a>(prefix: &str, schema: &'a Value) -> Vec<(String, &'a Value, bool)> {
     let mut found = Vec::new();
+    if is_label_selector(schema) {
+        return found;
+    }
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         let path = format!("{prefix}{name}");
         let inner = match field.get("items") {
@@ -102,8 +131,18 @@ fn fields<'a>(prefix: &str, schema: &'a Value) -> Vec<(String, &'a Value, bool)>
     found
 }
 
+fn is_label_selector(field: &Value) -> bool {
+    field["properties"].get("matchExpressions").is_some()
+}
+
 /// The values that a field allows, or else its type.
 fn kind(field: &Value) -> String {
+    if is_label_selector(field) {
+        return "label selector".to_owned();
+    }
+    if is_label_selector(&field["items"]) {
+        return "array of label selectors".to_owned();
+    }
     match (&field["enum"], &field["type"]) {
         (Value::Array(allowed), _) => {
             code_list(allowed.iter().filter(|one| !is_empty(one)).map(plain))

@@ -54,6 +54,22 @@ fn values_are_found() {
     );
 }
 
+/// Promise: values with the same type, default and meaning share a row. Another type keeps its own (the control).
+#[test]
+fn equal_values_share_a_row() {
+    let schema = r#"{"properties": {"a": {"type": "array", "description": "x"},
+        "b": {"type": "object", "description": "x"}, "c": {"type": "array", "description": "x"}}}"#;
+    let tree = Tree::made_up([
+        ("deploy/chart/values.schema.json", schema),
+        ("deploy/chart/values.yaml", "a: []\n"),
+    ]);
+    let page = schemas::values(&tree).expect("both files are good");
+    assert!(
+        page.ends_with("| `a`, `c` | array |  | x |\n| `b` | object |  | x |\n"),
+        "{page}"
+    );
+}
+
 /// Promise (negative control): an enum that has moved is an error, not an empty table.
 #[test]
 fn a_missing_enum_is_an_error() {
@@ -65,7 +81,8 @@ fn a_missing_enum_is_an_error() {
 fn the_messages_of_calls_are_found() {
     let source = "service Allocator {\n  // Adds.\n  rpc Add(Outer) returns (Outer);\n}\n\
                   service Admin {\n  rpc Other(Unused) returns (Unused);\n}\n\
-                  message Outer {\n  // Its\n  // parts.\n  repeated Inner parts = 1;\n}\n\
+                  message Outer {\n  // Its\n  // parts.\n  repeated Inner parts = 1;\n\
+                  // Only for berth-agent.\n  Unused link = 2;\n}\n\
                   // A part.\nmessage Inner {\n  // A name.\n  string name = 1;\n}\n\
                   message Refusal {\n  // Why.\n  repeated Refusal causes = 1;\n}\n";
     let page = |source: &str| grpc::page(&Tree::made_up([("proto/berth/v1/a.proto", source)]));
