@@ -101,8 +101,10 @@ impl Site {
         let (_, rest) = message.split_once("Run: ").expect("a remedy");
         let (remedy, _) = rest.split_once(". If ").expect("its end");
         if call.address.is_ipv4() {
-            let in_manual = remedy.replace("10.88.0.0/22", "10.88.0.0/16");
-            assert!(MANUAL.contains(&in_manual), "the manual lacks {in_manual}");
+            let in_manual = remedy.replace("10.88.0.0/22", "$PODS").replace('\'', "\"");
+            for command in in_manual.split("; ") {
+                assert!(MANUAL.contains(command), "the manual lacks {command}");
+            }
         }
         remedy.to_owned()
     }
