@@ -15,6 +15,7 @@ pub mod layout;
 pub mod lengths;
 pub mod planted;
 pub mod promises;
+pub mod prose;
 pub mod readme;
 pub mod reference;
 pub mod words;

@@ -2,7 +2,7 @@
 
 use berth_tidy::tree::Tree;
 use berth_tidy::{
-    arrows, circles, deploy, doors, heads, layout, lengths, planted, promises, readme, words,
+    arrows, circles, deploy, doors, heads, layout, lengths, planted, promises, prose, readme, words,
 };
 
 fn holds(check: fn(&Tree) -> Vec<String>) {
@@ -114,6 +114,12 @@ fn what_the_readme_names_is_there() {
 #[test]
 fn linked_sections_are_there() {
     holds(readme::sections);
+}
+
+/// Promise: the prose of the README and the manual is wrapped.
+#[test]
+fn the_prose_is_wrapped() {
+    holds(prose::wrapped);
 }
 
 /// Promise: every figure of the README was measured.
