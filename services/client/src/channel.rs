@@ -29,6 +29,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A stream that nobody reads must leave room for the others.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
+/// The server makes two system calls for each frame, so a snapshot's message should fit one.
+const FRAME_BYTES: u32 = 128 << 10;
 /// Until the server has said its own limit (RFC 9113 §6.5.2).
 const FIRST_STREAMS: usize = 100;
 /// As in every gRPC library.
@@ -152,6 +154,7 @@ impl Channel {
         let (sender, mut connection) = h2::client::Builder::new()
             .initial_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES)
             .initial_max_send_streams(FIRST_STREAMS)
             .enable_push(false)
             .handshake(socket)
