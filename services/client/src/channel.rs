@@ -19,6 +19,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
 use crate::http2::{CONTENT_TYPE, Incoming, Socket, broken, encode, read_message, send_body};
+use crate::read_ahead::ReadAhead;
 use crate::{Certificates, HostsFile, PeerCertificate, Pem};
 
 /// A host that does not answer a SYN at all; others are tried long before.
@@ -92,9 +93,9 @@ async fn dial(
     }
     let pem = pem.ok_or("an https endpoint needs a CA certificate, but none is configured")?;
     let (connector, name) = pem.connector(host(origin))?;
-    let stream = connector
-        .connect(name, dial_tcp(origin, address, 443).await?)
-        .await?;
+    let (reader, writer) = dial_tcp(origin, address, 443).await?.into_split();
+    let socket = tokio::io::join(ReadAhead::new(reader), writer);
+    let stream = connector.connect(name, socket).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let server = pem.authorities.peer(chain.to_vec());
     Ok((Box::new(stream), server))

@@ -32,6 +32,7 @@ mod route;
 mod channel;
 pub use channel::Channel;
 pub mod http2;
+mod read_ahead;
 
 pub mod annotations;
 pub mod beside;
