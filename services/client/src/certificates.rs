@@ -4,11 +4,11 @@ mod pair;
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::{Stream, StreamExt};
-use rustls::client::WebPkiServerVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -78,6 +78,8 @@ pub struct Pem {
     server_name: Option<String>,
     /// Of our certificate: its file, and from when to when it is good, in UNIX seconds.
     valid: Option<(String, i64, i64)>,
+    /// The connector is kept, because building one parses and checks the key.
+    connector: OnceLock<TlsConnector>,
 }
 
 // === impl Certificates ===
@@ -254,6 +256,7 @@ impl Pem {
             number,
             server_name: files.server_name.clone(),
             valid: None,
+            connector: OnceLock::new(),
         };
         pem.try_out(of_authority, &files.authority)?;
         if let Some((certificate, key)) = &files.identity {
@@ -311,6 +314,10 @@ impl Pem {
         &self,
         host: &str,
     ) -> Result<(TlsConnector, ServerName<'static>), Failure> {
+        let name = self.server_name.as_deref().unwrap_or(host).to_owned();
+        if let Some(connector) = self.connector.get() {
+            return Ok((connector.clone(), name.try_into()?));
+        }
         let builder = rustls::ClientConfig::builder_with_provider(default_provider().into())
             .with_safe_default_protocol_versions()?
             .dangerous()
@@ -321,8 +328,10 @@ impl Pem {
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        let name = self.server_name.as_deref().unwrap_or(host).to_owned();
-        Ok((Arc::new(config).into(), name.try_into()?))
+        // A resumed session would skip the check of the server's certificate.
+        config.resumption = Resumption::disabled();
+        let connector = self.connector.get_or_init(|| Arc::new(config).into());
+        Ok((connector.clone(), name.try_into()?))
     }
 
     /// For how long our certificate is good still; none = we have none.
