@@ -7,6 +7,7 @@ pub mod flow_gap;
 #[cfg(feature = "json")]
 #[allow(clippy::ptr_arg, reason = "serde passes a reference to the field")]
 pub mod json;
+mod locations;
 pub mod rpc;
 
 /// What clients call: the allocator, the facts, the administrator's calls, and the nouns they share.

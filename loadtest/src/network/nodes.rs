@@ -1,7 +1,7 @@
 //! Simulated nodes: each reports an endpoint, and watches on a connection of its own.
 
 use std::collections::HashSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -187,6 +187,7 @@ async fn watch(
 ) -> berth_client::Error {
     let mut request = WatchNetworkRequest {
         node: node.clone(),
+        accepts_ipv4_deltas: true,
         ..Default::default()
     };
     let mut located = (place == 0).then(HashSet::new);
@@ -216,16 +217,16 @@ async fn watch(
     }
 }
 
-fn apply(located: &mut HashSet<[u8; 4]>, message: Bytes) {
+fn apply(located: &mut HashSet<IpAddr>, message: Bytes) {
     let update = NetworkUpdate::decode(message).unwrap_or_default();
     if update.begins_snapshot {
         located.clear();
     }
     for at in &update.locations {
-        for address in at.ipv4.as_chunks().0 {
+        for address in at.addresses() {
             match at.node {
-                0 => located.remove(address),
-                _ => located.insert(*address),
+                0 => located.remove(&address),
+                _ => located.insert(address),
             };
         }
     }

@@ -1117,6 +1117,9 @@ pub struct WatchNetworkRequest {
     pub origin: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// The caller reads `ipv4_deltas`, so snapshots may use them.
+    #[prost(bool, tag = "4")]
+    pub accepts_ipv4_deltas: bool,
 }
 /// Apply the fields in the order of their numbers. A later entry for a node or an address replaces the earlier one.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1238,6 +1241,9 @@ pub struct AddressLocations {
     /// Of static addresses that BGP announces: it grows with each hand-over, also across a restore, and stays below 2^32 - 2. Otherwise 0.
     #[prost(uint32, tag = "5")]
     pub handover: u32,
+    /// Further IPv4 addresses as numbers: the first, and then the distance from each to the next.
+    #[prost(uint32, repeated, tag = "6")]
+    pub ipv4_deltas: ::prost::alloc::vec::Vec<u32>,
 }
 /// Something that keeps a node from carrying its pods' packets.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -5654,6 +5660,9 @@ pub struct Session {
     /// What its agent reported last, without the problems whose peer is silent. Only on the leader.
     #[prost(message, repeated, tag = "180")]
     pub network_problems: ::prost::alloc::vec::Vec<NetworkProblem>,
+    /// The agent's release, such as "0.7.0". Only on the leader, once the agent has called it.
+    #[prost(string, optional, tag = "860")]
+    pub agent_version: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5976,6 +5985,9 @@ pub struct ListHistoryRequest {
     /// conditions still gives the single events.
     #[prost(bool, tag = "245")]
     pub fold_imports: bool,
+    /// Only events with a change that matches. A page may be empty although more follow.
+    #[prost(message, optional, tag = "860")]
+    pub holders: ::core::option::Option<HolderFilter>,
     /// At most one of these.
     #[prost(oneof = "list_history_request::Subject", tags = "1, 2, 3, 4, 5, 170")]
     pub subject: ::core::option::Option<list_history_request::Subject>,
@@ -6000,6 +6012,27 @@ pub mod list_history_request {
         #[prost(string, tag = "170")]
         Eni(::prost::alloc::string::String),
     }
+}
+/// Each field takes what it takes in ListHoldingsRequest, and all must match.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HolderFilter {
+    #[prost(string, tag = "1")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub cluster: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub pod: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub workload: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub claim: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub vswitch: ::prost::alloc::string::String,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -6032,6 +6065,10 @@ pub struct ListHistoryResponse {
     /// The times in the requested period whose events were lost before a recovery.
     #[prost(message, repeated, tag = "820")]
     pub gaps: ::prost::alloc::vec::Vec<HistoryGap>,
+    /// The server knows the request's `holders`. Releases up to 0.6.0 ignore them.
+    #[prost(bool, tag = "860")]
+    #[cfg_attr(feature = "json", serde(skip))]
+    pub holders_filtered: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WhoHasRequest {

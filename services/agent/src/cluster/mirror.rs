@@ -196,14 +196,12 @@ impl Mirror {
         is_partial: bool,
     ) {
         let (node, is_static) = (list.node, list.is_static);
-        let ipv4 = list.ipv4.as_chunks::<4>().0.iter().copied();
-        let ipv6 = list.ipv6.as_chunks::<16>().0.iter().copied();
-        for address in ipv4.map(IpAddr::from).chain(ipv6.map(IpAddr::from)) {
+        for address in list.addresses() {
             // Until all nodes have reported, the servers may know only an earlier holder.
             if is_partial && self.is_on_another_node(address, node) {
                 continue;
             }
-            let known = self.state.location(address).filter(|_| is_partial);
+            let known = is_partial.then(|| self.state.location(address)).flatten();
             let handover = list.handover.max(known.map_or(0, |known| known.handover));
             let location = (node != 0).then_some(Location {
                 node,
@@ -301,6 +299,7 @@ impl Mirror {
                 handover,
                 ipv4: ipv4.into(),
                 ipv6: ipv6.into(),
+                ipv4_deltas: Vec::new(),
             },
         );
         lists.collect()

@@ -24,6 +24,7 @@ impl Handler for RouteHandler {
             node,
             origin,
             revision,
+            accepts_ipv4_deltas: true,
         };
         client.watch_network(request).await
     }

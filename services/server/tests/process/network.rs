@@ -39,6 +39,7 @@ pub async fn watch(client: &Client, after: Option<&NetworkUpdate>) -> Streaming<
         node: "worker-1".into(),
         origin: after.map(|last| last.origin.clone()).unwrap_or_default(),
         revision: after.map_or(0, |last| last.revision),
+        accepts_ipv4_deltas: false,
     };
     client.watch_network(request).await.expect("a stream")
 }
@@ -109,6 +110,15 @@ async fn a_snapshot_then_changes() {
     let (client, watcher) = (client(&[&berthd]), client(&[&berthd]));
     let id = furnish(&client).await;
     let first = bind(&client, "first").await;
+    // A caller that accepts deltas comes first, and its snapshot must not reach an older agent.
+    let request = v1::WatchNetworkRequest {
+        node: "worker-1".into(),
+        accepts_ipv4_deltas: true,
+        ..Default::default()
+    };
+    let compact = synced(&mut watcher.watch_network(request).await.expect("a stream")).await;
+    let number = compact.locations[0].ipv4_deltas[0];
+    assert_eq!(Ipv4Addr::from_bits(number).to_string(), first);
     let mut stream = watch(&watcher, None).await;
     let snapshot = synced(&mut stream).await;
     assert!(snapshot.begins_snapshot && !snapshot.partial);

@@ -16,7 +16,7 @@ mod wire;
 
 use berthd_replica::feed::Applied;
 pub use settings::{bgp_peer, outside};
-pub use wire::endpoint;
+pub use wire::{Encoding, endpoint};
 
 use backlog::Backlog;
 use berth_domain::id::{NodeId, NodeName, Revision};
@@ -48,7 +48,8 @@ struct Shared {
     backlog: watch::Sender<Backlog>,
     /// How far the backlog is; none before the first look at the ledger.
     fed: watch::Sender<Option<Revision>>,
-    snapshot: Mutex<Option<Snapshot>>,
+    /// The last snapshot of each [`Encoding`].
+    snapshots: [Mutex<Option<Snapshot>>; 2],
     watchers: Thread,
     /// Apart from the watchers, so that a thousand snapshots do not make it miss changes.
     feeder: Thread,
@@ -72,6 +73,7 @@ pub struct Watcher {
     network: Network,
     backlog: watch::Receiver<Backlog>,
     node: (NodeId, NodeName),
+    encoding: Encoding,
     /// The node has everything up to here.
     origin: String,
     revision: Revision,
@@ -89,7 +91,7 @@ impl Network {
             reads,
             backlog: watch::Sender::default(),
             fed: watch::Sender::default(),
-            snapshot: Mutex::default(),
+            snapshots: Default::default(),
             watchers: Thread::start("watchers")?,
             feeder: Thread::start("network-feed")?,
         });
@@ -111,6 +113,7 @@ impl Network {
         name: NodeName,
         origin: String,
         revision: Revision,
+        encoding: Encoding,
     ) -> Result<Watcher, Failure> {
         let wanted = name.clone();
         let read = self.0.reads.read(move |ledger| {
@@ -122,6 +125,7 @@ impl Network {
             network: self.clone(),
             backlog: self.0.backlog.subscribe(),
             node: (id.ok_or_else(|| unregistered(&name))?, name),
+            encoding,
             // What is ahead of the leader is not of this ledger.
             origin: if revision <= newest {
                 origin
@@ -145,8 +149,8 @@ impl Network {
     }
 
     /// A snapshot from which the backlog goes on. The lock makes all who need one wait for the same.
-    async fn snapshot(&self) -> Result<Snapshot, Failure> {
-        let mut kept = self.0.snapshot.lock().await;
+    async fn snapshot(&self, encoding: Encoding) -> Result<Snapshot, Failure> {
+        let mut kept = self.0.snapshots[encoding as usize].lock().await;
         let is_usable = |kept: &&Snapshot| {
             let Head {
                 origin, revision, ..
@@ -160,7 +164,7 @@ impl Network {
         let ledger = self.0.reads.read_stale(|ledger, _| ledger.clone()).await?;
         let encoded = tokio::task::spawn_blocking(move || {
             let tracker = Tracker::new(&ledger);
-            let messages = wire::snapshot(tracker.head(), &tracker.everything(&ledger));
+            let messages = wire::snapshot(tracker.head(), &tracker.everything(&ledger), encoding);
             (tracker.head().clone(), messages)
         });
         let (head, messages) = encoded.await.map_err(|_| Failure::Unavailable {
@@ -189,7 +193,7 @@ impl Watcher {
             self.begins_at = None;
             return Ok(messages);
         }
-        let Snapshot { head, messages, .. } = self.network.snapshot().await?;
+        let Snapshot { head, messages, .. } = self.network.snapshot(self.encoding).await?;
         (self.origin, self.revision) = (head.origin, head.revision);
         self.begins_at = Some(head.revision);
         Ok(messages)

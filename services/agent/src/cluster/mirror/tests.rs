@@ -63,6 +63,24 @@ fn a_delta_changes_little() {
     assert!(mirror.is_announced([10, 88, 0, 7].into()) && !mirror.is_announced(changed[1]));
 }
 
+/// Promise: both encodings of addresses give the same state, in any order and at both ends of the range.
+#[test]
+fn both_encodings_give_the_same_state() {
+    let mut plain = snapshot(6, &[(7, 1)]);
+    plain.locations[0].ipv4 = [[10, 88, 0, 7], [10, 88, 1, 0], [255; 4], [0; 4]]
+        .concat()
+        .into();
+    let mut compact = plain.clone();
+    compact.locations[0].encode_deltas();
+    assert_eq!(compact.locations[0].ipv4_deltas[..2], [0x0a58_0007, 249]);
+    let states = [plain, compact].map(|update| {
+        let mut mirror = mirror();
+        apply(&mut mirror, update);
+        mirror.state
+    });
+    assert_eq!(states[0], states[1]);
+}
+
 /// Promise: a removed node is still known by its MAC, also after a restart and a snapshot. Control: another host is not.
 #[test]
 fn a_removed_node_is_remembered() {

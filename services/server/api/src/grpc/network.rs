@@ -8,7 +8,7 @@ use berth_client::http2::send_data;
 use berth_domain::id::{NodeName, Revision};
 use berth_proto::v1::{WatchNetworkRequest, WatchServicesRequest};
 use berthd_replica::failure::Failure;
-use berthd_watch::network::{self, Network};
+use berthd_watch::network::{self, Encoding, Network};
 use berthd_watch::services::{self, Services};
 use bytes::Bytes;
 use h2::{Reason, SendStream};
@@ -70,8 +70,13 @@ pub(super) async fn begin(
 ) -> Result<Watcher, Failure> {
     let node = name("node", &request.node, NodeName::said)?;
     own_node(caller, &node)?;
+    let encoding = if request.accepts_ipv4_deltas {
+        Encoding::Deltas
+    } else {
+        Encoding::Plain
+    };
     network
-        .watch(node, request.origin, Revision(request.revision))
+        .watch(node, request.origin, Revision(request.revision), encoding)
         .await
         .map(Watcher::Network)
 }

@@ -42,7 +42,11 @@ impl RouteFeed {
     pub fn updates(&self, origin: &str, revision: Revision, ledger: &Ledger) -> Vec<NetworkUpdate> {
         let messages = self.backlog.since(origin, revision).unwrap_or_else(|| {
             let tracker = Tracker::new(ledger);
-            let mut messages = wire::snapshot(tracker.head(), &tracker.everything(ledger));
+            let mut messages = wire::snapshot(
+                tracker.head(),
+                &tracker.everything(ledger),
+                wire::Encoding::Plain,
+            );
             messages.push(wire::synced(tracker.head()));
             messages
         });

@@ -49,7 +49,11 @@ impl Replica {
 fn snapshot(world: &World) -> Mirror {
     let (tracker, mut mirror) = (Tracker::new(&world.ledger), Mirror::default());
     let head = tracker.head();
-    mirror.apply(&wire::snapshot(head, &tracker.everything(&world.ledger)));
+    mirror.apply(&wire::snapshot(
+        head,
+        &tracker.everything(&world.ledger),
+        wire::Encoding::Plain,
+    ));
     mirror.apply(&[wire::synced(head)]);
     mirror
 }
@@ -195,7 +199,7 @@ fn a_large_snapshot_comes_in_chunks() {
         ..Changes::default()
     };
     let (head, mut mirror) = (Head::default(), Mirror::default());
-    let messages = wire::snapshot(&head, &changes);
+    let messages = wire::snapshot(&head, &changes, wire::Encoding::Plain);
     assert!(
         messages
             .iter()

@@ -12,6 +12,15 @@ use std::net::IpAddr;
 const NODES_MAX: usize = 2_000;
 const ADDRESSES_MAX: usize = 16_384;
 
+/// The form of a snapshot's IPv4 addresses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Encoding {
+    /// Four bytes each, which every release reads.
+    Plain,
+    /// Distances between addresses, which take about half the bytes.
+    Deltas,
+}
+
 /// The changes up to one revision.
 pub struct Batch {
     /// None is `synced`, for a watcher that gets further batches at once. Never empty.
@@ -37,10 +46,14 @@ impl Batch {
 }
 
 /// None is `synced`: a shared snapshot is seconds old, and what came since must follow before the node removes anything.
-pub(crate) fn snapshot(head: &Head, everything: &Changes) -> Vec<Bytes> {
+pub(crate) fn snapshot(head: &Head, everything: &Changes, encoding: Encoding) -> Vec<Bytes> {
     let mut updates = updates(head, everything);
     updates[0].begins_snapshot = true;
     updates[0].silent_nodes.clone_from(&everything.silent_nodes);
+    if encoding == Encoding::Deltas {
+        let lists = updates.iter_mut().flat_map(|update| &mut update.locations);
+        lists.for_each(v1::AddressLocations::encode_deltas);
+    }
     updates.iter().map(encode).collect()
 }
 
@@ -138,6 +151,7 @@ fn locations(addresses: &[(Location, IpAddr)]) -> Vec<v1::AddressLocations> {
             handover: at.handover,
             ipv4: ipv4.into(),
             ipv6: ipv6.into(),
+            ipv4_deltas: Vec::new(),
         });
     located.collect()
 }
