@@ -8,8 +8,9 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// With the longest names, or each address on another node, a message stays below 1 MB.
-const NODES_MAX: usize = 2_000;
+/// With the longest names, or each address on another node, a message stays below 1 MB. A receiver keeps a buffer as large as
+/// the largest message.
+const NODES_MAX: usize = 500;
 const ADDRESSES_MAX: usize = 16_384;
 
 /// The form of a snapshot's IPv4 addresses.
