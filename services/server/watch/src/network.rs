@@ -37,6 +37,8 @@ use tokio::time::{Instant, timeout};
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Nodes that start together share a snapshot. A later one gets a new snapshot, rather than many batches after an old one.
 const SNAPSHOT_REUSE: Duration = Duration::from_secs(5);
+/// With many watchers a snapshot is dear and batches are rare, so it is kept longer.
+const SNAPSHOT_REUSE_PER_WATCHER: Duration = Duration::from_millis(5);
 
 /// One per process; clones share it.
 #[derive(Clone)]
@@ -151,12 +153,12 @@ impl Network {
     /// A snapshot from which the backlog goes on. The lock makes all who need one wait for the same.
     async fn snapshot(&self, encoding: Encoding) -> Result<Snapshot, Failure> {
         let mut kept = self.0.snapshots[encoding as usize].lock().await;
+        let age_max = SNAPSHOT_REUSE.max(SNAPSHOT_REUSE_PER_WATCHER * feed::watchers(&self.0));
         let is_usable = |kept: &&Snapshot| {
             let Head {
                 origin, revision, ..
             } = &kept.head;
-            kept.made.elapsed() < SNAPSHOT_REUSE
-                && self.0.backlog.borrow().resumes(origin, *revision)
+            kept.made.elapsed() < age_max && self.0.backlog.borrow().resumes(origin, *revision)
         };
         if let Some(snapshot) = kept.as_ref().filter(is_usable) {
             return Ok(snapshot.clone());

@@ -85,6 +85,6 @@ fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
     }
 }
 
-fn watchers(shared: &Shared) -> u32 {
+pub(super) fn watchers(shared: &Shared) -> u32 {
     u32::try_from(shared.backlog.receiver_count()).unwrap_or(u32::MAX)
 }
