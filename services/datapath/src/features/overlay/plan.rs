@@ -165,7 +165,7 @@ impl Plan {
     }
 
     pub fn route(&self, address: IpAddr, node: NodeId) -> Option<Item> {
-        Some(self.hop(address, node)?.route(address, POD_TABLE))
+        Some(self.hop(address, node)?.route(address, POD_TABLE, METRIC))
     }
 
     /// The routes to these addresses, one node's after another's.
@@ -332,20 +332,29 @@ impl Plan {
         self.items.insert(Item::Neighbour { link, address, mac });
         // The nodes' network may drop a pod's address, so pods answer other nodes through the tunnel.
         self.items
-            .extend(inner.map(|inner| hop.route(inner, NODE_TABLE)));
+            .extend(inner.map(|inner| hop.route(inner, NODE_TABLE, node_metric(inner))));
         hop
     }
 }
 
 impl Hop {
-    fn route(self, to: IpAddr, table: u32) -> Item {
+    fn route(self, to: IpAddr, table: u32, metric: u32) -> Item {
         Item::Route {
             via: Some(self.gateway),
             to: to.into(),
             link: self.link,
             table,
-            metric: METRIC,
+            metric,
         }
+    }
+}
+
+/// The kernel hashes IPv4 next hops by link and metric, but not by gateway, so varied metrics keep its lists short. Pods' routes
+/// cannot have them: a move must replace a route of the same metric, and a node's pods share one next hop.
+fn node_metric(node: IpAddr) -> u32 {
+    match node {
+        IpAddr::V4(address) => METRIC + 1 + address.to_bits() % 256,
+        IpAddr::V6(_) => METRIC,
     }
 }
 
