@@ -349,7 +349,20 @@ impl Overlay {
     }
 
     /// One failure does not keep the other nodes from being reached.
-    fn add_all(&mut self, items: impl Iterator<Item = impl Borrow<Item>>) -> Result<(), Error> {
+    fn add_all(&mut self, mut items: impl Iterator<Item = impl Borrow<Item>>) -> Result<(), Error> {
+        let mut first = Ok(());
+        loop {
+            let batch = Vec::from_iter(items.by_ref().take(Kernel::BATCH_ITEMS));
+            if batch.is_empty() {
+                return first;
+            }
+            if !self.kernel.replace_batch(&batch) {
+                first = first.and(self.add_each(batch));
+            }
+        }
+    }
+
+    fn add_each(&mut self, items: Vec<impl Borrow<Item>>) -> Result<(), Error> {
         let mut first = Ok(());
         for item in items {
             let item: &Item = item.borrow();

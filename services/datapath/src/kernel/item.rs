@@ -1,5 +1,6 @@
 //! Everything beside links and nftables that a data path consists of, as values that can be added and removed.
 
+use std::borrow::Borrow;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::{fmt, fs};
@@ -119,6 +120,23 @@ pub fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
 }
 
 impl Kernel {
+    /// A batch of so many items fits the socket's default buffer.
+    pub const BATCH_ITEMS: usize = 256;
+
+    /// Adds or replaces routes, neighbours and FDB entries with one system call. Returns false if an item is of another kind or was
+    /// refused. Then [`Self::add`] can repeat each, and names the cause.
+    pub fn replace_batch(&mut self, items: &[impl Borrow<Item>]) -> bool {
+        let requests = items.iter().map(|item| match item.borrow() {
+            item @ (Item::Route { .. } | Item::Neighbour { .. } | Item::Fdb { .. }) => {
+                let message = encode(item, self.protocol, true)?;
+                Some(super::encode(message, NLM_F_CREATE | NLM_F_REPLACE))
+            }
+            _ => None,
+        });
+        let requests: Option<Vec<_>> = requests.collect();
+        requests.is_some_and(|requests| self.socket.send_batch(&requests.concat()).is_ok())
+    }
+
     /// An item that exists already is no error.
     pub fn add(&mut self, item: &Item) -> Result<(), Error> {
         let flags = match *item {
