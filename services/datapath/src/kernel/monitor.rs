@@ -8,6 +8,7 @@ use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE, NETLINK_XFRM};
 use rustix::io::Errno;
 use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use rustix::net::{RecvFlags, recv};
+use socket2::{SockFilter, SockRef};
 
 use super::foreign::LOCAL_TABLE;
 use super::netlink::{HEADER_BYTES, find, find_text, messages, netfilter_body};
@@ -87,8 +88,32 @@ impl Source {
             // A node in a user namespace may not, and makes do with the default.
             set_socket_recv_buffer_size_force(&socket, RULES_QUEUE_BYTES).ok();
         }
+        if self == Self::Routing {
+            // The filter only saves work, because `is_pods_route` ignores the same messages.
+            SockRef::from(&socket).attach_filter(&route_filter()).ok();
+        }
         Ok(socket)
     }
+}
+
+/// A classic BPF program that drops the notifications of the overlay's routes to pods. They would wake the monitor for every pod
+/// of the cluster, and overflow its queue.
+fn route_filter() -> [SockFilter; 6] {
+    const LOAD_BYTE: u16 = 0x30;
+    const LOAD_WORD: u16 = 0x20;
+    const JUMP_IF_EQUAL: u16 = 0x15;
+    const RETURN: u16 = 0x06;
+    // A rule's message has a reserved zero in the protocol's place. The table is a route's first attribute.
+    const PROTOCOL_OFFSET: u32 = HEADER_BYTES as u32 + 5;
+    const TABLE_OFFSET: u32 = HEADER_BYTES as u32 + 16;
+    [
+        SockFilter::new(LOAD_BYTE, 0, 0, PROTOCOL_OFFSET),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 3, Protocol::Overlay as u32),
+        SockFilter::new(LOAD_WORD, 0, 0, TABLE_OFFSET),
+        SockFilter::new(JUMP_IF_EQUAL, 0, 1, POD_TABLE.to_be()),
+        SockFilter::new(RETURN, 0, 0, 0),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+    ]
 }
 
 /// Hands each waiting message to `read`, and None for those that were lost or cut. Returns false if they keep coming.
@@ -212,5 +237,37 @@ impl RuleFilter {
         };
         self.bases_version += u64::from(changes_bases);
         Some(changes_bases)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixDatagram;
+
+    use super::*;
+    use crate::kernel::MAIN;
+    use crate::kernel::netlink::{Attributes, request};
+
+    /// Promise: the socket's filter drops the overlay's routes to pods, and passes other tables' and programs' routes whole.
+    #[test]
+    fn only_routes_to_pods_are_filtered() -> io::Result<()> {
+        let (sender, receiver) = UnixDatagram::pair()?;
+        SockRef::from(&receiver).attach_filter(&route_filter())?;
+        receiver.set_nonblocking(true)?;
+        for (protocol, table, passes) in [
+            (Protocol::Overlay, POD_TABLE, false),
+            (Protocol::Overlay, MAIN, true),
+            (Protocol::Terway, POD_TABLE, true),
+        ] {
+            let mut header = vec![0; 12];
+            header[5] = protocol as u8;
+            let body = Attributes(header).bytes(RTA_TABLE, &table.to_ne_bytes());
+            let message = request(ROUTE_MESSAGES[0], 0, &body.0);
+            sender.send(&message)?;
+            let received = receiver.recv(&mut [0; 64]).ok();
+            assert_eq!(received, passes.then_some(message.len()));
+            assert_ne!(is_pods_route(&message), passes);
+        }
+        Ok(())
     }
 }
