@@ -191,7 +191,7 @@ async fn churned(
 ) -> Result<Report, Error> {
     let story = &mut story.clone();
     let is_as_released = search_multiple.is_none() && story.has_only_short_forms();
-    // Only a command that older releases could run keeps passing with a full subnet.
+    // A command that older releases could run may fill a subnet exactly; only the forecast limits it.
     let is_local = !cluster.servers().is_empty();
     if is_local || search_multiple.is_some() || !story.has_old_format() {
         story.thresholds.forbid_full_subnets();
