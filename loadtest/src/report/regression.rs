@@ -67,6 +67,7 @@ impl Report {
                 "the first report has no {name}; remove it from --max-regression"
             ));
         }
+        let is_passed = self.holds();
         let mut text = String::new();
         for Figure {
             name,
@@ -83,6 +84,14 @@ impl Report {
                 continue;
             };
             let place = later.iter().position(|figure| figure.label == label);
+            if place.is_none() && !is_passed {
+                self.thresholds.push(Verdict::new(
+                    &format!("{label} regression"),
+                    tolerance.percent,
+                    None,
+                ));
+                continue;
+            }
             let place = place.ok_or_else(|| format!("the second report has no {label}; compare runs of the same command and scenario"))?;
             // Rounds may repeat a load, so each figure is compared once.
             let after = later.remove(place).value;
