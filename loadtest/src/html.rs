@@ -26,7 +26,11 @@ pub fn read_report(path: &Path) -> Result<Report, Error> {
         path: path.to_owned(),
         source,
     })?;
-    serde_json::from_reader(file).map_err(|error| {
+    let lines = text_file::ShortLines {
+        input: file,
+        run_bytes: 0,
+    };
+    serde_json::from_reader(std::io::BufReader::new(lines)).map_err(|error| {
         Error::Refused(format!(
             "{} is not a report ({error}); name a file that `run`, `search` or `kubernetes` wrote with --json",
             path.display()

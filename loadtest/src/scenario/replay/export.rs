@@ -5,7 +5,8 @@ use std::io::{BufRead, BufReader, Cursor, Read};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::limits::{ShortLines, check_rows};
+use super::limits::check_rows;
+use crate::text_file::ShortLines;
 
 /// The first columns of CSV and of the wide table.
 const COLUMNS: [&str; 7] = [
