@@ -38,7 +38,7 @@ pub(super) fn verdict(report: &Report) -> Option<Html> {
 }
 
 pub(super) fn forecast(report: &Report) -> Option<Html> {
-    list(&report.forecast.as_ref()?.lines())
+    list(report.forecast.as_ref()?.lines())
 }
 
 pub(super) fn thresholds(report: &Report) -> Option<Html> {
