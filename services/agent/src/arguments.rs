@@ -20,6 +20,7 @@ pub struct Arguments {
     /// URL of a Berth server; repeat it, or separate by commas, to list several. The leader is found automatically
     #[arg(
         long = "endpoint",
+        visible_alias = "endpoints",
         env = "BERTH_ENDPOINTS",
         value_delimiter = ',',
         value_name = "URL",

@@ -19,6 +19,7 @@ pub struct Connection {
     /// A server's client endpoint; repeat it or use commas for several. The leader is found automatically
     #[arg(
         long = "endpoint",
+        visible_alias = "endpoints",
         global = true,
         env = "BERTH_ENDPOINTS",
         value_delimiter = ',',

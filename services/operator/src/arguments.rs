@@ -218,6 +218,7 @@ pub struct Berth {
     /// Client URL of a Berth server; repeat the flag or use commas for several. The leader is found automatically
     #[arg(
         long = "endpoint",
+        visible_alias = "endpoints",
         env = "BERTH_ENDPOINTS",
         value_delimiter = ',',
         value_name = "URL",

@@ -29,9 +29,10 @@ const NOUNS: [&str; 12] = [
     "pod",
     "namespace",
 ];
-const CONNECTION: [&str; 5] = [
+const CONNECTION: [&str; 6] = [
     "--context",
     "--endpoint",
+    "--endpoints",
     "--tls-ca",
     "--tls-cert",
     "--tls-key",

@@ -128,6 +128,7 @@ pub fn time_zone() -> Source {
     let ignores_current = is_set("TZ")
         || is_set("BERTH_ENDPOINTS")
         || typed("--endpoint").is_some()
+        || typed("--endpoints").is_some()
         || plugin::is_plugin();
     let saved = || {
         // `apply` reports a bad file or name.
@@ -154,7 +155,7 @@ fn typed(option: &str) -> Option<String> {
 }
 
 fn sets_only_zone(connection: &Connection) -> bool {
-    let others = ["--endpoint", "--tls-ca", "--tls-cert"];
+    let others = ["--endpoint", "--endpoints", "--tls-ca", "--tls-cert"];
     connection.time_zone.is_some() && others.into_iter().all(|option| typed(option).is_none())
 }
 
