@@ -2,7 +2,6 @@
 //! timeout, compression, sampler, limits, batches, the resource) it reads itself.
 
 use std::env::var;
-use std::fs;
 
 use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig, Identity};
 use rustls::RootCertStore;
@@ -60,7 +59,8 @@ pub fn tls() -> Result<ClientTlsConfig, String> {
     let read = |name: &str| {
         let path = exporter(name);
         let read = |path: String| {
-            fs::read(&path).map_err(|error| format!("OTEL_EXPORTER_OTLP_{name}: {path}: {error}"))
+            berth_client::input::pem_file(path.as_ref(), "BEGIN")
+                .map_err(|error| format!("OTEL_EXPORTER_OTLP_{name}: {path}: {error}"))
         };
         path.map(read).transpose()
     };

@@ -1,19 +1,25 @@
 //! Lines as they come, also of what Windows writes: PowerShell's `>` makes UTF-16 of everything.
 
-use std::io::{BufRead, Error, ErrorKind, Result};
+use std::io::{BufRead, Error, ErrorKind, Read, Result};
 use std::iter::from_fn;
 
-/// With the byte order mark, if there is one.
+/// The servers take facts of 2 MiB, and JSON is longer.
+const LINE_BYTES_MAX: usize = 8 << 20;
+
+/// Returns the lines with their ends, and with the byte order mark if there is one.
 pub fn lines<'a>(mut input: impl BufRead + 'a) -> Box<dyn Iterator<Item = Result<String>> + 'a> {
     let unit: fn([u8; 2]) -> u16 = match input.fill_buf() {
         Ok([0xff, 0xfe, ..]) => u16::from_le_bytes,
         Ok([0xfe, 0xff, ..]) => u16::from_be_bytes,
-        _ => return Box::new(input.lines()),
+        _ => return Box::new(from_fn(move || utf8_line(&mut input).transpose())),
     };
     let mut bytes = input.bytes();
     Box::new(from_fn(move || {
         let mut line = Vec::new();
         while line.last() != Some(&u16::from(b'\n')) {
+            if 2 * line.len() >= LINE_BYTES_MAX {
+                return Some(Err(too_long()));
+            }
             match (bytes.next(), bytes.next()) {
                 (Some(Ok(first)), Some(Ok(second))) => line.push(unit([first, second])),
                 (Some(Err(error)), _) | (_, Some(Err(error))) => return Some(Err(error)),
@@ -28,9 +34,36 @@ pub fn lines<'a>(mut input: impl BufRead + 'a) -> Box<dyn Iterator<Item = Result
     }))
 }
 
+fn utf8_line(input: impl BufRead) -> Result<Option<String>> {
+    let mut line = String::new();
+    let mut bounded = Read::take(input, LINE_BYTES_MAX as u64 + 1);
+    let read = bounded.read_line(&mut line);
+    if bounded.limit() == 0 {
+        return Err(too_long());
+    }
+    Ok((read? > 0).then_some(line))
+}
+
+fn too_long() -> Error {
+    let message = "a line is longer than 8 MiB; write one fact on each line, as `jq -c` does";
+    Error::new(ErrorKind::InvalidData, message)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::io::{BufReader, Read, repeat};
+
     use super::lines;
+
+    /// Promise: an endless line is refused in both encodings.
+    #[test]
+    fn an_endless_line_is_refused() {
+        for mark in [&b""[..], b"\xff\xfe"] {
+            let first = lines(BufReader::new(mark.chain(repeat(b'a')))).next();
+            let error = first.expect("an answer").expect_err("too long");
+            assert!(error.to_string().contains("8 MiB"), "{error}");
+        }
+    }
 
     /// Promise: UTF-16 is read as UTF-8 is, a letter with a line feed's byte in it too; what is cut off in a letter is refused.
     #[test]

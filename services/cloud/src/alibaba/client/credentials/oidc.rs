@@ -1,5 +1,7 @@
 //! A role that a service account has (RRSA): its OIDC token is changed for a key (STS 2015-04-01, `AssumeRoleWithOIDC`).
 
+use std::io::{self, Read};
+
 use super::super::transport::{Failure, Outgoing};
 use super::super::{Client, METHOD};
 use super::role::{self, DURATION_S};
@@ -10,10 +12,22 @@ use crate::error::{Cause, Error};
 
 const ACTION: &str = "AssumeRoleWithOIDC";
 
+/// A device or a pipe may never end, so the read is bounded.
+fn read_token(path: &str) -> io::Result<String> {
+    let mut file = std::fs::File::open(path)?.take(1 << 20);
+    let token = io::read_to_string(&mut file)?;
+    if file.limit() == 0 {
+        return Err(io::Error::other(
+            "the file has 1 MiB or more; check that it is the token",
+        ));
+    }
+    Ok(token)
+}
+
 /// The role's key, for an hour. The kubelet changes the file before its token ends, so it is read each time.
 pub(super) async fn assumed(client: &Client, oidc: &Oidc) -> Result<Key, Error> {
     let path = &oidc.token_file;
-    let token = std::fs::read_to_string(path).map_err(|error| {
+    let token = read_token(path).map_err(|error| {
         let message = format!("ALIBABA_CLOUD_OIDC_TOKEN_FILE {path}: {error}");
         Error::of(ACTION, Cause::Credentials, message)
     })?;
