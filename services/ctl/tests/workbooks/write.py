@@ -32,3 +32,12 @@ for number, row in enumerate(HOSTS, 1):
             sheet.write(number, column, value, xlwt.easyxf(num_format_str="D-MMM-YY"))
 sheet.merge(2, 3, 1, 1)
 old.save("plan.xls")
+
+sheet.write(65535, 255, "a stray cell")
+old.save("far-cell.xls")
+
+old = xlwt.Workbook()
+sheet = old.add_sheet("Texts")
+for number in range(7680):
+    sheet.write(number // 256, number % 256, "é" * 32000)
+old.save("repeated-text.xls")

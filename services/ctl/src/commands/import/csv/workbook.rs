@@ -3,9 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Cursor, Read};
+use std::thread;
+use std::time::Duration;
 
 use calamine::{
-    CellErrorType, Data, Dimensions, Reader, SheetType, SheetVisible, Xls, Xlsx, XlsxError,
+    CellErrorType, Data, Dimensions, Reader, SheetType, SheetVisible, Xls, XlsError, XlsOptions,
+    Xlsx, XlsxError,
 };
 use zip::ZipArchive;
 
@@ -25,6 +28,10 @@ const CELL_BYTES: usize = 96;
 const SHEET_XML_BYTES_MAX: u64 = 128 << 20;
 /// Any other unpacked part, such as the texts of all cells. The reader keeps such a part in memory.
 const PART_BYTES_MAX: u64 = 64 << 20;
+/// An .xls is read as one rectangle for each sheet, so its empty cells take memory too.
+const XLS_CELLS_MAX: usize = 4_000_000;
+const OPEN_KIB_MAX: u64 = 256 << 10;
+const MEASURE_EVERY: Duration = Duration::from_millis(1);
 const SAVE_AS_CSV: &str =
     "save the sheet as \"CSV UTF-8\", and import a part of it with --within CIDR";
 
@@ -75,6 +82,28 @@ fn check_unpacked_size(archive: &[u8]) -> Result<(), Unreadable> {
     Ok(())
 }
 
+/// Returns this process's resident memory, or 0 on a system without /proc.
+fn resident_kib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mut words = status
+        .split_whitespace()
+        .skip_while(|word| *word != "VmRSS:");
+    words.nth(1).and_then(|kib| kib.parse().ok()).unwrap_or(0)
+}
+
+fn parse_xls(bytes: Vec<u8>) -> Result<Workbook, Unreadable> {
+    let mut options = XlsOptions::default();
+    options.max_cells = XLS_CELLS_MAX;
+    match Xls::new_with_options(Cursor::new(bytes), options) {
+        Ok(book) => Ok(Workbook::Xls(Box::new(book))),
+        Err(XlsError::CellLimitExceeded { .. }) => Err(Unreadable::new(
+            "spans more than 4 million cells, including the empty ones",
+            "delete stray cells far from the table, or save it as .xlsx",
+        )),
+        Err(error) => Err(damaged(error)),
+    }
+}
+
 impl Workbook {
     pub fn open(input: impl Read) -> Result<Self, Unreadable> {
         let mut bytes = Vec::new();
@@ -87,15 +116,28 @@ impl Workbook {
         if bytes.starts_with(ZIP) {
             check_unpacked_size(&bytes)?;
         }
+        // calamine copies a shared text or formula into each cell of an .xls, and has no limit for that. A refusal ends the
+        // process, and with it the parser.
+        let limit_kib = resident_kib() + OPEN_KIB_MAX;
+        let parser = thread::spawn(move || Self::parse(bytes));
+        while !parser.is_finished() {
+            if resident_kib() > limit_kib {
+                let what = "needs more than the limit of 256 MiB of memory";
+                return Err(Unreadable::new(what, SAVE_AS_CSV));
+            }
+            thread::sleep(MEASURE_EVERY);
+        }
+        parser.join().map_err(|_| damaged("the parser failed"))?
+    }
+
+    fn parse(bytes: Vec<u8>) -> Result<Self, Unreadable> {
         match Xlsx::new(Cursor::new(bytes.clone())) {
             // An .xls may hold its theme as a ZIP archive.
             Ok(book) if bytes.starts_with(ZIP) => Ok(Self::Xlsx(Box::new(book))),
             Err(error) if bytes.starts_with(ZIP) || matches!(error, XlsxError::Password) => {
                 Err(damaged(error))
             }
-            _ => Ok(Self::Xls(Box::new(
-                Xls::new(Cursor::new(bytes)).map_err(damaged)?,
-            ))),
+            _ => parse_xls(bytes),
         }
     }
 
