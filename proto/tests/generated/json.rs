@@ -135,6 +135,7 @@ const NOT_PRINTED: &[&str] = &[
     "CloudStatusResponse.omitted_troubles",
     "ListHistoryResponse.filtered",
     "ListHistoryResponse.hidden_events",
+    "ListHistoryResponse.holders_filtered",
     "ListHistoryResponse.next_page_token",
     "ListHoldingsResponse.next_page_token",
 ];

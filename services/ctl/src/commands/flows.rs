@@ -5,9 +5,8 @@ mod watch;
 use berth_proto::v1;
 use clap::{Args, ValueEnum};
 
-use crate::commands::history::not_empty;
 use crate::commands::holdings::pages;
-use crate::commands::holdings::place_subject;
+use crate::commands::options::holders::{not_empty, place_subject};
 use crate::commands::options::period::Period;
 use crate::error::Error;
 use crate::output::Document;

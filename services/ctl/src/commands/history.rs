@@ -6,8 +6,8 @@ mod hints;
 mod pages;
 mod pushdown;
 mod standing;
+mod subject;
 
-use berth_address::parse;
 use berth_client::output::note;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
@@ -15,6 +15,7 @@ use clap::Args;
 
 use crate::commands::allocation::pod::PodName;
 use crate::commands::options::freshness::Freshness;
+use crate::commands::options::holders::{Holders, not_empty};
 use crate::commands::options::period::Period;
 use crate::error::Error;
 use crate::output::{Document, Format};
@@ -25,7 +26,8 @@ use standing::Standing;
 
 const EXAMPLES: &str = "\
 Examples:
-  berthctl history --ip 10.0.3.7
+  berthctl history 10.0.3.7
+  berthctl history 10.0.3.0/24 --pod 'web-*'
   berthctl history --pod shop/db-0 --since '1h ago'
   berthctl history --node worker-1 --at 14:02:11
   berthctl history --limit 20 --follow
@@ -34,24 +36,28 @@ Examples:
   berthctl history --filter cause=create-claim
   berthctl history --all -o json > history.json
 
-Filters search the whole history. Tables and CSV hide internal bookkeeping unless you add --verbose; JSON and YAML include everything.
+Filters search the whole history. --vswitch NAME alone shows the changes of its settings. Patterns and --cluster find no claim templates.
+Tables and CSV hide internal bookkeeping unless you add --verbose; JSON and YAML include everything.
 Pods that were refused an address do not appear in the history: see `berthctl refusals`.
 For one line per address and holder, with its start and end, see `berthctl holdings`.";
 
-/// Show the history of changes, oldest first: all of it, or for one address, pod, node, claim or vSwitch
+/// Show the history of changes, oldest first
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct History {
     #[command(flatten)]
-    subject: SubjectOption,
+    holders: Holders,
+    /// Only this ENI
+    #[arg(long, value_name = "ID")]
+    eni: Option<String>,
     /// Only events up to this time; the last line shows the state at that time
     #[arg(long, value_name = "TIME", value_parser = time::parse_past, conflicts_with = "until")]
     at: Option<Moment>,
     /// Only events from this time on, after a list of who already held an address then
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, alias = "from", value_name = "TIME", value_parser = time::parse)]
     since: Option<Moment>,
     /// Only events up to this time
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, alias = "to", value_name = "TIME", value_parser = time::parse)]
     until: Option<Moment>,
     /// How many of the newest events to show
     #[arg(long, value_name = "COUNT", default_value_t = 200, allow_negative_numbers = true, value_parser = clap::value_parser!(u32).range(1..=i64::from(PAGE_SIZE)))]
@@ -62,9 +68,6 @@ pub struct History {
     /// Only events with all these words in their reason, command, caller or names
     #[arg(long, value_name = "TEXT")]
     words: Option<String>,
-    /// Only events of this namespace's pods, claims and claim templates
-    #[arg(short, long, value_name = "NAME", value_parser = not_empty)]
-    namespace: Option<String>,
     /// Only changes made by this caller: admin/ada, ada, or a role such as operator
     #[arg(long, value_name = "CALLER", value_parser = not_empty)]
     by: Option<String>,
@@ -78,76 +81,14 @@ pub struct History {
     freshness: Freshness,
 }
 
-/// At most one of them.
-#[derive(Debug, Args)]
-#[group(multiple = false)]
-pub struct SubjectOption {
-    /// Only events of this address, including its reservation
-    #[arg(long, value_name = "ADDRESS")]
-    ip: Option<String>,
-    /// Only events of this pod, as NAMESPACE/NAME
-    #[arg(long, value_name = "POD")]
-    pod: Option<PodName>,
-    /// Only events of this node
-    #[arg(long, value_name = "NAME")]
-    node: Option<String>,
-    /// Only events of this claim, as [CLUSTER/]NAMESPACE/POD
-    #[arg(long, value_name = "NAME", value_parser = crate::commands::claim::name::parse)]
-    claim: Option<String>,
-    /// Only events of this ENI
-    #[arg(long, value_name = "ID")]
-    eni: Option<String>,
-    /// Only events of this vSwitch
-    #[arg(long, value_name = "NAME")]
-    vswitch: Option<String>,
-}
-
-// === impl SubjectOption ===
-
-impl SubjectOption {
-    fn to_wire(&self) -> Option<Subject> {
-        None.or_else(|| self.ip.clone().map(Subject::Address))
-            .or_else(|| self.pod.as_ref().map(|pod| Subject::Pod(pod.to_string())))
-            .or_else(|| self.node.clone().map(Subject::Node))
-            .or_else(|| self.claim.clone().map(Subject::Claim))
-            .or_else(|| self.eni.clone().map(Subject::Eni))
-            .or_else(|| self.vswitch.clone().map(Subject::Vswitch))
-    }
-}
-
-impl SubjectOption {
-    fn is_several(&self) -> bool {
-        let is_range = |text: &str| parse::address(text).is_err() && parse::ranges(text).is_ok();
-        let is_pattern = |pod: &PodName| pod.to_string().contains(['*', '?']);
-        self.ip.as_deref().is_some_and(is_range) || self.pod.as_ref().is_some_and(is_pattern)
-    }
-
-    /// The row that a table shows of each event, for subjects that are a row.
-    fn row(&self) -> Option<(&'static str, String)> {
-        // Rows have the usual spelling; what is no address the server refuses.
-        let usual = |text: &String| parse::address(text).map_or(text.clone(), |at| at.to_string());
-        let address = self.ip.as_ref().map(|text| ("address", usual(text)));
-        let claim = self.claim.clone().map(|claim| ("claim", claim));
-        address.or(claim)
-    }
-}
-
-// === impl History ===
-
 impl History {
     /// The newest that match, or page after page from the oldest on.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        if self.words.is_some() || self.subject.eni.is_some() {
+        if self.words.is_some() || self.eni.is_some() {
             session.check_release("ignore --words and --eni").await?;
         }
-        if self.subject.is_several() {
-            return Err(Error::with_remedy(
-                "history takes one address or pod, not a CIDR, a range or a pattern",
-                "`berthctl holdings` takes these",
-            ));
-        }
-        self.note_refusals(session).await;
-        let pages = self.pages(session);
+        let pages = self.pages(session)?;
+        self.note_refusals(session, &pages.holders.pod).await;
         if self.all && !self.follow {
             return export::export(pages).await;
         }
@@ -176,46 +117,50 @@ impl History {
         Ok(Box::new(events))
     }
 
-    fn pages<'a>(&self, session: &'a Session) -> Pages<'a> {
-        let (filters, only) = (session.listing().filters(), self.subject.row());
+    fn pages<'a>(&self, session: &'a Session) -> Result<Pages<'a>, Error> {
+        let filters = session.listing().filters();
+        let mut holders = self.holders.clone().into_filter()?;
+        let chosen = subject::request(&mut holders, self.eni.clone());
+        let only = match &chosen.subject {
+            Some(Subject::Address(address)) => Some(("address", address.clone())),
+            Some(Subject::Claim(claim)) => Some(("claim", claim.clone())),
+            _ => None,
+        };
         // The timeline of one address, claim or ENI needs each of its changes.
-        let is_brief = !(self.verbose
-            || session.format().is_data()
-            || only.is_some()
-            || self.subject.eni.is_some());
+        let is_brief =
+            !(self.verbose || session.format().is_data() || only.is_some() || self.eni.is_some());
         let period = Period {
             since: self.since,
             until: self.at.or(self.until),
         };
         let mut request = v1::ListHistoryRequest {
-            subject: self.subject.to_wire(),
             from_wall_ms: period.since_wall_ms(),
             until_wall_ms: period.until_wall_ms(),
             page_size: PAGE_SIZE,
             stale: self.freshness.stale,
             words: self.words.clone().unwrap_or_default(),
-            namespace: self.namespace.clone().unwrap_or_default(),
             by: self.by.clone().unwrap_or_default(),
             hide_bookkeeping: is_brief && !pushdown::asks_for(filters, &["cause", "kind", "key"]),
-            with_reservations: self.subject.ip.is_some(),
+            with_reservations: !holders.address.is_empty(),
             fold_imports: is_brief
                 && filters.is_empty()
                 && matches!(session.format(), Format::Table | Format::Wide),
-            ..Default::default()
+            ..chosen
         };
         pushdown::narrow(&mut request, filters);
-        Pages {
+        Ok(Pages {
+            holders,
             session,
             request,
             period,
             only,
             is_brief: is_brief && !pushdown::asks_for(filters, &["kind", "key"]),
-        }
+        })
     }
 
     /// Whoever looks for a refused pod looks here first, and it has no event.
-    async fn note_refusals(&self, session: &Session) {
-        let Some(pod) = &self.subject.pod else {
+    async fn note_refusals(&self, session: &Session, pod: &str) {
+        let Ok(pod) = pod.parse::<PodName>() else {
             return;
         };
         let request = v1::ListRefusedPodsRequest {
@@ -231,35 +176,6 @@ impl History {
             note(&format!(
                 "berthctl: {pod} was refused an address on {node} ({reason}, count {count}); see `berthctl refusals --pod {pod}`"
             ));
-        }
-    }
-}
-
-/// A script's unset variable must not turn a filter off.
-pub(super) fn not_empty(text: &str) -> Result<String, &'static str> {
-    match text.trim() {
-        "" => Err("the value is empty; give a name, or omit the option"),
-        name => Ok(name.to_owned()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::SubjectOption;
-
-    /// Promise: a table shows the address that was asked for, however it was written.
-    #[test]
-    fn rows_of_any_spelling() {
-        for ip in ["fd00::7", " [FD00:0::0007]/64"] {
-            let subject = SubjectOption {
-                eni: None,
-                ip: Some(ip.into()),
-                pod: None,
-                node: None,
-                claim: None,
-                vswitch: None,
-            };
-            assert_eq!(subject.row(), Some(("address", "fd00::7".into())));
         }
     }
 }

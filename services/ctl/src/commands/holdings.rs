@@ -6,10 +6,9 @@ use berth_client::output::note;
 use berth_proto::v1;
 use clap::Args;
 
-use crate::commands::history::not_empty;
 use crate::commands::options::freshness::Freshness;
+use crate::commands::options::holders::{Holders, holdings_request};
 use crate::commands::options::period::Period;
-use crate::commands::whohas::name::is_name;
 use crate::error::Error;
 use crate::output::Document;
 use crate::output::pieces::{Printed, Writer, note_interruption};
@@ -36,33 +35,8 @@ oldest first. Names match in any letter case; in them * stands for any text, and
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Holdings {
-    /// Short for --ip or --pod
-    #[arg(value_name = "ADDRESS_OR_POD", value_parser = not_empty)]
-    subject: Option<String>,
-    /// Only this address, CIDR or range; several may be separated by commas
-    #[arg(long, visible_aliases = ["address", "cidr"], value_name = "ADDRESSES", value_parser = not_empty)]
-    ip: Option<String>,
-    /// Only this namespace's pods and claims
-    #[arg(short, long, value_name = "NAME", value_parser = not_empty)]
-    namespace: Option<String>,
-    /// Only these pods, as NAME or NAMESPACE/NAME
-    #[arg(long, alias = "name", value_name = "PATTERN", value_parser = not_empty)]
-    pod: Option<String>,
-    /// Only this workload's pods, as NAME or NAMESPACE/NAME. A pod without a recorded owner is recognised by its name
-    #[arg(long, value_name = "NAME", value_parser = not_empty)]
-    workload: Option<String>,
-    /// Only pods on this node
-    #[arg(long, value_name = "NAME", value_parser = not_empty)]
-    node: Option<String>,
-    /// Only this claim and its pods, as [CLUSTER/]NAMESPACE/POD
-    #[arg(long, value_name = "NAME", value_parser = not_empty)]
-    claim: Option<String>,
-    /// Only addresses of this vSwitch
-    #[arg(long, alias = "subnet", value_name = "NAME", value_parser = not_empty)]
-    vswitch: Option<String>,
-    /// Only this Kubernetes cluster, if this Berth serves several
-    #[arg(long, value_name = "NAME", value_parser = not_empty)]
-    cluster: Option<String>,
+    #[command(flatten)]
+    holders: Holders,
     /// The start of the period [default: as far back as the history goes]
     #[arg(long, alias = "from", value_name = "TIME", value_parser = time::parse_past)]
     since: Option<Moment>,
@@ -125,42 +99,15 @@ impl Holdings {
         Ok(Box::new(answer))
     }
 
-    fn into_request(mut self, period: Period) -> Result<v1::ListHoldingsRequest, Error> {
-        place_subject(self.subject, &mut self.pod, &mut self.ip)?;
+    fn into_request(self, period: Period) -> Result<v1::ListHoldingsRequest, Error> {
+        let filter = self.holders.into_filter()?;
         Ok(v1::ListHoldingsRequest {
             from_wall_ms: period.since_wall_ms(),
             until_wall_ms: period.until_wall_ms(),
-            with_nodes: self.ip.is_some(),
-            address: self.ip.map(pages::plain_address).unwrap_or_default(),
-            cluster: self.cluster.unwrap_or_default(),
-            namespace: self.namespace.unwrap_or_default(),
-            pod: self.pod.unwrap_or_default(),
-            workload: self.workload.unwrap_or_default(),
-            node: self.node.unwrap_or_default(),
-            claim: self.claim.unwrap_or_default(),
-            vswitch: self.vswitch.unwrap_or_default(),
+            with_nodes: !filter.address.is_empty(),
             stale: self.freshness.stale,
-            ..Default::default()
+            ..holdings_request(filter)
         })
-    }
-}
-
-/// Makes the argument ADDRESS_OR_POD the value of `--pod` or `--ip`.
-pub fn place_subject(
-    subject: Option<String>,
-    pod: &mut Option<String>,
-    ip: &mut Option<String>,
-) -> Result<(), Error> {
-    let Some(subject) = subject else {
-        return Ok(());
-    };
-    let option = if is_name(&subject) { pod } else { ip };
-    match option.replace(subject.clone()) {
-        Some(other) => Err(Error::with_remedy(
-            format!("both {subject} and {other} were given"),
-            "omit one of them",
-        )),
-        None => Ok(()),
     }
 }
 
@@ -218,7 +165,8 @@ async fn stream(
     Ok(Printed::default())
 }
 
-fn question(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
+/// Returns the request that asks why a listing is empty.
+pub fn question(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
     v1::ListHintsRequest {
         address: request.address,
         cluster: request.cluster,

@@ -5,6 +5,7 @@ pub mod change;
 pub mod description;
 pub mod field_mask;
 pub mod freshness;
+pub mod holders;
 pub mod peer;
 pub mod period;
 pub mod resettable;

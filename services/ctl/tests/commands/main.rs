@@ -110,7 +110,7 @@ fn all_pages_are_fetched() {
 #[test]
 fn an_ignored_filter_is_refused() {
     let endpoint = StandIn::default().serve();
-    for filter in ["--namespace=shop", "--by=ada"] {
+    for filter in ["--namespace=shop", "--by=ada", "web-*"] {
         let output = run(&[&endpoint], &["history", filter]);
         assert!(!output.status.success() && output.stdout.is_empty());
         assert!(text(&output.stderr).contains("upgrade the servers"));

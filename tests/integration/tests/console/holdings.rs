@@ -67,6 +67,29 @@ fn a_period_has_its_standing_holders() {
     assert!(csv.starts_with(released) && csv.contains(fields), "{csv}");
 }
 
+/// Promise: `history` takes the ranges, patterns and combinations of `holdings`, and shows no other holder's events (control).
+#[test]
+fn history_takes_what_holdings_takes() {
+    let (world, _) = world_with_a_period();
+    for (options, expected) in [
+        ("web-*", "bind release bind"),
+        ("--workload shop/web --limit 2", "release bind"),
+        ("Shop/Gone-0", "bind release"),
+        ("10.0.3.4/24 --pod db-0", "bind"),
+        ("10.0.3.4/30 -n sh* --node worker-? --subnet pods", "bind"),
+        ("10.0.3.90,10.0.3.105-120", "create-claim note-vswitch"),
+        ("--claim vault-0 --cluster default", "create-claim"),
+        ("web-0 --node other-*", ""),
+    ] {
+        let answer = world.json(&format!("history {options}"));
+        assert_eq!(
+            column(&answer["events"], "cause").join(" "),
+            expected,
+            "{options}"
+        );
+    }
+}
+
 /// Promise: an empty answer names the slip in its question. A sound question gets no hint (control).
 #[test]
 fn an_empty_answer_names_the_slip() {
@@ -91,11 +114,6 @@ fn an_empty_answer_names_the_slip() {
         assert!(world.json(&format!("{command} -n shpo"))["hints"].is_array());
         assert_eq!(both(&world, &format!("{command} --ip 10.0.3.77")).1, "");
     }
-    assert!(
-        both(&world, "history --pod Shop/Gone-0")
-            .1
-            .contains("did you mean shop/gone-0?")
-    );
     assert!(
         both(&world, "history --since 1h --until 2h")
             .1

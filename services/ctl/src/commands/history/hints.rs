@@ -5,6 +5,8 @@ use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
 use crate::commands::holdings::pages::hints;
+use crate::commands::holdings::question;
+use crate::commands::options::holders::holdings_request;
 use crate::output::view::event::Events;
 
 /// Does nothing if there is an event.
@@ -23,20 +25,13 @@ pub(super) async fn add(pages: &Pages<'_>, events: &mut Events) {
         return;
     }
     let mut asked = v1::ListHintsRequest {
-        namespace: request.namespace.clone(),
         from_wall_ms: request.from_wall_ms,
         until_wall_ms: request.until_wall_ms,
         stale: request.stale,
-        ..Default::default()
+        ..question(holdings_request(pages.holders.clone()))
     };
-    match request.subject.clone() {
-        None => {}
-        Some(Subject::Address(address)) => asked.address = address,
-        Some(Subject::Pod(pod)) => asked.pod = pod,
-        Some(Subject::Node(node)) => asked.node = node,
-        Some(Subject::Claim(claim)) => asked.claim = claim,
-        Some(Subject::Vswitch(vswitch)) => asked.vswitch = vswitch,
-        Some(Subject::Eni(eni)) => asked.eni = eni,
+    if let Some(Subject::Eni(eni)) = &request.subject {
+        asked.eni.clone_from(eni);
     }
     let said = &mut events.hints;
     said.extend(

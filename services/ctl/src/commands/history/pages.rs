@@ -12,6 +12,8 @@ use crate::session::{PAGE_SIZE, Session};
 pub(super) struct Pages<'a> {
     pub session: &'a Session,
     pub request: v1::ListHistoryRequest,
+    /// All names and addresses that were asked for, including the request's subject.
+    pub holders: v1::HolderFilter,
     /// As it was typed. Filters may narrow the request's.
     pub period: Period,
     /// See [`Events::only`].
@@ -71,6 +73,12 @@ impl Pages<'_> {
             .client()
             .list_history(self.request.clone())
             .await?;
+        if self.request.holders.is_some() && !page.holders_filtered {
+            return Err(Error::with_remedy(
+                "the server runs an older release, whose history takes only one address or one full name",
+                "upgrade the servers first, or use `berthctl holdings`",
+            ));
+        }
         if page.filtered || self.request.namespace.is_empty() && self.request.by.is_empty() {
             return Ok(page);
         }

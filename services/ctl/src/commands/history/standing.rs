@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use berth_address::parse;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 
 use super::pages::Pages;
 use crate::commands::holdings::pages::{self as holdings, is_unknown_call};
+use crate::commands::options::holders::holdings_request;
 use crate::error::Error;
 use crate::output::Format;
 use crate::output::listing::Filter;
@@ -61,32 +61,24 @@ impl<'a> Standing<'a> {
         if hides_all(session.listing().filters(), standing.start) {
             return standing;
         }
-        let mut wanted = v1::ListHoldingsRequest {
+        let wanted = v1::ListHoldingsRequest {
             // With those that the period's first millisecond ended.
             from_wall_ms: standing.start.0 - 1,
             until_wall_ms: standing.start.0,
-            namespace: request.namespace.clone(),
             stale: request.stale,
-            ..Default::default()
+            ..holdings_request(asked.holders.clone())
         };
-        match request.subject.clone() {
-            None => {}
-            Some(Subject::Address(address)) => {
-                wanted.address = parse::address(&address).map_or(address, |one| one.to_string())
-            }
-            Some(Subject::Pod(pod)) => wanted.pod = pod,
-            Some(Subject::Node(node)) => wanted.node = node,
-            Some(Subject::Claim(claim)) => wanted.claim = claim,
+        match &request.subject {
             Some(Subject::Vswitch(vswitch)) => {
                 standing.lacks(format!(
                     "a vSwitch's events are the changes of its settings; `berthctl holdings --vswitch {vswitch}` lists the pods that came and went"
                 ));
-                wanted.vswitch = vswitch;
             }
             Some(Subject::Eni(_)) => {
                 standing.lacks("pods that were already on the ENI at the start of the period are not shown; ask for its node with --node".into());
                 return standing;
             }
+            _ => {}
         }
         standing.pages = Some(session.client().pages(wanted));
         standing

@@ -16,6 +16,7 @@ mod give_way;
 mod hints;
 mod history;
 mod history_filter;
+mod history_holders;
 mod history_imports;
 mod holders;
 mod holdings;
@@ -55,6 +56,7 @@ use berth_proto::v1::identities_server::Identities;
 use berth_proto::v1::policies_server::Policies;
 use berth_proto::v1::usage_server::Usage;
 use berth_proto::v1::*;
+use berthd_diagnostics::leader::LeaderFindings;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_diagnostics::usage::warnings::OwnCertificates;
 use berthd_leader::Backend;
@@ -76,6 +78,7 @@ pub struct AdminService {
     /// See [`AdminService::alone`].
     setting: Arc<[Mutex<()>; SETTING]>,
     forecaster: Forecaster,
+    findings: LeaderFindings,
     /// Held while a query walks over the whole ledger.
     walking: Arc<Mutex<()>>,
     certificates: OwnCertificates,
@@ -96,6 +99,7 @@ impl AdminService {
         certificates: OwnCertificates,
         network_policies: NetworkPolicies,
         forecaster: Forecaster,
+        findings: LeaderFindings,
         allows_flows_export: bool,
     ) -> Self {
         let version = env!("CARGO_PKG_VERSION");
@@ -106,6 +110,7 @@ impl AdminService {
             membership,
             version,
             forecaster,
+            findings,
             walking: Arc::default(),
             certificates,
             network_policies,

@@ -1,6 +1,7 @@
 //! The history: pages of event groups, who held an address, and a watch.
 
 use super::history_filter::{Conditions, Selection, is_bookkeeping};
+use super::history_holders::Holders;
 use super::{AdminService, flows, history_imports, holdings, view};
 use crate::grpc::decode::{self, Decoded, name};
 use crate::grpc::event;
@@ -17,7 +18,7 @@ use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use tonic::Status;
 
 /// Event groups that a watch takes at once.
@@ -49,11 +50,15 @@ pub(super) async fn list(
         *now = id;
     }
     let limit = query.limit;
-    // Conditions are about the rows in words, so they come last, and most events may fail them.
-    if !conditions.is_empty() {
+    let holders = selection.holders.clone();
+    // Conditions and holders need the rows in words, so they come last, and most events may fail them.
+    if !conditions.is_empty() || holders.is_some() {
         query.limit = Query::LIMIT_MAX;
     }
-    let words = conditions.narrow(words);
+    let mut words = conditions.narrow(words);
+    if let Some(holders) = &holders {
+        words = Some(holders.narrow(words));
+    }
     let is_search = query.subject != Subject::All
         || words.is_some()
         || !conditions.is_empty()
@@ -66,7 +71,7 @@ pub(super) async fn list(
         imports = history_imports::fold(history, query.clone(), &mut page, &mut last).await?;
     }
     let (mut groups, mut more) = (
-        written(service, page.groups, query.subject).await?,
+        written(service, page.groups, query.subject, holders).await?,
         page.more,
     );
     for group in &mut groups {
@@ -107,6 +112,7 @@ pub(super) async fn list(
             String::new()
         },
         filtered: true,
+        holders_filtered: true,
         hidden_events: hidden.len() as u64,
     })
 }
@@ -287,7 +293,7 @@ pub(super) async fn watch(
                 .after(after, WATCH_GROUPS)
                 .await?;
             let last = groups.last().map_or(after, |group| group.revision);
-            let groups = written(&service, groups, Subject::All).await?;
+            let groups = written(&service, groups, Subject::All, None).await?;
             Ok::<_, Status>(Some((stream::iter(groups.into_iter().map(Ok)), last)))
         }
     });
@@ -319,6 +325,7 @@ async fn written(
     service: &AdminService,
     groups: Vec<EventGroup>,
     subject: Subject,
+    holders: Option<Arc<Holders>>,
 ) -> Result<Vec<v1::EventGroup>, Failure> {
     let nodes = groups.iter().flat_map(event::Names::asked).collect();
     let changes = groups.iter().flat_map(|group| &group.changes);
@@ -331,9 +338,12 @@ async fn written(
             if let Subject::AddressAndReservation(address) = subject {
                 event.changes.extend(event::reservation(group, address));
             }
-            event
+            let is_wanted = holders
+                .as_ref()
+                .is_none_or(|holders| holders.matches(group, &event));
+            is_wanted.then_some(event)
         };
-        Ok(groups.iter().map(write).collect())
+        Ok(groups.iter().filter_map(write).collect())
     })
     .await
 }

@@ -1,5 +1,6 @@
 //! Which events a question about the history wants, beyond its subject, times and words.
 
+use super::history_holders::Holders;
 use crate::grpc::decode::{Decoded, invalid, optional_name};
 use berth_domain::event::EventGroup;
 use berth_domain::id::Namespace;
@@ -45,13 +46,16 @@ pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
 pub(super) struct Selection {
     namespace: Option<Namespace>,
     by: Option<String>,
+    pub holders: Option<Arc<Holders>>,
     pub hides_bookkeeping: bool,
 }
 
 impl Selection {
     pub fn of(request: &v1::ListHistoryRequest) -> Decoded<Self> {
         let namespace = request.namespace.trim().to_lowercase();
+        let holders = request.holders.as_ref().map(Holders::of).transpose()?;
         Ok(Self {
+            holders: holders.map(Arc::new),
             namespace: optional_name("namespace", &namespace, Namespace::new)?,
             by: Some(request.by.trim().to_owned()).filter(|by| !by.is_empty()),
             hides_bookkeeping: request.hide_bookkeeping,
@@ -59,10 +63,13 @@ impl Selection {
     }
 
     pub(crate) fn is_everything(&self) -> bool {
-        self.namespace.is_none() && self.by.is_none() && !self.hides_bookkeeping
+        self.namespace.is_none()
+            && self.by.is_none()
+            && self.holders.is_none()
+            && !self.hides_bookkeeping
     }
 
-    /// By namespace and caller.
+    /// Whether the event has the namespace, the caller and the holders.
     pub fn has(&self, group: &EventGroup) -> bool {
         let touches = |namespace| {
             group
@@ -71,7 +78,12 @@ impl Selection {
                 .any(|change| namespace_of(change) == Some(namespace))
         };
         let is_by = |by| is_by(by, group.principal.as_str(), group.reason.as_str());
-        self.namespace.as_ref().is_none_or(touches) && self.by.as_deref().is_none_or(is_by)
+        self.namespace.as_ref().is_none_or(touches)
+            && self.by.as_deref().is_none_or(is_by)
+            && self
+                .holders
+                .as_ref()
+                .is_none_or(|holders| holders.may_match(group))
     }
 }
 

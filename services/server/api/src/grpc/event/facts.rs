@@ -117,7 +117,7 @@ pub(crate) fn vswitch(change: &Change) -> Option<VSwitchId> {
 }
 
 /// A pod comes before a claim, so that the release of a static address names the pod that left.
-fn holder(group: &EventGroup, change: &Change) -> Option<Holder> {
+pub(crate) fn holder(group: &EventGroup, change: &Change) -> Option<Holder> {
     let pod = |row: &Arc<Allocation>| {
         Holder::Pod(Arc::clone(row), row.claim.and_then(|id| claim(group, id)))
     };

@@ -168,7 +168,7 @@ impl Holder {
         self.allocation().map(|row| row.bound_wall_ms)
     }
 
-    fn addresses(&self) -> &[IpAddr] {
+    pub fn addresses(&self) -> &[IpAddr] {
         match self {
             Self::Pod(row, _) => &row.addresses,
             Self::Claim(row) => &row.addresses,

@@ -134,7 +134,7 @@ impl Addresses {
         Some(self.spans[self.position(address)?].period)
     }
 
-    pub(super) fn periods_in(&self, range: AddressRange) -> impl Iterator<Item = Period> {
+    pub fn periods_in(&self, range: AddressRange) -> impl Iterator<Item = Period> {
         let first = number(range.first);
         let last = number(range.last);
         self.spans[self.spans.partition_point(|span| span.last < first)..]
@@ -176,7 +176,7 @@ impl Query {
     }
 
     /// By the names that its rows have.
-    pub(super) fn admits(&self, holder: &Holder) -> bool {
+    pub fn admits(&self, holder: &Holder) -> bool {
         let [cluster, namespace, pod] = holder.names();
         let has_claim = || {
             let name = holder.claim();
