@@ -41,7 +41,7 @@ mod snapshot;
 mod status;
 mod top;
 mod trace;
-mod version;
+pub mod version;
 mod vswitch;
 mod whohas;
 
@@ -209,9 +209,8 @@ pub enum Noun {
     Restore(rebuild::restore::Restore),
     /// Rebuild from the last server that has data, without a backup; show which nodes are awaited
     Recover(recover::Recover),
-    /// Show or raise the cluster version, the format of the servers' log. For berthctl's, see --version
-    #[command(subcommand)]
-    Version(version::Command),
+    /// Print the versions of berthctl, the servers and the agents; show or raise the cluster version
+    Version(version::Version),
     /// Report nodes, pods and workloads to the servers, for a cluster without berth-operator
     #[command(subcommand)]
     Facts(facts::Command),

@@ -25,6 +25,7 @@ mod typed;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::commands::version::Version;
 use crate::commands::{Arguments, Noun};
 use crate::commands::{completion, context};
 use crate::error::Error;
@@ -103,6 +104,19 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
         }
         Noun::ConnectivityServer(command) => command.run()?,
         Noun::ConnectivityClient(command) => command.run(connection.timeout),
+        Noun::Version(command) if command.verb.is_none() && command.client => {
+            Version::without_servers(None)
+        }
+        Noun::Version(command) if command.verb.is_none() => {
+            let asked = async {
+                context::apply(matches, &mut connection)?;
+                let _forwards = plugin::connect(matches, &mut connection)?;
+                command.run(&Session::open(&connection, output)?).await
+            };
+            asked
+                .await
+                .unwrap_or_else(|error| Version::without_servers(Some(error)))
+        }
         noun => {
             context::apply(matches, &mut connection)?;
             let forwards = plugin::connect(matches, &mut connection);

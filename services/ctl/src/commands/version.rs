@@ -1,13 +1,25 @@
-//! Which cluster version the log is written at, and which the members can apply.
+//! `berthctl version`: the programs' releases, and the cluster version that the log is written at.
 
 mod raise;
+mod releases;
 mod show;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 use crate::error::Error;
 use crate::output::Document;
+use crate::output::view::releases::Releases;
 use crate::session::Session;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  berthctl version -o json")]
+pub struct Version {
+    #[command(subcommand)]
+    pub verb: Option<Command>,
+    /// Print only berthctl's version, and call no server
+    #[arg(long)]
+    pub client: bool,
+}
 
 /// What can be asked of the cluster version.
 #[derive(Debug, Subcommand)]
@@ -16,13 +28,25 @@ pub enum Command {
     Raise(raise::Raise),
 }
 
-// === impl Command ===
-
-impl Command {
+impl Version {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        match self {
-            Self::Show(command) => command.run(session).await,
-            Self::Raise(command) => command.run(session).await,
+        match self.verb {
+            None => Ok(Box::new(releases::ask(session).await)),
+            Some(_) if self.client => Err(Error::with_remedy(
+                "--client cannot be combined with a subcommand",
+                "omit one of them",
+            )),
+            Some(Command::Show(command)) => command.run(session).await,
+            Some(Command::Raise(command)) => command.run(session).await,
         }
+    }
+
+    /// Answers with berthctl's own version, and with the reason if there is no way to the servers.
+    pub fn without_servers(failure: Option<Error>) -> Box<dyn Document> {
+        let mut releases = Releases::own();
+        releases
+            .errors
+            .extend(failure.as_ref().map(Error::sentence));
+        Box::new(releases)
     }
 }

@@ -34,6 +34,7 @@ pub mod raft;
 pub mod rebuild;
 pub mod recovery;
 pub mod refusal;
+pub mod releases;
 pub mod removal;
 pub mod session;
 pub mod snapshot;

@@ -106,3 +106,34 @@ fn planning_needs_no_server() {
     let checked = run(&["plan", "check", "../../deploy/plan.example.toml"]);
     assert!(checked.status.success(), "{checked:?}");
 }
+
+/// Promise: `version` prints berthctl's own version without a server, and then fails unless `--client` is given.
+#[test]
+fn the_own_version_needs_no_server() {
+    for (option, status) in [
+        ("--client", 0),
+        ("--endpoints=http://127.0.0.1:1", 1),
+        ("--context=missing", 1),
+    ] {
+        let output = super::run(&["http://127.0.0.1:1"], &["version", option]);
+        assert!(
+            text(&output.stdout).contains(env!("CARGO_PKG_VERSION")),
+            "{option}"
+        );
+        assert_eq!(output.status.code(), Some(status), "{option}");
+    }
+}
+
+/// Promise: a small .xls that would fill the memory is refused.
+#[test]
+#[cfg(target_os = "linux")]
+fn an_oversized_xls_is_refused() {
+    for (file, limit) in [
+        ("far-cell", "4 million cells"),
+        ("repeated-text", "256 MiB"),
+    ] {
+        let path = format!("{}/tests/workbooks/{file}.xls", env!("CARGO_MANIFEST_DIR"));
+        let said = text(&super::run(&["http://127.0.0.1:1"], &["import", "csv", &path]).stderr);
+        assert!(said.contains(limit), "{said}");
+    }
+}

@@ -4,6 +4,7 @@
 //! None of it is in the log. A new leader begins with nothing, so that every session has a full lifetime from its beginning.
 //! That a session ends, and what that frees, the ledger decides.
 
+mod agent_version;
 mod boots;
 mod bridges;
 mod difference;

@@ -152,6 +152,15 @@ fn pods_start_without_a_quorum() {
             Err(answer)
         }
     });
+    until(
+        "`version` names the servers' and the agent's release",
+        || {
+            let all = berthctl::run(&endpoints, "version");
+            [&all["servers"][2], &all["agents"][0]]
+                .iter()
+                .all(|one| one["version"] == all["client_version"])
+        },
+    );
     let history = berthctl::run(&endpoints, &format!("history --ip {}", given[3].1)).to_string();
     for word in ["web/c", "while no leader was reachable"] {
         assert!(history.contains(word), "{word}: {history}");

@@ -340,6 +340,7 @@ pub fn sessions() -> impl Document {
         differences: Vec::new(),
         others: Vec::new(),
         network_problems: Vec::new(),
+        agent_version: None,
     };
     let other = v1::OtherMachine {
         boot_id: word("91bc"),

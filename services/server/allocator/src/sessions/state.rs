@@ -69,6 +69,7 @@ pub struct SessionsState {
     pub(super) network_problems: BTreeMap<SessionEpoch, Reported>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
     pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
+    pub(super) agent_versions: BTreeMap<SessionEpoch, String>,
     pub(super) fences: BTreeMap<SessionEpoch, LastReport>,
     /// The nodes that agents are to probe.
     pub(super) silent_nodes: Vec<NodeName>,
@@ -343,6 +344,8 @@ impl SessionsState {
         self.network_problems
             .retain(|session, _| heard.contains_key(session));
         self.outside
+            .retain(|session, _| heard.contains_key(session));
+        self.agent_versions
             .retain(|session, _| heard.contains_key(session));
         self.unshaped
             .retain(|session, _| heard.contains_key(session));

@@ -49,9 +49,10 @@ impl SessionsService {
     }
 }
 
-fn is_upgraded<T>(request: &Request<T>) -> bool {
-    let user_agent = request.metadata().get("user-agent");
-    user_agent.is_some_and(|value| value.to_str().is_ok_and(agents::is_upgraded))
+fn user_agent<T>(request: &Request<T>) -> String {
+    let value = request.metadata().get("user-agent");
+    let text = value.and_then(|value| value.to_str().ok());
+    text.unwrap_or_default().to_owned()
 }
 
 #[tonic::async_trait]
@@ -60,13 +61,15 @@ impl Sessions for SessionsService {
         &self,
         request: Request<OpenSessionRequest>,
     ) -> Result<Response<OpenSessionResponse>, Status> {
-        let is_upgraded = is_upgraded(&request);
+        let user_agent = user_agent(&request);
         let (caller, request) = taken(request)?;
         let opening = opening(&caller, &request).map_err(Failure::from)?;
         own_node(&caller, &opening.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&opening.node, is_upgraded);
+        versions.hear_agent(&opening.node, agents::is_upgraded(&user_agent));
         let opened = self.backend.sessions.open(opening).await?;
+        let sessions = &self.backend.sessions.sessions;
+        sessions.report_user_agent(opened.epoch, &user_agent);
         if let Some(note) = caller.certificate_note(true) {
             self.backend
                 .registration
@@ -91,7 +94,7 @@ impl Sessions for SessionsService {
         &self,
         request: Request<RenewSessionRequest>,
     ) -> Result<Response<RenewSessionResponse>, Status> {
-        let is_upgraded = is_upgraded(&request);
+        let user_agent = user_agent(&request);
         let (caller, mut request) = taken(request)?;
         let seen = seen(std::mem::take(&mut request.differences));
         let scan = request.scan.take().map(scan::decode);
@@ -104,7 +107,7 @@ impl Sessions for SessionsService {
         let renewal = renewal.map_err(Failure::from)?;
         own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&renewal.node, is_upgraded);
+        versions.hear_agent(&renewal.node, agents::is_upgraded(&user_agent));
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {
@@ -134,10 +137,9 @@ impl Sessions for SessionsService {
         if let Some(scan) = scan {
             self.backend.auditor.report_scan(node.clone(), scan).await;
         }
-        self.backend
-            .sessions
-            .sessions
-            .report_unshaped(epoch, unshaped);
+        let sessions = &self.backend.sessions.sessions;
+        sessions.report_user_agent(epoch, &user_agent);
+        sessions.report_unshaped(epoch, unshaped);
         self.backend.sessions.report_missing_enis(&node, missing);
         self.backend
             .sessions

@@ -36,6 +36,7 @@ pub(super) async fn list(
         let left = service.backend.sessions.time_left(epoch);
         row.heard_ms_ago = left.map(|left| left.heard_ms_ago);
         row.expires_in_ms = left.map(|left| left.expires_in_ms);
+        row.agent_version = service.backend.sessions.sessions.agent_version(epoch);
         let differences = service.backend.sessions.differences(epoch);
         row.differences = differences.iter().map(difference).collect();
     }
