@@ -43,15 +43,15 @@ struct Case {
 
 /// IPv4 only.
 pub fn measure() -> Section {
-    let mut cases = [(); 3].map(|()| Case::new());
-    let [v2, nftables, iptables] = &mut cases;
+    let mut cases = [(); 4].map(|()| Case::new());
+    let [v2, nftables, v2_beside_iptables, iptables] = &mut cases;
     let kubernetes = v2.world.translate();
     let changing = ["one", "other"].map(|name| Backend::start(&v2.world, 1, name));
     kubernetes.report((CHANGING..=FEW_SERVICES).flat_map(filler));
     let among_few_ms = change_ms(&kubernetes, v2.client(), &changing);
     kubernetes.report((FEW_SERVICES + 1..=SERVICES).flat_map(filler));
     kubernetes.report([endpoints(&name(CALLED), [vec![endpoint(1, v2.backend())]])]);
-    // kube-proxy runs beside V2 too.
+    // kube-proxy runs beside V2 too, so both sides of a ratio have the same kind and number of rules.
     v2.load("nft", &["-f"], &nftables_rules(NOWHERE.into()));
     nftables.load("nft", &["-f"], &nftables_rules(nftables.backend()));
     iptables.load("iptables-restore", &[], &iptables_rules(iptables.backend()));
@@ -61,16 +61,24 @@ pub fn measure() -> Section {
     let among_many_ms = change_ms(&kubernetes, v2.client(), &changing);
     v2.world.nodes.iter().for_each(Node::wait_for_fast_path);
     let agent_mb = agent_kib(&v2.world.nodes[0], "VmHWM") * 1_024.0 / 1e6;
-    let connection_us: [f64; 3] = medians(ROUNDS, |at| cases[at].connection_us());
+    let second = v2_beside_iptables.world.translate();
+    second.report((CHANGING..=SERVICES).flat_map(filler));
+    let backend = endpoint(1, v2_beside_iptables.backend());
+    second.report([endpoints(&name(CALLED), [vec![backend]])]);
+    v2_beside_iptables.load("iptables-restore", &[], &iptables_rules(NOWHERE.into()));
+    v2_beside_iptables
+        .world
+        .nodes
+        .iter()
+        .for_each(Node::wait_for_fast_path);
+    let connection_us: [f64; 4] = medians(ROUNDS, |at| cases[at].connection_us());
+    let compare = |title: &str, at: usize, target: f64| {
+        let pair_us = [connection_us[at], connection_us[at + 1]];
+        Row::new(title, "µs", ["V2", "V1"], pair_us).ratio("V2", "V1", AtMost(target))
+    };
     let rows = [
-        Row::new(
-            "new connection",
-            "µs",
-            ["V2", "nftables", "iptables"],
-            connection_us,
-        )
-        .ratio("V2", "nftables", AtMost(0.75))
-        .ratio("V2", "iptables", AtMost(0.30)),
+        compare("new connection, beside nftables rules", 0, 0.75),
+        compare("new connection, beside iptables rules", 2, 0.30),
         Row::new(
             "a changed endpoint holds",
             "ms",
