@@ -87,8 +87,13 @@ pub trait Replica: Send + Sync + 'static {
     /// The newest snapshot at or above an index.
     async fn snapshot(&self, index: u64) -> Result<SnapshotMeta, Status>;
 
-    /// One chunk, for member `to`, of a snapshot that [`Self::snapshot`] named; gone if a newer one took its place.
-    async fn snapshot_chunk(&self, to: MemberId, index: u64, number: u32) -> Result<Bytes, Status>;
+    /// Some chunks, for member `to`, of a snapshot that [`Self::snapshot`] named; gone if a newer one took its place.
+    async fn snapshot_chunks(
+        &self,
+        to: MemberId,
+        index: u64,
+        numbers: &[u32],
+    ) -> Result<Vec<Bytes>, Status>;
 
     /// Encoded event groups after a revision, gap-free; none once `until` was reached. Bounded by the callee.
     async fn history(&self, after: u64, until: u64) -> Result<Vec<(u64, Bytes)>, Status>;

@@ -1,4 +1,4 @@
-//! The thread that owns the disk's time. Batches and chunk reads go first, in order; staging fills the gaps.
+//! The thread that owns the disk's time. Batches go first, with one chunk read after each round; staging fills the gaps.
 
 use super::handle::{ChunkRequest, Command};
 use super::inside::Inside;
@@ -27,6 +27,8 @@ pub(crate) struct Disk<M: StateMachine, S> {
 #[derive(Default)]
 struct Queue {
     urgent: VecDeque<Urgent>,
+    /// Chunk reads become urgent one at a time, so that a batch never waits for many.
+    reads: VecDeque<ChunkRequest>,
     slow: VecDeque<Slow>,
     /// The log thread works on something urgent.
     is_busy: bool,
@@ -51,7 +53,7 @@ pub(crate) enum Slow {
 }
 
 /// Chunks that may wait to be staged; the thread that makes them waits meanwhile.
-const SLOW_MAX: usize = 8;
+const SLOW_MAX: usize = 32;
 
 /// How often the store is offered time for its upkeep, and the pause between two steps of it.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
@@ -95,7 +97,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
     }
 
     pub(crate) fn read_chunk(&self, request: ChunkRequest) {
-        self.queue().urgent.push_back(Urgent::ReadChunk(request));
+        self.queue().reads.push_back(request);
         self.changed.notify_all();
     }
 
@@ -141,6 +143,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         let mut queue = self.queue();
         queue.is_busy = false;
         loop {
+            let read = queue.reads.pop_front();
+            queue.urgent.extend(read.map(Urgent::ReadChunk));
             if !queue.urgent.is_empty() {
                 queue.is_busy = true;
                 return Some(Work::Urgent(std::mem::take(&mut queue.urgent)));
@@ -149,7 +153,10 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                 return None;
             }
             if let Some(slow) = queue.slow.pop_front() {
-                self.changed.notify_all();
+                // A waiting producer wakes once for many chunks.
+                if queue.slow.len() == SLOW_MAX / 2 {
+                    self.changed.notify_all();
+                }
                 return Some(Work::Slow(slow));
             }
             let Some(left) = tidy_at.checked_duration_since(Instant::now()) else {

@@ -19,6 +19,10 @@ pub struct PeerService {
 
 /// Event groups of one message: far below the message limit even at the longest reasons.
 const HISTORY_GROUPS_PER_PART: usize = 512;
+/// Snapshot chunks that are read together. A chunk has a few KiB, and costs less than its way through three threads.
+const CHUNKS_PER_READ: usize = 32;
+/// The disk works on the next read while one is sent.
+const READS_IN_FLIGHT: usize = 2;
 
 // === impl PeerService ===
 
@@ -79,19 +83,21 @@ impl Peer for PeerService {
         let first = first_chunk(&request, &meta)?;
         let mut head = Some(head(meta));
         let replica = Arc::clone(&self.replica);
-        let parts = stream::iter(first..chunks).then(move |number| {
+        let batches = stream::iter(first..chunks).chunks(CHUNKS_PER_READ);
+        let reads = batches.map(move |numbers: Vec<u32>| {
             let replica = Arc::clone(&replica);
-            let head = head.take();
             async move {
-                let chunk = replica.snapshot_chunk(to, index, number).await?;
-                let crc = Some(crc32c::crc32c(&chunk));
-                Ok(SnapshotPart {
-                    head,
-                    number,
-                    chunk,
-                    crc,
-                })
+                let chunks = replica.snapshot_chunks(to, index, &numbers).await?;
+                let numbered = numbers.into_iter().zip(chunks).map(Ok::<_, Status>);
+                Ok::<_, Status>(stream::iter(numbered))
             }
+        });
+        let numbered = reads.buffered(READS_IN_FLIGHT).try_flatten();
+        let parts = numbered.map_ok(move |(number, chunk)| SnapshotPart {
+            head: head.take(),
+            number,
+            crc: Some(crc32c::crc32c(&chunk)),
+            chunk,
         });
         Ok(Response::new(parts.boxed()))
     }

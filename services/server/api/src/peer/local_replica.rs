@@ -85,20 +85,35 @@ impl Replica for LocalReplica {
             })
     }
 
-    async fn snapshot_chunk(&self, to: MemberId, index: u64, number: u32) -> Result<Bytes, Status> {
-        let (done, answer) = oneshot::channel();
-        let told = Box::new(move |chunk| {
-            // Whoever asked may have gone away.
-            drop(done.send(chunk));
-        });
-        let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
-        self.handle
-            .read_chunk(to.0, index, number, told)
-            .map_err(busy)?;
-        let chunk = answer
-            .await
-            .map_err(|_| Status::unavailable("the server is shutting down"))?;
-        chunk.map_err(|error| Status::not_found(error.to_string()))
+    async fn snapshot_chunks(
+        &self,
+        to: MemberId,
+        index: u64,
+        numbers: &[u32],
+    ) -> Result<Vec<Bytes>, Status> {
+        let mut answers = Vec::new();
+        for number in numbers {
+            let (done, answer) = oneshot::channel();
+            let told = Box::new(move |chunk| {
+                // Whoever asked may have gone away.
+                drop(done.send(chunk));
+            });
+            let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
+            self.handle
+                .read_chunk(to.0, index, *number, told)
+                .map_err(busy)?;
+            answers.push(answer);
+        }
+        // The disk answers in order, so a wait for the last chunk wakes this thread only once.
+        let mut chunks = Vec::new();
+        while let Some(answer) = answers.pop() {
+            let chunk = answer
+                .await
+                .map_err(|_| Status::unavailable("the server is shutting down"))?;
+            chunks.push(chunk.map_err(|error| Status::not_found(error.to_string()))?);
+        }
+        chunks.reverse();
+        Ok(chunks)
     }
 
     async fn history(&self, after: u64, until: u64) -> Result<Vec<(u64, Bytes)>, Status> {

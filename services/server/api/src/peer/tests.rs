@@ -91,13 +91,14 @@ impl Replica for Notes {
             ..SnapshotMeta::default()
         })
     }
-    async fn snapshot_chunk(
+    async fn snapshot_chunks(
         &self,
         _to: MemberId,
         index: u64,
-        number: u32,
-    ) -> Result<Bytes, Status> {
-        Ok(format!("{index}/{number}").into())
+        numbers: &[u32],
+    ) -> Result<Vec<Bytes>, Status> {
+        let chunk = |number| Bytes::from(format!("{index}/{number}"));
+        Ok(numbers.iter().map(chunk).collect())
     }
     async fn history(&self, after: u64, until: u64) -> Result<Vec<(u64, Bytes)>, Status> {
         let upto = until.min(after + 700);
@@ -411,4 +412,27 @@ async fn a_stream_that_does_not_greet_is_ended() {
     assert!(kept.is_ok() && begun.elapsed() > day, "{kept:?}");
     let (from, messages) = heard.received.recv().await.expect("heard");
     assert_eq!((from, &messages[0][..]), (1, &b"late"[..]));
+}
+
+/// Promise: each fetch of the history begins where it is asked to, whether or not it continues the open stream.
+#[tokio::test]
+async fn a_history_fetch_begins_where_it_is_asked_to() {
+    use berthd_replica::history::Source;
+
+    let (replica, _heard) = notes(&[(1, 1)]);
+    let (endpoint, _server) = serve(local_member(2, 2), Arc::clone(&replica)).await;
+    let (links, _) = link(&local_member(1, 1), &replica, 2, &endpoint);
+    let mut source = PeerHistories::new(local_member(1, 1), Dialer::default(), links);
+    let fetch_all = move || {
+        let mut groups = Vec::new();
+        let discarded = source.fetch(1, 5_000).expect("a batch");
+        assert!(discarded.groups.len() < 5_000);
+        while groups.len() < 5_000 {
+            let first = groups.len() as u64 + 1;
+            groups.extend(source.fetch(first, 5_000).expect("a batch").groups);
+        }
+        groups
+    };
+    let groups = tokio::task::spawn_blocking(fetch_all).await.expect("ended");
+    assert!(groups.iter().map(|group| group.0).eq(1..=5_000));
 }
