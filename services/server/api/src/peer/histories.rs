@@ -8,7 +8,9 @@ use berthd_replica::codec::decode_group;
 use berthd_replica::history::{Fetched, Source};
 use std::error::Error as StdError;
 use std::time::Duration;
+use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use tonic::Streaming;
 
 /// Over the links' address book.
 pub struct PeerHistories {
@@ -17,6 +19,17 @@ pub struct PeerHistories {
     links: Links,
     /// Asked first: who answered last.
     preferred: Option<MemberId>,
+    /// The last fetch's stream stays open, because its sender has read ahead.
+    transfer: Option<Transfer>,
+    /// The runtime that drives that stream's connection.
+    runtime: Option<Runtime>,
+}
+
+/// A stream that has yet to bring the revisions from `first` to `last`.
+struct Transfer {
+    parts: Streaming<HistoryPart>,
+    first: u64,
+    last: u64,
 }
 
 /// Nobody had them.
@@ -31,8 +44,8 @@ struct NobodyHasThem {
     reason: String,
 }
 
-/// Groups of one fetch: some MiB at most, stored before the next is fetched.
-const GROUPS_MAX: usize = 4_096;
+/// Groups of one fetch: about a MiB, which the stream's window holds while the previous fetch is decoded.
+const GROUPS_MAX: usize = 2_000;
 /// Who does not bring a part in this time has it not, or is drowning.
 const PART_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -48,10 +61,21 @@ impl PeerHistories {
             dialer,
             links,
             preferred: None,
+            transfer: None,
+            runtime: None,
         }
     }
 
     async fn some(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
+        // A broken stream needs no report: the members are asked again below.
+        if let Some(transfer) = self.transfer.take()
+            && transfer.first == first
+            && transfer.last == last
+            && let Ok(fetched) = self.read(transfer).await
+            && !fetched.groups.is_empty()
+        {
+            return Ok(fetched);
+        }
         let mut reason = String::from("no other server is known");
         let mut shortened: Option<Fetched> = None;
         let others = self.links.members();
@@ -86,7 +110,7 @@ impl PeerHistories {
         }))
     }
 
-    async fn of(&self, endpoint: &Endpoint, first: u64, last: u64) -> Result<Fetched, Failure> {
+    async fn of(&mut self, endpoint: &Endpoint, first: u64, last: u64) -> Result<Fetched, Failure> {
         let channel = self.dialer.connect(endpoint).await?;
         let mut client =
             PeerClient::new(channel).max_decoding_message_size(super::MESSAGE_BYTES_MAX);
@@ -96,12 +120,18 @@ impl PeerHistories {
             after_revision: first.saturating_sub(1),
             until_revision: last,
         };
-        let mut parts = timeout(PART_PATIENCE, client.fetch_history(request))
+        let parts = timeout(PART_PATIENCE, client.fetch_history(request))
             .await??
             .into_inner();
+        self.read(Transfer { parts, first, last }).await
+    }
+
+    /// Reads the next groups, and keeps the stream if more are due.
+    async fn read(&mut self, mut transfer: Transfer) -> Result<Fetched, Failure> {
+        let first = transfer.first;
         let mut fetched = Fetched::default();
         while fetched.groups.len() < GROUPS_MAX {
-            let Some(part) = timeout(PART_PATIENCE, parts.message()).await?? else {
+            let Some(part) = timeout(PART_PATIENCE, transfer.parts.message()).await?? else {
                 break;
             };
             if part.oldest_revision > first && fetched.groups.is_empty() {
@@ -121,6 +151,12 @@ impl PeerHistories {
                 .groups
                 .extend((part.first_revision..).zip(part.groups));
         }
+        if let Some((newest, _)) = fetched.groups.last()
+            && *newest < transfer.last
+        {
+            transfer.first = newest + 1;
+            self.transfer = Some(transfer);
+        }
         Ok(fetched)
     }
 }
@@ -137,9 +173,12 @@ fn skips(part: &HistoryPart, expected: u64) -> Result<bool, Failure> {
 
 impl Source for PeerHistories {
     fn fetch(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        runtime.block_on(self.some(first, last))
+        let runtime = match self.runtime.take() {
+            Some(runtime) => runtime,
+            None => Builder::new_current_thread().enable_all().build()?,
+        };
+        let fetched = runtime.block_on(self.some(first, last));
+        self.runtime = self.transfer.is_some().then_some(runtime);
+        fetched
     }
 }
