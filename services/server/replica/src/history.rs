@@ -4,6 +4,7 @@
 //! through a [`Reader`], complete up to the revision asked for. Knows nothing of who asks and what for.
 
 mod feeder;
+mod fetcher;
 pub mod holdings;
 mod lookup;
 mod posting;
@@ -20,6 +21,7 @@ mod writer;
 mod tests;
 
 pub use feeder::{Feeder, Message};
+pub use fetcher::{Fetched, Source};
 pub use lookup::address_keys;
 pub(crate) use progress::Place;
 pub use progress::{BEHIND_MAX, Progress};
@@ -31,7 +33,7 @@ pub use text_search::{Words, reservation_change};
 pub use walk::Walk;
 pub use who_has::WhoHas;
 pub use writer::record;
-pub use writer::{Fetched, Reports, Source, Writer};
+pub use writer::{Reports, Writer};
 
 use crate::codec;
 

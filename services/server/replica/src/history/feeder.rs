@@ -1,7 +1,7 @@
 //! The raft thread's end of the history: hands groups over in order and does not wait.
 
+use super::fetcher::Batch;
 use super::progress::{Place, Progress};
-use super::writer::Fetched;
 use berth_domain::event::EventGroup;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -18,13 +18,8 @@ pub enum Message {
     },
     /// A snapshot put the replica here.
     Restored(Place),
-    /// Encoded groups that another replica has sent, to fill a gap.
-    Fetched {
-        /// The first one's revision.
-        first: u64,
-        /// The groups that the other replica sent.
-        fetched: Fetched,
-    },
+    /// Groups that another replica has sent, to fill a gap.
+    Fetched(Batch),
     /// Nothing comes after this.
     End,
 }
@@ -60,9 +55,8 @@ impl Feeder {
         self.hand_over(Message::End);
     }
 
-    pub(super) fn fetched(&self, first: u64, fetched: Fetched) -> bool {
-        let message = Message::Fetched { first, fetched };
-        self.sender.send(message).is_ok()
+    pub(super) fn fetched(&self, batch: Batch) -> bool {
+        self.sender.send(Message::Fetched(batch)).is_ok()
     }
 
     fn hand_over(&self, message: Message) {

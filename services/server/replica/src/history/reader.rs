@@ -297,17 +297,12 @@ impl Reader {
             limit: limit.clamp(1, Query::LIMIT_MAX),
             ..history::Query::default()
         };
-        let records = blocking(move || {
-            store
-                .range(&bounds)
-                .map(|page| page.records)
-                .map_err(unreadable)
+        blocking(move || {
+            let records = store.range(&bounds).map_err(unreadable)?.records;
+            let group = |record: Record| (record.revision, record.body);
+            Ok(records.into_iter().map(group).collect())
         })
-        .await?;
-        let groups = records
-            .into_iter()
-            .map(|record| (record.revision, record.body));
-        Ok(groups.collect())
+        .await
     }
 
     /// Waits until a revision is durable here; how far the history is complete then. What lies before `from` may be missing.

@@ -426,6 +426,8 @@ fn a_gap_is_filled_from_elsewhere() {
             chain: last.chain,
         }
     };
+    // A second snapshot arrives while the first gap is being fetched.
+    running.feeder.restored(place(3));
     running.feeder.restored(place(4));
     for (index, groups) in &entries[5..] {
         running.feeder.applied(*index, groups);

@@ -1,9 +1,10 @@
 //! The history's one thread: encodes groups, appends them, commits now and then, fills gaps.
 
 use super::feeder::{Feeder, Message};
+use super::fetcher::{self, Batch, Source};
 use super::progress::{Place, Progress};
 use super::{Error, Retention, posting};
-use crate::codec::{decode_group, encode_group};
+use crate::codec::encode_group;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::Revision;
 use berth_store::history::{Gap, HistoryReader, HistoryWriter, Record, Through};
@@ -21,27 +22,6 @@ const COMMIT_AWAITED_EVERY: Duration = Duration::from_millis(5);
 const COMMIT_RECORDS: usize = 8_192;
 /// Added to the thread's nice value, which on Linux is each thread's own.
 const NICE: i32 = 5;
-/// After a fetch that failed.
-const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
-
-/// Consecutive encoded groups of another replica.
-#[derive(Clone, Debug, Default)]
-pub struct Fetched {
-    /// Each with its revision, as it is stored, from the revision asked for on; empty = it has none either.
-    pub groups: Vec<(u64, Bytes)>,
-    /// What lies before this revision nobody has any more; 0 = all of it is there.
-    pub oldest: u64,
-}
-
-/// Where missing groups come from: another replica. Called on a thread of its own; may block, within limits of its own.
-pub trait Source: Send + 'static {
-    /// Some groups from `first` on, at most up to `last`.
-    fn fetch(
-        &mut self,
-        first: u64,
-        last: u64,
-    ) -> Result<Fetched, Box<dyn std::error::Error + Send + Sync>>;
-}
 
 /// What the thread says to whoever runs it.
 pub struct Reports {
@@ -68,6 +48,8 @@ struct Work {
     /// How long the oldest of them has waited.
     since: Option<Instant>,
     gaps: Option<Sender<Gap>>,
+    /// The fetcher owes a batch. A second request would bring the same groups twice.
+    is_fetching: bool,
     retention: Retention,
     /// When it was looked at what may be dropped.
     looked: Instant,
@@ -87,7 +69,9 @@ impl Writer {
         let (sender, inbox) = mpsc::channel();
         let progress = Arc::new(Progress::new(Revision(store.through().revision)));
         let feeder = Feeder::new(sender, Arc::clone(&progress));
-        let gaps = source.map(|source| fetcher(source, &feeder)).transpose()?;
+        let gaps = source
+            .map(|source| fetcher::start(source, feeder.clone()))
+            .transpose()?;
         let mut work = Work {
             store,
             reader,
@@ -96,6 +80,7 @@ impl Writer {
             uncommitted: 0,
             since: None,
             gaps,
+            is_fetching: false,
             retention,
             looked: Instant::now(),
         };
@@ -202,7 +187,7 @@ impl Work {
                 self.since.get_or_insert_with(Instant::now);
             }
             Message::Restored(place) => self.restored(place)?,
-            Message::Fetched { first, fetched } => self.fetched(first, fetched)?,
+            Message::Fetched(batch) => self.fetched(batch)?,
             Message::End => {}
         }
         Ok(())
@@ -236,42 +221,30 @@ impl Work {
         Ok(())
     }
 
-    fn fetched(&mut self, mut first: u64, fetched: Fetched) -> Result<(), Error> {
-        let Fetched {
-            groups: bodies,
-            oldest,
-        } = fetched;
-        if first < oldest {
+    fn fetched(&mut self, batch: Batch) -> Result<(), Error> {
+        let mut first = batch.first;
+        if first < batch.oldest {
             // Nobody keeps what was before: then it is not missing here either.
-            first = oldest.min(self.store.through().revision + 1);
+            first = batch.oldest.min(self.store.through().revision + 1);
             tracing::info!(
                 first,
                 "the other servers no longer keep older history, so this server's history starts at their oldest revision"
             );
             self.store.drop_before(first)?;
         }
-        let mut records: Vec<Record> = Vec::with_capacity(bodies.len());
+        let mut records = Vec::new();
         let mut before = first.saturating_sub(1);
-        for (revision, body) in bodies {
-            let group = decode_group(&body).map_err(|source| Error::Group { revision, source })?;
-            let fits = group.revision.0 == revision && group.follows(Revision(before));
-            if !fits {
-                tracing::warn!(
-                    revision,
-                    found = group.revision.0,
-                    "another server sent a history event with an unexpected revision; ignoring its response (report a bug if this recurs)"
-                );
-                return Ok(());
-            }
+        for record in batch.records? {
+            let revision = record.revision;
             if revision > before.saturating_add(1) {
                 self.store.import(std::mem::take(&mut records))?;
                 self.store.import_void(before + 1, revision)?;
             }
             before = revision;
-            // The raft index is only of use for what this replica applied itself.
-            records.push(record(0, &group));
+            records.push(record);
         }
         self.store.import(records)?;
+        self.is_fetching = false;
         self.look_for_gaps();
         Ok(())
     }
@@ -296,8 +269,9 @@ impl Work {
         Ok(())
     }
 
-    fn look_for_gaps(&self) {
+    fn look_for_gaps(&mut self) {
         if let (Some(gap), Some(fetcher)) = (self.reader.gaps().first(), &self.gaps)
+            && !std::mem::replace(&mut self.is_fetching, true)
             && fetcher.send(*gap).is_err()
         {
             tracing::warn!(
@@ -332,7 +306,7 @@ pub fn record(index: u64, group: &EventGroup) -> Record {
 }
 
 /// Without keys and body.
-fn bare(index: u64, group: &EventGroup) -> Record {
+pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
     let Chain(chain) = group.chain;
     Record {
         revision: group.revision.0,
@@ -346,46 +320,8 @@ fn bare(index: u64, group: &EventGroup) -> Record {
 
 /// Nobody waits for this thread; those that an answer waits for go first. It keeps a third of a share, because a history
 /// that falls far behind slows admission.
-fn give_way() {
+pub(super) fn give_way() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the history's thread keeps its priority");
-    }
-}
-
-/// A thread that fetches the beginning of each gap it is told of; the writer tells it the next one.
-fn fetcher(mut source: Box<dyn Source>, feeder: &Feeder) -> std::io::Result<Sender<Gap>> {
-    let (sender, gaps) = mpsc::channel::<Gap>();
-    // The thread ends with the writer's, which holds the only sender of gaps.
-    let feeder = feeder.clone();
-    std::thread::Builder::new()
-        .name("history-fetch".into())
-        .spawn(move || {
-            while let Ok(gap) = gaps.recv() {
-                if !fetch(&mut *source, &gap, &feeder) {
-                    return;
-                }
-            }
-        })?;
-    Ok(sender)
-}
-
-fn fetch(source: &mut dyn Source, gap: &Gap, feeder: &Feeder) -> bool {
-    loop {
-        match source.fetch(gap.first, gap.last) {
-            Ok(fetched) if !fetched.groups.is_empty() || fetched.oldest > gap.first => {
-                return feeder.fetched(gap.first, fetched);
-            }
-            Ok(_) => tracing::warn!(
-                first = gap.first,
-                last = gap.last,
-                "no other server has the events that are missing from this server's history; retrying every second. Pods are not \
-                 affected; if this persists, check `berthctl raft status`"
-            ),
-            Err(error) => {
-                tracing::warn!(%error, first = gap.first, "cannot fetch missing history events from the other servers; retrying every \
-                    second. Pods are not affected; if this persists, check `berthctl raft status`")
-            }
-        }
-        std::thread::sleep(FETCH_AGAIN_AFTER);
     }
 }
