@@ -98,6 +98,12 @@ impl Attachment {
 // === impl Attachments ===
 
 impl Attachments {
+    /// A snapshot's rows are only looked up by key while they load, so the other indexes can wait.
+    pub(super) fn set_bulk_load(&mut self, is_on: bool) {
+        self.by_pod.set_bulk_load(is_on);
+        self.by_uid.set_bulk_load(is_on);
+    }
+
     pub(crate) fn live(&self) -> usize {
         self.live
     }

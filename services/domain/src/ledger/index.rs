@@ -9,12 +9,16 @@ use super::layered::Layered;
 const BUCKET_BITS: u32 = 16;
 /// So many buckets are shared as one.
 const SEGMENT: usize = 1024;
+/// A bulk load merges so many entries at once: 4 MiB, and a few for each bucket.
+const BULK_ENTRIES: usize = 4 << BUCKET_BITS;
 
 /// Sorted `tag << 32 | slot` in the bucket that the hash's first bits name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     /// Segments come to be by their first entry, so that a small ledger is small.
     segments: Vec<Layered<Vec<u64>, SEGMENT>>,
+    /// Hashes and slots that a bulk load has not merged yet.
+    pending: Option<Vec<(u64, u32)>>,
 }
 
 /// A stable hash of some texts, ours, so that no version of a library changes it.
@@ -75,7 +79,35 @@ impl Index {
         segment.get_mut(bucket)
     }
 
+    /// Begins or ends a bulk load, during which lookups miss entries. Single inserts would each wait for a cold bucket.
+    pub(super) fn set_bulk_load(&mut self, is_on: bool) {
+        self.merge_pending();
+        self.pending = is_on.then(Vec::new);
+    }
+
+    fn merge_pending(&mut self) {
+        let Some(mut pending) = self.pending.take() else {
+            return;
+        };
+        pending.sort_unstable_by_key(|(hash, _)| *hash);
+        for run in pending.chunk_by(|one, next| bucket(one.0) == bucket(next.0)) {
+            if let Some(bucket) = self.bucket_mut(run[0].0) {
+                bucket.extend(run.iter().map(|(hash, slot)| entry(*hash, *slot)));
+                bucket.sort_unstable();
+            }
+        }
+        pending.clear();
+        self.pending = Some(pending);
+    }
+
     pub(crate) fn insert(&mut self, hash: u64, slot: u32) {
+        if let Some(pending) = &mut self.pending {
+            pending.push((hash, slot));
+            if pending.len() == BULK_ENTRIES {
+                self.merge_pending();
+            }
+            return;
+        }
         let entry = entry(hash, slot);
         if let Some(bucket) = self.bucket_mut(hash)
             && let Err(place) = bucket.binary_search(&entry)
@@ -85,6 +117,7 @@ impl Index {
     }
 
     pub(crate) fn remove(&mut self, hash: u64, slot: u32) {
+        self.merge_pending();
         if let Some(bucket) = self.bucket_mut(hash)
             && let Ok(place) = bucket.binary_search(&entry(hash, slot))
         {
@@ -147,6 +180,23 @@ mod tests {
                     .any(|found| found == slot)
             );
         }
+    }
+
+    /// Promise: a bulk load gives the same index as single inserts, also with a removal in between.
+    #[test]
+    fn a_bulk_load_changes_nothing() {
+        let hash_of = |slot: u32| u64::from(slot % 3) << 62 | u64::from(slot % 5);
+        let load = |is_bulk| {
+            let mut index = Index::default();
+            index.set_bulk_load(is_bulk);
+            (50..100).for_each(|slot| index.insert(hash_of(slot), slot));
+            index.remove(hash_of(60), 60);
+            (0..50).for_each(|slot| index.insert(hash_of(slot), slot));
+            index.set_bulk_load(false);
+            Vec::from_iter((0..15).flat_map(|slot| index.slots(hash_of(slot))))
+        };
+        assert_eq!(load(true).len(), 99);
+        assert_eq!(load(true), load(false));
     }
 
     /// Promise: rows of one hash are all found.

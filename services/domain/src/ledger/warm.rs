@@ -74,7 +74,7 @@ impl Ledger {
             }
         }
         self.warm_keys(keys.into_iter());
-        self.warm_places(places);
+        self.warm_nodes(&places);
     }
 
     /// From keys to the allocations that are bound under them, with everything that is compared or written down.
@@ -92,15 +92,7 @@ impl Ledger {
             .filter_map(|slot| attachments.at(*slot))
             .collect();
         let live: Vec<&Arc<Allocation>> = rows.iter().filter_map(|row| row.allocation()).collect();
-        touch(&live, |row| row.generation.0);
-        touch(&live, |row| {
-            row.pod.uid.as_bytes().len() as u64 ^ row.bound_at_ms
-        });
-        touch(&live, |row| {
-            u64::from(row.parameters[0]) ^ row.invoked_at_ms
-        });
-        touch(&live, |row| row.key.container.as_bytes().len() as u64);
-        touch(&live, |row| row.key.interface.as_bytes().len() as u64);
+        touch_rows(&live);
         live
     }
 
@@ -114,6 +106,10 @@ impl Ledger {
             let state = place.address.and_then(|at| self.addresses.get(number(*at)));
             u64::from(state.is_some())
         });
+        self.warm_nodes(&places);
+    }
+
+    fn warm_nodes(&self, places: &[Place]) {
         let on_node = |place: &Place| Some((self.nodes.get(place.node)?, place.generation));
         let nodes: Vec<_> = places.iter().filter_map(on_node).collect();
         touch(&nodes, |(entry, _)| u64::from(entry.usage.allocations));
@@ -132,6 +128,19 @@ fn key(proposal: &Proposal) -> Option<&AttachmentKey> {
         Command::Release(release) => Some(&release.key),
         other => other.decided_bind().map(|bind| &*bind.key),
     }
+}
+
+pub(super) fn touch_rows(rows: &[&Arc<Allocation>]) {
+    touch(rows, |row| row.generation.0);
+    touch(rows, |row| {
+        row.pod.uid.as_bytes().len() as u64 ^ row.bound_at_ms
+    });
+    touch(rows, |row| u64::from(row.parameters[0]) ^ row.invoked_at_ms);
+    touch(rows, |row| row.key.container.as_bytes().len() as u64);
+    touch(rows, |row| row.key.interface.as_bytes().len() as u64);
+    touch(rows, |row| {
+        u64::from(row.addresses.iter().any(IpAddr::is_ipv4))
+    });
 }
 
 fn touch_index(index: &Index, hashes: &[u64]) {

@@ -30,12 +30,14 @@ impl Ledger {
         let mut records = records
             .filter_map(|record| upgrade::apply(steps, record))
             .peekable();
+        ledger.attachments.set_bulk_load(true);
         while records.peek().is_some() {
             let some: Vec<Record> = records.by_ref().take(warm::TOGETHER).collect();
             ledger.warm_records(&some);
             some.into_iter()
                 .try_for_each(|record| ledger.install_record(record))?;
         }
+        ledger.attachments.set_bulk_load(false);
         ledger.is_of_its_form(&header)?;
         ledger.copy_changed_at = header.revision;
         Ok(ledger)
