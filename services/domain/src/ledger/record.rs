@@ -9,8 +9,8 @@ mod vswitch;
 pub use crate::row::Record;
 pub use upgrade::{UPGRADES, Upgrade};
 
-use super::Ledger;
-use crate::address::address;
+use super::{Ledger, warm};
+use crate::address::{address, number};
 use crate::event::Chain;
 use crate::id::{ClaimId, ClusterId, ClusterName, NodeId, Revision};
 use crate::planted::{self, Planted};
@@ -75,6 +75,8 @@ pub struct Records {
     slots: std::vec::IntoIter<u32>,
     part: Part,
     is_compact: bool,
+    /// The addresses that [`Record::Bound`] has covered; sorted after the last allocation.
+    implied: Vec<u128>,
 }
 
 /// In this order; within a kind by what names the row, but allocations by generation, tombstones by expiry.
@@ -169,10 +171,10 @@ impl Records {
             }
             Part::Allocations => {
                 self.slots = slots_by_generation(ledger).into_iter();
-                allocations(ledger, &mut self.slots, self.is_compact)
+                self.allocations()
             }
-            Part::MoreAllocations => allocations(ledger, &mut self.slots, self.is_compact),
-            Part::Addresses { from } => addresses(ledger, from, self.is_compact),
+            Part::MoreAllocations => self.allocations(),
+            Part::Addresses { from } => addresses(ledger, from, &self.implied),
             Part::Tombstones if planted::has(Planted::SnapshotWithoutRequests) => {
                 (tombstones(ledger), Part::Recovery)
             }
@@ -213,6 +215,32 @@ impl Records {
             Part::End => return None,
         })
     }
+
+    /// Returns only a few allocations, so that they are still in the processor's cache when they are encoded.
+    fn allocations(&mut self) -> (Vec<Record>, Part) {
+        let ledger = &self.ledger;
+        let slots = self.slots.by_ref().take(warm::TOGETHER);
+        let (slots, rows): (Vec<_>, Vec<_>) = slots
+            .filter_map(|slot| Some((slot, ledger.attachments.at(slot)?.allocation()?)))
+            .unzip();
+        warm::touch_rows(&rows);
+        let mut records = Vec::with_capacity(rows.len());
+        for (slot, row) in slots.into_iter().zip(rows) {
+            if self.is_compact && ledger.stands_for_addresses(slot, row) {
+                self.implied
+                    .extend(row.addresses.iter().copied().map(number));
+                records.push(Record::Bound(Arc::clone(row)));
+            } else {
+                records.push(Record::Allocation(Arc::clone(row)));
+            }
+        }
+        if !self.slots.as_slice().is_empty() {
+            return (records, Part::MoreAllocations);
+        }
+        self.implied.sort_unstable();
+        self.implied.dedup();
+        (records, Part::Addresses { from: 0 })
+    }
 }
 
 fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
@@ -224,34 +252,15 @@ fn slots_by_generation(ledger: &Ledger) -> Vec<u32> {
     rows.iter().map(|(_, slot)| *slot).collect()
 }
 
-fn allocations(
-    ledger: &Ledger,
-    slots: &mut std::vec::IntoIter<u32>,
-    is_compact: bool,
-) -> (Vec<Record>, Part) {
-    let record = |slot| {
-        let row = ledger.attachments.at(slot)?.allocation()?.clone();
-        Some(
-            match is_compact && ledger.stands_for_addresses(slot, &row) {
-                true => Record::Bound(row),
-                false => Record::Allocation(row),
-            },
-        )
-    };
-    let rows = slots.take(STRIDE).filter_map(record).collect();
-    match slots.len() {
-        0 => (rows, Part::Addresses { from: 0 }),
-        _ => (rows, Part::MoreAllocations),
-    }
-}
-
-fn addresses(ledger: &Ledger, from: u128, is_compact: bool) -> (Vec<Record>, Part) {
+fn addresses(ledger: &Ledger, from: u128, implied: &[u128]) -> (Vec<Record>, Part) {
+    let start = implied.partition_point(|number| *number < from);
+    let mut implied = implied[start..].iter().copied().peekable();
     let places = ledger.addresses.span((from, u128::MAX)).take(STRIDE);
     let mut last = None;
     let mut rows = Vec::with_capacity(STRIDE);
     for (number, place) in places {
         last = Some(number);
-        if is_compact && ledger.is_implied(number, place) {
+        if implied.next_if_eq(&number).is_some() {
             continue;
         }
         let vswitch = ledger.vswitches.containing(number);
@@ -354,6 +363,7 @@ impl Ledger {
             slots: Vec::new().into_iter(),
             part: Part::Header,
             is_compact: false,
+            implied: Vec::new(),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Snapshots without the records of bound addresses, which only repeat their allocations and would be half of all records.
 
 use super::Records;
-use crate::address::{address, number};
+use crate::address::number;
 use crate::ledger::Ledger;
 use crate::ledger::addresses::Place;
 use crate::row::Allocation;
@@ -24,17 +24,6 @@ impl Ledger {
             let place = self.addresses.get(number);
             matches!(place, Some(Place::Bound { node, slot }) if (*node, *slot) == (row.node, at))
                 && self.vswitches.containing(number) == Some(row.vswitch)
-        })
-    }
-
-    /// Whether an allocation stands for this address.
-    pub(super) fn is_implied(&self, number: u128, place: &Place) -> bool {
-        let Place::Bound { slot, .. } = place else {
-            return false;
-        };
-        let row = self.attachments.at(*slot).and_then(|row| row.allocation());
-        row.is_some_and(|row| {
-            row.addresses.contains(&address(number)) && self.stands_for_addresses(*slot, row)
         })
     }
 }
