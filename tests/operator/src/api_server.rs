@@ -12,7 +12,7 @@ mod watch;
 pub use faults::{Deafness, Fault};
 pub use path::Asked;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -43,6 +43,8 @@ struct Inner {
     changed: tokio::sync::watch::Sender<u64>,
     plan: Plan,
     asked: Mutex<BTreeSet<Asked>>,
+    /// See [`ApiServer::set_list`].
+    lists: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
 impl ApiServer {
@@ -75,6 +77,7 @@ impl ApiServer {
             changed: tokio::sync::watch::Sender::new(0),
             plan,
             asked: Mutex::default(),
+            lists: Mutex::default(),
         });
         let router = Router::new()
             .fallback(answer::answer)
@@ -103,6 +106,11 @@ impl ApiServer {
         let text = text.replace(TOKEN, &identity::agent_token(node));
         std::fs::write(&path, text).expect("the file is written");
         path
+    }
+
+    /// Lists these objects, given as JSON, for a resource that never changes. The store is too slow for a large cluster.
+    pub fn set_list(&self, resource: &str, objects: impl Iterator<Item = String>) {
+        lock(&self.inner.lists).insert(resource.to_owned(), objects.collect());
     }
 
     /// From now on it does not fail any more.

@@ -153,6 +153,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-operator",
             "berth-proto",
             "berth-testkit",
+            "berth-testkit-core",
         ],
     ),
     (

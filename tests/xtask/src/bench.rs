@@ -16,6 +16,7 @@ mod machine;
 mod network;
 mod plugins;
 mod progress;
+mod quiet;
 mod reports;
 mod restart;
 mod servers;
@@ -184,6 +185,7 @@ impl Bench<'_> {
             Part::Storm => vec![storm::measure(self)?],
             Part::History => vec![history::measure(self)?],
             Part::Network => network::measure(self)?,
+            Part::Quiet => quiet::measure(self)?,
             Part::Moves => drills::moves(self)?,
             Part::Cold
             | Part::Overlay

@@ -51,11 +51,30 @@ pub(super) async fn answer(
     if is_watch {
         return watch::answer(inner, target, &query);
     }
+    if let Some(page) = fixed_page(&inner, &target, &query) {
+        return page.into_response();
+    }
     let body = identity::signed(&target, &user, body);
     match done(&inner, &method, &target, &question, &query, &body) {
         Ok(object) => answered(StatusCode::OK, &object),
         Err(refusal) => refuse(refusal),
     }
+}
+
+/// A page of a list that the test has set for all namespaces.
+fn fixed_page(inner: &Inner, target: &Target, query: &HashMap<String, String>) -> Option<String> {
+    let lists = lock(&inner.lists);
+    let is_whole = target.namespace.is_empty() && target.name.is_empty();
+    let all = lists.get(&target.resource).filter(|_| is_whole)?;
+    let number = |name: &str| query.get(name)?.parse::<usize>().ok();
+    let first = number("continue").unwrap_or(0);
+    let end = all.len().min(first + number("limit").unwrap_or(all.len()));
+    let mut metadata = json!({"resourceVersion": lock(&inner.store).version().to_string()});
+    if end < all.len() {
+        metadata["continue"] = json!(end.to_string());
+    }
+    let items = all.get(first..end)?.join(",");
+    Some(format!(r#"{{"metadata":{metadata},"items":[{items}]}}"#))
 }
 
 fn done(

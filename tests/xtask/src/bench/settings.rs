@@ -48,9 +48,11 @@ pub enum Part {
     History,
     /// The stream to 1,000 and 5,000 nodes; its one real agent needs root
     Network,
+    /// A leader with 150,000 pods that do not change, the operator, and scrapes
+    Quiet,
 }
 
-pub const ALL: [Part; 19] = [
+pub const ALL: [Part; 20] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -70,6 +72,7 @@ pub const ALL: [Part; 19] = [
     Part::Outside,
     Part::History,
     Part::Network,
+    Part::Quiet,
 ];
 
 #[derive(Clone, Debug, PartialEq)]
@@ -153,6 +156,7 @@ impl Settings {
                         Part::Services,
                         Part::Memory,
                         Part::Outside,
+                        Part::Quiet,
                     ]
                     .contains(part)
             });
@@ -315,6 +319,7 @@ impl Settings {
             Part::Services => 60,
             Part::Memory => 90,
             Part::Outside => 110,
+            Part::Quiet => 300,
             Part::History => super::history::seconds(self),
             Part::Network => super::network::seconds(self),
             Part::Moves => self.moves_seconds(),
@@ -354,12 +359,12 @@ mod tests {
         assert_eq!((quick.rounds, quick.seconds, quick.live), (2, 2, 100_000));
     }
 
-    /// Promise: a quick run has every part but those that send pods' packets, and is foreseen to take less than five minutes; a whole one takes longer (the
+    /// Promise: a quick run has every part but those of one size, and is foreseen to take less than five minutes; a whole one takes longer (the
     /// negative control).
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
-        assert_eq!(quick.parts.len(), ALL.len() - 8);
+        assert_eq!(quick.parts.len(), ALL.len() - 9);
         assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }
