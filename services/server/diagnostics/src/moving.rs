@@ -11,7 +11,7 @@ use berth_domain::id::{ClusterName, NodeName};
 use berth_domain::row::AddressState;
 use berth_proto::v1::BesideStatus;
 use berthd_allocator::request::{AddressRequest, Part, Pod, joined};
-use berthd_facts::{ClusterNetwork, Facts, NamedPod, is_outside};
+use berthd_facts::{ClusterNetwork, Facts, NamedPod, PodFact, is_outside};
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
@@ -46,6 +46,17 @@ fn is_foreign(ledger: &Ledger, pod: &NamedPod) -> bool {
     pod.fact.addresses.first().is_some_and(|address| {
         is_outside(ledger, *address) || is_withheld(*address) && !has_allocation(ledger, pod)
     })
+}
+
+/// Returns a quick test that passes at least the pods of other networks. Most ledgers withhold nothing, and need no lookup.
+pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
+    let mut counts = ledger.vswitches().filter_map(|row| ledger.counts(row.id));
+    let withholds = counts.any(|all| all.families().any(|(_, one)| one.foreign > 0));
+    move |fact| {
+        fact.addresses.first().is_some_and(|address| {
+            is_outside(ledger, *address) || withholds && ledger.holder(*address).is_none()
+        })
+    }
 }
 
 /// The finding about a pod that runs on another network, unless it is meant to.
@@ -218,7 +229,7 @@ fn status(ledger: &Ledger, facts: &Facts, cluster: &ClusterName, beside: &Beside
     let is_current = facts
         .live_age_ms(cluster)
         .is_some_and(|age_ms| age_ms <= CURRENT_MS);
-    let Some(pods) = facts.current_pods(cluster).filter(|_| is_current) else {
+    let Some(pods) = facts.current_pods(cluster, |_| true).filter(|_| is_current) else {
         return with_step(
             "check that berth-operator runs; the pods cannot be counted without its reports",
         );

@@ -57,7 +57,11 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
                 ));
             }
         }
-        let Some(pods) = facts.current_pods(&network.cluster) else {
+        let may_be_foreign = moving::may_be_foreign(ledger);
+        let pods = facts.current_pods(&network.cluster, |fact| {
+            !fact.has_address || may_be_foreign(fact)
+        });
+        let Some(pods) = pods else {
             continue;
         };
         let beside = moving::setting(&network);

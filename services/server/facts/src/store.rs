@@ -14,6 +14,8 @@ pub mod pod_ips;
 pub mod policies;
 pub mod scheduling;
 pub mod services;
+mod sharded;
+mod snapshot;
 mod stranded;
 mod unreachable;
 pub mod vms;
@@ -383,48 +385,6 @@ impl Facts {
         if !cluster.is_load_test() {
             self.state().heard.say(cluster, pod, annotations);
         }
-    }
-
-    /// The pods that match, and those whose runtimes have sent something that the facts lack.
-    pub fn asking(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
-        let now_ms = self.inner.clock.now_ms();
-        let state = self.state();
-        let mut found = Vec::new();
-        for (name, known) in state.real_clusters() {
-            if let Ok(Some(list)) = known.usable(now_ms) {
-                found.extend(list.named(name, &fits));
-            }
-        }
-        let heard = { state.heard.facts() }.filter(|((cluster, namespace, name), _)| {
-            let known = state.clusters.get(cluster);
-            let list = known.and_then(|known| known.usable(now_ms).ok().flatten());
-            !list.is_some_and(|list| matches!(list.pod(namespace, name), Lookup::Known(..)))
-        });
-        found.extend(heard.map(|((cluster, namespace, name), fact)| NamedPod {
-            cluster: cluster.clone(),
-            namespace: namespace.clone(),
-            name: name.clone(),
-            fact: Arc::clone(fact),
-            namespace_labels: Arc::default(),
-        }));
-        found
-    }
-
-    /// All pods that need an address, of all clusters whose facts can be used now; none = there is no such cluster.
-    pub fn pods(&self) -> Option<Vec<NamedPod>> {
-        let now_ms = self.inner.clock.now_ms();
-        let state = self.state();
-        let usable = state.real_clusters().filter_map(|(name, known)| {
-            let list = known.usable(now_ms).ok().flatten()?;
-            Some((name, list))
-        });
-        let mut usable = usable.peekable();
-        usable.peek()?;
-        Some(
-            usable
-                .flat_map(|(name, list)| list.named(name, |_| true))
-                .collect(),
-        )
     }
 
     /// The evidence in synced facts that a node's pods are gone. `is_ours` tells which nodes are registered: see [`Kubelet::Gone`].

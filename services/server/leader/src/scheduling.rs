@@ -77,16 +77,19 @@ pub async fn unserved(
 
 /// The pods without a node that no node can serve.
 pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> {
-    let facts = backend.reads.facts();
-    let mut pods = facts.asking(|fact| fact.node.is_empty());
-    // Those that are known only from their ADDs have a node.
-    pods.retain(|pod| {
-        matches!(
-            facts.pod(&pod.cluster, &pod.namespace, &pod.name),
-            Lookup::Known(..)
-        )
+    let facts = backend.reads.facts().clone();
+    let pods = blocking(move || {
+        let mut pods = facts.asking(|fact| fact.node.is_empty());
+        // Pods that are known only from their ADDs have a node.
+        pods.retain(|pod| {
+            matches!(
+                facts.pod(&pod.cluster, &pod.namespace, &pod.name),
+                Lookup::Known(..)
+            )
+        });
+        Ok(pods)
     });
-    let mut found = unserved(backend, pods).await?;
+    let mut found = unserved(backend, pods.await?).await?;
     // An ordinary pod without requests may be meant for a virtual node.
     found.retain(|one| one.is_restricted || !one.pod.fact.requests.is_empty());
     Ok(found)
@@ -133,7 +136,7 @@ pub async fn node_resources(
     let name = network.cluster.clone();
     let computed = tokio::task::spawn_blocking(move || {
         let facts = &cluster.facts;
-        let pods = facts.current_pods(&network.cluster)?;
+        let pods = facts.current_pods(&network.cluster, |_| true)?;
         let nodes = facts.scheduling_nodes(&network.cluster);
         if is_switched_off {
             return Some(offers::for_pending_pods(&nodes, &pods));

@@ -4,6 +4,7 @@ use super::addresses::Addresses;
 use super::declared;
 use super::network::FailedSandbox;
 use super::pod_ips::PodIps;
+use super::sharded::ShardedMap;
 use super::vms::{self, Vms};
 use super::{FENCED, Lookup, PodFact, invalid};
 use crate::annotations;
@@ -29,27 +30,27 @@ pub(super) struct List {
     pub(super) source: String,
     pub(super) version: u64,
     pub(super) heard_at_ms: u64,
-    pub(super) pods: HashMap<(Namespace, PodName), Arc<PodFact>>,
+    pub(super) pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
     pub(super) addresses: Addresses,
     pub(super) pod_ips: PodIps,
     /// Those that need an address, by their node.
     pub(super) scheduled: HashMap<String, BTreeSet<(Namespace, PodName)>>,
-    pub(super) nodes: HashMap<String, v1::NodeFact>,
+    pub(super) nodes: ShardedMap<String, v1::NodeFact>,
     /// Nodes that it has said are gone, which is more than not to name them.
     pub(super) gone_nodes: HashSet<String>,
     /// Uids of pods that are gone, and had ended before: of one that was deleted by force the sandbox may live on.
     pub(super) ended_pods: HashSet<String>,
-    pub(super) namespaces: HashMap<String, v1::NamespaceFact>,
-    pub(super) workloads: HashMap<(String, String), v1::WorkloadFact>,
+    pub(super) namespaces: ShardedMap<String, v1::NamespaceFact>,
+    pub(super) workloads: ShardedMap<(String, String), v1::WorkloadFact>,
     /// The pods of each Job, whose fact may come after theirs.
     pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
     pub(super) vms: Vms,
     pub(super) network: Option<v1::ClusterNetworkFact>,
     pub(super) failed_sandboxes: HashMap<(String, String), FailedSandbox>,
     /// The operator's own findings, by the names of their facts.
-    pub(super) findings: HashMap<String, v1::FindingFact>,
+    pub(super) findings: ShardedMap<String, v1::FindingFact>,
     pub(super) declared: declared::Objects,
-    pub(super) policies: HashMap<(String, String), Arc<v1::NetworkPolicyFact>>,
+    pub(super) policies: ShardedMap<(String, String), Arc<v1::NetworkPolicyFact>>,
     /// Without this, an empty `policies` says nothing.
     pub(super) reports_policies: bool,
     pub(super) policy_mode: v1::NetworkPolicyMode,
@@ -116,41 +117,7 @@ impl List {
 
     /// A namespace's labels, its name among them, which it has even if it was not named.
     pub(super) fn namespace(&self, namespace: &Namespace) -> Labels {
-        let fact = self.namespaces.get(namespace.as_str());
-        let said = fact.into_iter().flat_map(|fact| fact.labels.clone());
-        said.chain([(NAMESPACE_NAME.to_owned(), namespace.to_string())])
-            .collect()
-    }
-
-    /// False for a virtual or Windows node, whose pods ask Berth for nothing.
-    pub(super) fn supports(&self, node: &str) -> bool {
-        let label = |key: &str| Some(self.nodes.get(node)?.labels.get(key)?.as_str());
-        !UNSUPPORTED
-            .iter()
-            .any(|(key, value)| label(key) == Some(*value))
-    }
-
-    /// The pods that need an address from Berth and fit, in no order.
-    pub(super) fn named(
-        &self,
-        cluster: &ClusterName,
-        fits: impl Fn(&PodFact) -> bool,
-    ) -> impl Iterator<Item = NamedPod> {
-        let mut known: HashMap<&Namespace, Arc<Labels>> = HashMap::new();
-        let pods = { self.pods.iter() }
-            .filter(move |(_, fact)| !fact.no_address && fits(fact) && self.supports(&fact.node));
-        pods.map(move |((namespace, name), fact)| {
-            let labels = known
-                .entry(namespace)
-                .or_insert_with(|| Arc::new(self.namespace(namespace)));
-            NamedPod {
-                cluster: cluster.clone(),
-                namespace: namespace.clone(),
-                name: name.clone(),
-                fact: Arc::clone(fact),
-                namespace_labels: Arc::clone(labels),
-            }
-        })
+        namespace_labels(&self.namespaces, namespace)
     }
 
     pub(super) fn take(&mut self, report: Report) -> Result<(), Failure> {
@@ -309,8 +276,26 @@ pub(super) fn said(node: &str) -> String {
     NodeName::said(node).map_or_else(|_| node.to_owned(), |name| name.to_string())
 }
 
-fn put<K: Eq + std::hash::Hash, V>(
-    facts: &mut HashMap<K, V>,
+pub(super) fn namespace_labels(
+    all: &ShardedMap<String, v1::NamespaceFact>,
+    namespace: &Namespace,
+) -> Labels {
+    let fact = all.get(namespace.as_str());
+    let said = fact.into_iter().flat_map(|fact| fact.labels.clone());
+    said.chain([(NAMESPACE_NAME.to_owned(), namespace.to_string())])
+        .collect()
+}
+
+/// False for a virtual or Windows node, whose pods ask Berth for nothing.
+pub(super) fn is_supported(node: &v1::NodeFact) -> bool {
+    let label = |key: &str| node.labels.get(key).map(String::as_str);
+    !UNSUPPORTED
+        .iter()
+        .any(|(key, value)| label(key) == Some(*value))
+}
+
+fn put<K: Clone + Eq + std::hash::Hash, V: Clone>(
+    facts: &mut ShardedMap<K, V>,
     key: K,
     gone: bool,
     fact: V,

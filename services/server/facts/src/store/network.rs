@@ -1,6 +1,6 @@
 //! A cluster's own networks, and the pods whose sandboxes got none.
 
-use super::list::{FACTS_MAX, List};
+use super::list::{FACTS_MAX, List, is_supported};
 use super::{Facts, NamedPod};
 use berth_domain::id::ClusterName;
 use berth_proto::v1;
@@ -45,18 +45,23 @@ impl Facts {
     /// The clusters whose pod network is Berth's, however old the facts are.
     pub fn pod_networks(&self) -> Vec<ClusterNetwork> {
         let state = self.state();
-        let found = state.real_clusters().filter_map(|(cluster, known)| {
+        let lists = Vec::from_iter(state.real_clusters().filter_map(|(cluster, known)| {
             let list = known.current.as_ref()?;
-            let nodes = list.nodes.values().filter(|node| list.supports(&node.name));
+            let fact = list.network.clone().filter(|fact| !fact.is_secondary)?;
+            Some((cluster.clone(), fact, list.nodes.clone()))
+        }));
+        drop(state);
+        let found = lists.into_iter().map(|(cluster, fact, nodes)| {
+            let nodes = nodes.values().filter(|node| is_supported(node));
             let addresses = nodes.flat_map(|node| {
                 let parsed = node.addresses.iter().flat_map(|text| text.parse());
                 parsed.map(|address| (address, node.name.clone()))
             });
-            Some(ClusterNetwork {
-                cluster: cluster.clone(),
-                fact: list.network.clone().filter(|fact| !fact.is_secondary)?,
+            ClusterNetwork {
+                cluster,
+                fact,
                 nodes: addresses.collect(),
-            })
+            }
         });
         found.collect()
     }

@@ -1,6 +1,6 @@
 //! Remembers what ADDs said about their pods, and why pods and nodes wait. Facts may lack both.
 
-use super::PodFact;
+use super::{NamedPod, PodFact};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeName, PodIdentity, PodName, PodUid};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashMap};
@@ -150,10 +150,18 @@ impl Observed {
         { self.nodes.iter() }.filter(move |(_, wait)| wait.lasts(for_ms, now_ms))
     }
 
-    /// Those that said something.
-    pub(super) fn facts(&self) -> impl Iterator<Item = (&Place, &Arc<PodFact>)> {
+    /// The pods whose runtimes have sent annotations.
+    pub(super) fn pods(&self) -> Vec<NamedPod> {
+        let no_labels = Arc::default();
         let said = { self.pods.iter() }.filter(|(_, heard)| !heard.fact.annotations.is_empty());
-        said.map(|(place, heard)| (place, &heard.fact))
+        let named = said.map(|((cluster, namespace, name), heard)| NamedPod {
+            cluster: cluster.clone(),
+            namespace: namespace.clone(),
+            name: name.clone(),
+            fact: Arc::clone(&heard.fact),
+            namespace_labels: Arc::clone(&no_labels),
+        });
+        named.collect()
     }
 
     fn of(&mut self, cluster: &ClusterName, pod: &PodIdentity) -> &mut ObservedPod {

@@ -1,6 +1,7 @@
 //! Reads a node's zone, pool, instance and boot from its Node object.
 
 use super::Facts;
+use super::list::is_supported;
 use berth_domain::id::{BootId, NodeIdentity, NodeName, NodePoolName, NodeUid, Zone};
 use berth_proto::v1;
 use std::net::{IpAddr, Ipv4Addr};
@@ -80,8 +81,7 @@ impl Facts {
         let state = self.state();
         let lists = state.real_clusters().map(|(_, known)| known);
         let lists = lists.filter_map(|known| known.usable(now_ms).ok().flatten());
-        let nodes =
-            lists.flat_map(|list| list.nodes.values().filter(|node| list.supports(&node.name)));
+        let nodes = lists.flat_map(|list| list.nodes.values().filter(|node| is_supported(node)));
         nodes
             .filter_map(|node| instance(&node.provider_id))
             .collect()

@@ -1,6 +1,7 @@
 //! The facts that NetworkPolicies need, and a journal of their changes. Under the store's lock this only copies names and pointers.
 
-use super::list::List;
+use super::list::{List, is_supported};
+use super::sharded::ShardedMap;
 use super::{Cluster, Facts, FactsState, PodFact};
 use berth_domain::id::{ClusterName, Namespace, PodName};
 use berth_policy::{Labels, Pod};
@@ -235,7 +236,7 @@ impl Facts {
         let nodes = list
             .scheduled
             .iter()
-            .filter(|(node, _)| wants_node(node) && list.supports(node));
+            .filter(|(node, _)| wants_node(node) && list.nodes.get(*node).is_none_or(is_supported));
         let keys = nodes
             .flat_map(|(_, pods)| pods)
             .filter(|key| wants_namespace(key.0.as_str()));
@@ -253,7 +254,7 @@ impl FactsState {
         let mut naming = self.real_clusters().filter_map(|(name, known)| {
             let list = known.usable(now_ms).ok()??;
             let is_named = list.nodes.contains_key(node) || list.scheduled.contains_key(node);
-            let is_only = list.nodes.is_empty() && self.real_clusters().count() == 1;
+            let is_only = list.nodes.len() == 0 && self.real_clusters().count() == 1;
             (is_named || is_only).then_some((name, list))
         });
         naming.next().filter(|_| naming.next().is_none())
@@ -292,7 +293,7 @@ impl List {
 }
 
 fn select<K: Clone + Eq + std::hash::Hash, V: Clone>(
-    facts: &HashMap<K, V>,
+    facts: &ShardedMap<K, V>,
     keys: HashSet<K>,
     all: bool,
 ) -> Vec<(K, Option<V>)> {

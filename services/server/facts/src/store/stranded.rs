@@ -20,7 +20,7 @@ impl Facts {
         };
         let silent = list.scheduled.iter().filter(|(node, _)| is_silent(node));
         let keys = silent.flat_map(|(_, pods)| pods);
-        keys.filter_map(|key| list.pods.get_key_value(key))
+        keys.filter_map(|key| Some((key, list.pods.get(key)?)))
             .map(|((namespace, name), fact)| NamedPod {
                 cluster: cluster.clone(),
                 namespace: namespace.clone(),

@@ -224,16 +224,9 @@ impl Facts {
         cluster: &ClusterName,
         fits: impl Fn(&WorkloadFact) -> bool,
     ) -> Vec<WorkloadFact> {
-        let found = self.read_list(cluster, |list| {
-            Some(
-                list.workloads
-                    .values()
-                    .filter(|one| fits(one))
-                    .cloned()
-                    .collect(),
-            )
-        });
-        found.unwrap_or_default()
+        let all = self.read_list(cluster, |list| Some(list.workloads.clone()));
+        let all = all.unwrap_or_default();
+        all.values().filter(|one| fits(one)).cloned().collect()
     }
 
     fn read_list<T>(

@@ -1,0 +1,106 @@
+//! Walks all pods or nodes of a list without the facts' lock.
+
+use super::list::{List, NamedPod, is_supported, namespace_labels};
+use super::sharded::ShardedMap;
+use super::{Facts, PodFact};
+use berth_domain::id::{ClusterName, Namespace, PodName};
+use berth_proto::v1;
+use foldhash::fast::RandomState;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+/// One cluster's objects at one moment.
+pub(super) struct Snapshot {
+    cluster: ClusterName,
+    pub nodes: ShardedMap<String, v1::NodeFact>,
+    pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
+    namespaces: ShardedMap<String, v1::NamespaceFact>,
+}
+
+impl Snapshot {
+    fn of(cluster: &ClusterName, list: &List) -> Self {
+        Self {
+            cluster: cluster.clone(),
+            nodes: list.nodes.clone(),
+            pods: list.pods.clone(),
+            namespaces: list.namespaces.clone(),
+        }
+    }
+
+    /// The pods that need an address from Berth and fit, in no order.
+    pub fn pods(&self, fits: impl Fn(&PodFact) -> bool) -> impl Iterator<Item = NamedPod> {
+        let unsupported = self.nodes.iter().filter(|(_, node)| !is_supported(node));
+        let unsupported: HashSet<&String> = unsupported.map(|(name, _)| name).collect();
+        let mut known = HashMap::with_hasher(RandomState::default());
+        let pods = self.pods.iter().filter(move |(_, fact)| {
+            !fact.no_address && fits(fact) && !unsupported.contains(&fact.node)
+        });
+        pods.map(move |((namespace, name), fact)| {
+            let labels = known
+                .entry(namespace)
+                .or_insert_with(|| Arc::new(namespace_labels(&self.namespaces, namespace)));
+            NamedPod {
+                cluster: self.cluster.clone(),
+                namespace: namespace.clone(),
+                name: name.clone(),
+                fact: Arc::clone(fact),
+                namespace_labels: Arc::clone(labels),
+            }
+        })
+    }
+
+    fn has(&self, pod: &NamedPod) -> bool {
+        let key = (pod.namespace.clone(), pod.name.clone());
+        self.cluster == pod.cluster && self.pods.contains_key(&key)
+    }
+}
+
+impl Facts {
+    /// The pods that match, and those whose runtimes have sent something that the facts lack.
+    pub fn asking(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
+        self.asking_where(fits, |_| true)
+    }
+
+    /// Like [`Self::asking`], with a second, dearer test that also sees the pod's namespace.
+    pub fn asking_where(
+        &self,
+        fits: impl Fn(&PodFact) -> bool,
+        keeps: impl Fn(&NamedPod) -> bool,
+    ) -> Vec<NamedPod> {
+        let lists = self.usable_snapshots();
+        let reported = lists.iter().flat_map(|list| list.pods(&fits)).filter(keeps);
+        let heard = self.state().heard.pods().into_iter();
+        let unreported = heard.filter(|pod| !lists.iter().any(|list| list.has(pod)));
+        reported.chain(unreported).collect()
+    }
+
+    /// All pods that need an address, of all clusters whose facts can be used now; none = there is no such cluster.
+    pub fn pods(&self) -> Option<Vec<NamedPod>> {
+        let lists = self.usable_snapshots();
+        let pods = lists.iter().flat_map(|list| list.pods(|_| true));
+        (!lists.is_empty()).then(|| pods.collect())
+    }
+
+    /// The number of reported pods in all clusters.
+    pub fn pods_len(&self) -> usize {
+        let state = self.state();
+        let lists = state.clusters.values().flat_map(|known| &known.current);
+        lists.map(|list| list.pods.len()).sum()
+    }
+
+    /// The cluster's last complete list, however old.
+    pub(super) fn snapshot(&self, cluster: &ClusterName) -> Option<Snapshot> {
+        let state = self.state();
+        let list = state.clusters.get(cluster)?.current.as_ref()?;
+        Some(Snapshot::of(cluster, list))
+    }
+
+    fn usable_snapshots(&self) -> Vec<Snapshot> {
+        let now_ms = self.now_ms();
+        let state = self.state();
+        let usable = state
+            .real_clusters()
+            .filter_map(|(name, known)| Some(Snapshot::of(name, known.usable(now_ms).ok()??)));
+        usable.collect()
+    }
+}
