@@ -27,7 +27,7 @@ pub async fn supervise(backend: Backend) {
 
 /// `pruned` are the claims about which this server's history says nothing any more.
 async fn once(backend: &Backend, pruned: &mut BTreeSet<ClaimId>) -> Result<(), Failure> {
-    let read = backend.reads.read_stale(|ledger, _| {
+    let read = backend.reads.read_frozen(|ledger, _| {
         let doubtful = ledger
             .claims()
             .filter(|claim| claim.is_in_doubt() && ledger.version() >= LIFE_CYCLE);

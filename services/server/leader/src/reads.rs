@@ -16,6 +16,7 @@ use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
 
 /// When a caller that found the replica's inbox full should try again.
 const RETRY_AFTER_MS: u64 = 50;
@@ -61,6 +62,18 @@ impl Reads {
         let query: StaleQuery =
             Box::new(|machine, status| Box::new(query(machine.ledger(), status)));
         typed(self.query_stale(query).await)
+    }
+
+    /// Like [`Self::read_stale`], for a query that walks many rows: it runs on a clone and another thread, so no ADD waits for it.
+    pub async fn read_frozen<R: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Ledger, &ReplicaStatus) -> R + Send + 'static,
+    ) -> Result<R, Failure> {
+        let frozen = self.read_stale(|ledger, status| (ledger.clone(), status.clone()));
+        let (ledger, status) = frozen.await?;
+        let work: Box<dyn FnOnce() -> Erased + Send> =
+            Box::new(move || Box::new(query(&ledger, &status)));
+        typed(spawn_blocking(work).await.map_err(|_| stopping()))
     }
 
     /// The whole state after a linearizable read, for a backup.

@@ -119,7 +119,7 @@ impl Forecaster {
             let index = self.index().await;
             let now = self
                 .reads
-                .read_stale(move |ledger, _| (fills(ledger), ledger.revision()));
+                .read_frozen(move |ledger, _| (fills(ledger), ledger.revision()));
             let answer = self
                 .forecasts(index, now.await?, Default::default())
                 .await?;

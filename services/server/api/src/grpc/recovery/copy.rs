@@ -21,16 +21,16 @@ pub(super) async fn copy(
     if let Some(position) = &stored.position {
         first.is_behind = !backend.guard.includes(&ledger, position).await;
     }
-    let shared_with = shared_with(&ledger, &with_facts).unwrap_or_default();
-    let may_stay = (1..=first.revision).contains(&request.checked_revision)
-        && stored.shared_with == shared_with;
-    let is_unchanged =
-        may_stay && !ledger.may_copy_differ_since(Revision(request.checked_revision));
-    // A ledger gets its founding time with its first revision.
-    if first.is_behind || is_unchanged || first.revision == 0 {
-        return Ok(vec![first]);
-    }
     let encoded = tokio::task::spawn_blocking(move || {
+        let shared_with = shared_with(&ledger, &with_facts).unwrap_or_default();
+        let may_stay = (1..=first.revision).contains(&request.checked_revision)
+            && stored.shared_with == shared_with;
+        let is_unchanged =
+            may_stay && !ledger.may_copy_differ_since(Revision(request.checked_revision));
+        // A ledger gets its founding time with its first revision.
+        if first.is_behind || is_unchanged || first.revision == 0 {
+            return vec![first];
+        }
         let (mut copy, parts) = encode(&ledger, &with_facts);
         if may_stay && copy.digests == stored.digests {
             return vec![first];

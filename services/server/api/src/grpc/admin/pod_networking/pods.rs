@@ -26,10 +26,10 @@ pub(super) async fn reach(
     name: PodNetworkingName,
 ) -> Option<v1::PodReach> {
     let facts = service.backend.reads.facts().clone();
-    let pods = facts.pods()?;
     // There may be a hundred thousand, and this thread serves everybody.
-    let counted = tokio::task::spawn_blocking(move || count(&ledger, &facts, &name, &pods));
-    counted.await.ok()
+    let counted =
+        tokio::task::spawn_blocking(move || Some(count(&ledger, &facts, &name, &facts.pods()?)));
+    counted.await.ok()?
 }
 
 fn count(
