@@ -12,12 +12,12 @@ use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::row::{Allocation, ClaimState};
 use berthd_allocator::request::{AddressRequest, Pod};
 use berthd_facts::annotations::{socket_services, unknown};
-use berthd_facts::{Facts, NamedPod};
+use berthd_facts::{Facts, INSTANCE, NamedPod, PodFact};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use difference::Comparison;
 use running::{FreeSlots, Running};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A pod's allocation, and what is wrong with it; a sentence each.
@@ -125,7 +125,7 @@ pub fn first_request(backend: &Backend, ledger: &Ledger, pod: &Pod) -> AddressRe
     Running { row, rows: &rows }.request(ledger, pod, peer_annotations)
 }
 
-/// Without rules and templates, only a pod with an annotation or an unused claim can differ from its request.
+/// The pods that can differ from their requests: those with an annotation, an unused claim, a template or a rule.
 fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
     let has_selectors = ledger.pod_networkings().len() + ledger.claim_templates().len() > 0;
     let unused = ledger
@@ -139,10 +139,32 @@ fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
         .flatten()
         .map(|row| row.pod.uid.to_string())
         .collect();
-    facts.asking(|fact| {
+    let asks_itself = |fact: &PodFact| {
         let may_have_claim = uids.contains(&fact.uid) || uids.contains("") || fact.uid.is_empty();
-        !fact.is_terminating && (has_selectors || !fact.annotations.is_empty() || may_have_claim)
-    })
+        !fact.annotations.is_empty() || may_have_claim
+    };
+    let mut templates = BTreeMap::<_, Vec<_>>::new();
+    for row in ledger.claim_templates() {
+        templates
+            .entry(row.name.namespace.as_str())
+            .or_default()
+            .push(row.selection());
+    }
+    let may_be_selected = |pod: &NamedPod| {
+        let fact = &pod.fact;
+        let mut near = templates.get(pod.namespace.as_str()).into_iter().flatten();
+        // A restored pod lacks its owner, and may still have its slot.
+        near.any(|one| fact.owner.is_empty() || fact.is_selected_by(*one))
+            || ledger
+                .pod_networkings()
+                .any(|rule| rule.mismatch(pod.subject()).is_none())
+    };
+    let is_of_machine =
+        |fact: &PodFact| !fact.ipam_claims.is_empty() || fact.owner.starts_with(INSTANCE);
+    facts.asking_where(
+        |fact| !fact.is_terminating && (has_selectors || asks_itself(fact)),
+        |pod| asks_itself(&pod.fact) || is_of_machine(&pod.fact) || may_be_selected(pod),
+    )
 }
 
 fn of_pod(
