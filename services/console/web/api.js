@@ -37,6 +37,12 @@ export const read = (method, fields) => call(method, { ...fields, stale: true })
 // The leader knows more, if there is one.
 export const readLeader = (method, fields) => call(method, fields, 2500).catch(() => read(method, fields));
 
+// A stale read shares a large cluster's findings with other readers. A follower's answer is not complete.
+export async function readFindings() {
+  const shared = await read("Usage/ListWarnings");
+  return shared.complete ? shared : call("Usage/ListWarnings", {}, 2500).catch(() => shared);
+}
+
 export const pause = (ms) => new Promise((resume) => setTimeout(resume, ms));
 
 // Runs `step` until the element has left the page. A hidden tab asks nothing.

@@ -1,5 +1,5 @@
 // The pages that are one table.
-import { call, read, readLeader } from "./api.js";
+import { call, read, readFindings, readLeader } from "./api.js";
 import { count, facts, h, link, live, paged, section, table, time, utc } from "./dom.js";
 import { timeline } from "./history.js";
 import { everyPage } from "./inventory.js";
@@ -46,7 +46,7 @@ const ACKNOWLEDGED = {
 
 export function attention() {
   const all = live(async () => {
-    const { warnings, complete, left_out = [], acknowledged = [] } = await readLeader("Usage/ListWarnings");
+    const { warnings, complete, left_out = [], acknowledged = [] } = await readFindings();
     const partial =
       !complete && h("p.warn", "A follower answered. Only the leader knows of waiting pods, leaks and silent members.");
     const lacking = left_out.map((sentence) => h("p.warn", `This list is not whole: ${sentence}.`));
@@ -134,7 +134,7 @@ async function nodeRows() {
   const [all, sessions, { warnings, complete, reports_pending }] = await Promise.all([
     everyPage(readLeader, "Admin/ListNodes", {}, "nodes"),
     everyPage(read, "Admin/ListSessions", {}, "sessions"),
-    readLeader("Usage/ListWarnings"),
+    readFindings(),
   ]);
   const findings = Map.groupBy(warnings, ({ kind, name }) => kind === "Node" && name);
   const sessionOf = new Map(sessions.map((session) => [session.node, session]));

@@ -1,5 +1,5 @@
 // The first page: all subnets, fullest first.
-import { read, readLeader, session } from "./api.js";
+import { read, readFindings, session } from "./api.js";
 import { count, h, href, live, section, tags } from "./dom.js";
 import { bar, part, runsOut } from "./forecast.js";
 import { everyPage } from "./inventory.js";
@@ -51,7 +51,7 @@ export function subnets() {
 }
 
 async function warnings() {
-  const { length } = (await readLeader("Usage/ListWarnings")).warnings;
+  const { length } = (await readFindings()).warnings;
   return (
     length > 0 &&
     section(

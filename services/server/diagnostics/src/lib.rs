@@ -5,16 +5,18 @@
 // std's macros panic when their reader goes away: see berth_client::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-pub mod audit;
+mod audit;
+mod cache;
 mod claims;
 mod cloud;
 mod declared;
 pub mod finding;
 pub mod gateways;
+pub mod leader;
 pub mod lists;
 pub mod mismatches;
 pub mod moving;
-pub mod objects;
+mod objects;
 pub mod outside;
 pub mod overlaps;
 mod pod_network;

@@ -1,14 +1,14 @@
 //! Findings about pods, nodes and NetworkPolicies, which only the leader knows. They become Kubernetes events.
 
 use crate::departures::excuse;
-use crate::finding::{Finding, Subject, with_acknowledgements};
-use crate::mismatches::{self, Mismatch};
+use crate::finding::{Finding, Subject};
+use crate::mismatches::Mismatch;
 use crate::outside::OutsideView;
 use crate::reason::Reason;
 use crate::workloads::Workloads;
 use crate::{agents, audit, claims, gateways};
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimIdentity, ClaimName, ClusterName};
+use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::Node;
 use berthd_facts::{Facts, Lookup, PodFact, Waiting};
 use berthd_leader::wall_clock::now_wall_ms;
@@ -17,18 +17,16 @@ use berthd_replica::failure::Failure;
 use berthd_watch::network_policy::NetworkPolicies;
 use std::sync::Arc;
 
-/// Of nodes and of this cluster's objects; none = of all clusters.
-pub async fn list(
+/// The findings of all clusters, without their acknowledgements.
+pub(crate) async fn list(
     backend: &Backend,
     policies: &NetworkPolicies,
-    cluster: Option<&ClusterName>,
+    mismatches: Vec<Mismatch>,
 ) -> Result<Vec<Finding>, Failure> {
-    let ledger = backend.reads.read(|ledger| ledger.clone()).await?;
-    let mismatches = mismatches::of(backend, None).await?;
+    let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
     let changed = changed_in_cloud(&ledger, backend).await;
-    let of_policies = policies.troubles(cluster).await?;
+    let of_policies = policies.troubles().await?;
     let unschedulable = scheduling::unschedulable(backend).await?;
-    let cluster = cluster.cloned();
     let (backend, facts) = (backend.clone(), backend.reads.facts().clone());
     let found = tokio::task::spawn_blocking(move || {
         let mut found = audit::findings(&ledger, &backend);
@@ -59,13 +57,10 @@ pub async fn list(
         found.extend(Workloads::new(&ledger, &facts, now_wall_ms()).findings());
         found.extend(mismatches.iter().map(|one| of_mismatch(&facts, one)));
         found.extend(of_policies.into_iter().map(Finding::from));
-        if let Some(cluster) = cluster {
-            found.retain(|one| ["", cluster.as_str()].contains(&one.subject.cluster.as_str()));
-        }
         let shown = found
             .into_iter()
             .filter_map(|one| excuse(&ledger, &facts, one));
-        with_acknowledgements(shown.collect(), &ledger)
+        shown.collect()
     });
     found.await.map_err(|_| Failure::Unavailable {
         reason: "the server was interrupted while checking pods for address problems; try again"
@@ -159,22 +154,21 @@ fn carrying_nodes(ledger: &Ledger) -> impl Iterator<Item = &Node> {
 }
 
 /// Some while a new leader cannot know yet whether the network works, so that `berthctl check` waits instead of passing.
-pub async fn reports_pending(backend: &Backend) -> Result<Option<Finding>, Failure> {
-    let ledger = backend.reads.read_stale(|ledger, _| ledger.clone()).await?;
+pub(crate) fn reports_pending(ledger: &Ledger, backend: &Backend) -> Option<Finding> {
     let awaits_operator = backend.sessions.awaits_operator();
-    let is_pending = carrying_nodes(&ledger).any(|node| {
+    let is_pending = carrying_nodes(ledger).any(|node| {
         awaits_operator
-            || backend.sessions.awaits_agent(&ledger, node.id)
-            || backend.sessions.awaits_peer(&ledger, node.id)
+            || backend.sessions.awaits_agent(ledger, node.id)
+            || backend.sessions.awaits_peer(ledger, node.id)
     });
     let message = "the leader has not heard all agents and the operator yet; ask again in a minute";
-    Ok(is_pending.then(|| {
+    is_pending.then(|| {
         Finding::new(
             Reason::ReportsPending,
-            Subject::cluster(&ledger),
+            Subject::cluster(ledger),
             message.into(),
         )
-    }))
+    })
 }
 
 fn silent_agent(node: &str) -> String {

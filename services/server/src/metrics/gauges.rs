@@ -7,7 +7,6 @@ use berth_domain::row::Node;
 use berth_raft::status::Status;
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_api::peer::Links;
-use berthd_diagnostics::mismatches;
 use berthd_diagnostics::reason::{Reason, Severity};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
@@ -28,7 +27,6 @@ pub struct Gauges {
     ready: Gauge,
     claims_lost: Gauge,
     silent: Gauge,
-    not_static: Gauge,
     network_problems: Gauge,
     revision: Gauge,
     history: Gauge,
@@ -38,7 +36,7 @@ pub struct Gauges {
     health: Health,
 }
 
-/// What one turn on the replica's thread brings along.
+/// The values of one frozen ledger.
 struct Seen {
     vswitches: Vec<(String, &'static str, FamilyCounts)>,
     rows: Sizes,
@@ -105,10 +103,6 @@ impl Gauges {
                 "allocations_on_silent_nodes",
                 "Number of pod allocations on nodes whose agent's session has expired; they are kept until the pod or node is known to be gone",
             ),
-            not_static: plain(
-                "pods_not_static",
-                "On the leader: number of pod interfaces that have a dynamic address but should have a static one; `berthctl check` lists them",
-            ),
             network_problems: plain(
                 "nodes_with_network_problems",
                 "On the leader: number of nodes whose agents report pod network problems; `berthctl check` lists them",
@@ -142,7 +136,7 @@ impl Gauges {
         let asked = backend.clone();
         let seen = backend
             .reads
-            .read_stale(move |ledger, status| look(ledger, status, &asked));
+            .read_frozen(move |ledger, status| look(ledger, status, &asked));
         let seen = seen.await?;
         self.show_addresses(&seen);
         self.show_raft(&seen.status);
@@ -171,9 +165,6 @@ impl Gauges {
         self.claims_lost.set(claims_lost as f64);
         self.silent.set(seen.silent as f64);
         self.network_problems.set(seen.with_network_problems as f64);
-        let mismatches = mismatches::of(backend, None).await?;
-        let not_static = mismatches.iter().filter(|one| one.is_dynamic).count();
-        self.not_static.set(not_static as f64);
         self.revision.set(seen.revision as f64);
         self.history.set(backend.reads.history().through().0 as f64);
         self.dropped.set(self.links.dropped() as f64);

@@ -4,16 +4,16 @@ use super::backups::{BackupGauges, LastBackup};
 use berth_proto::v1::{AddressFamily, Forecast};
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_diagnostics::finding::Finding;
+use berthd_diagnostics::leader::{Freshness, LeaderFindings};
+use berthd_diagnostics::lists;
 use berthd_diagnostics::reason::Reason;
 use berthd_diagnostics::usage::Fill;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_diagnostics::usage::quotas::Limit;
 use berthd_diagnostics::usage::warnings::{self, OwnCertificates};
-use berthd_diagnostics::{lists, objects};
 use berthd_leader::Backend;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
-use berthd_watch::network_policy::NetworkPolicies;
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -33,9 +33,10 @@ pub struct Health {
     troubles: GaugeFamily,
     findings: GaugeFamily,
     open_findings: GaugeFamily,
-    policies: NetworkPolicies,
+    leader: LeaderFindings,
     certificate: GaugeFamily,
     leaked: Gauge,
+    not_static: Gauge,
     disk: Gauge,
     time: Gauge,
     backups: Option<BackupGauges>,
@@ -49,7 +50,7 @@ impl Health {
         certificates: OwnCertificates,
         last_backup: Option<LastBackup>,
         forecaster: Forecaster,
-        policies: NetworkPolicies,
+        leader: LeaderFindings,
     ) -> Self {
         let family = |name, help, labels| registry.gauge_family(name, Unit::None, help, labels);
         let subnet = &["vswitch", "family"][..];
@@ -100,7 +101,7 @@ impl Health {
                 "Number of findings that nobody has acknowledged; 0 if all of a reason are acknowledged. Only the leader knows those about pods, nodes and NetworkPolicies",
                 &["reason", "severity", "alert"],
             ),
-            policies,
+            leader,
             certificate: registry.gauge_family(
                 "certificate_left",
                 Unit::Seconds,
@@ -111,6 +112,11 @@ impl Health {
                 "allocations_leaked",
                 Unit::None,
                 "On the leader: number of allocations whose pods no longer exist in Kubernetes",
+            ),
+            not_static: registry.gauge(
+                "pods_not_static",
+                Unit::None,
+                "On the leader: number of pod interfaces that have a dynamic address but should have a static one; `berthctl check` lists them",
             ),
             disk: registry.gauge(
                 "disk_free",
@@ -140,7 +146,7 @@ impl Health {
         }
         let (fills, limits, names, status) = backend
             .reads
-            .read_stale(|ledger, status| {
+            .read_frozen(|ledger, status| {
                 let ids = status.members.iter().map(|one| one.member);
                 (
                     (!ledger.is_recovering()).then(|| Fill::all(ledger)),
@@ -181,15 +187,18 @@ impl Health {
                 .set(f64::from(is_active));
         }
         self.show_names(&names);
-        let (of_objects, forecasts) = tokio::join!(
-            objects::list(backend, &self.policies, None),
+        let (found, forecasts) = tokio::join!(
+            self.leader.get(Freshness::Recent),
             self.forecaster.recent(FORECAST_PATIENCE)
         );
         let forecasts = forecasts.unwrap_or_default();
         self.show_forecasts(forecasts.clone());
-        let others = warnings::list(backend, &self.certificates, forecasts).await?;
+        let mut others = warnings::list(backend, &self.certificates, forecasts).await?;
         // A follower refuses, and has nothing to show.
-        self.count_findings(&of_objects.unwrap_or_default(), &others);
+        let found = found.unwrap_or_default();
+        others.extend(found.of_holders);
+        self.count_findings(&found.of_objects, &others);
+        self.not_static.set(found.not_static as f64);
         Ok(())
     }
 

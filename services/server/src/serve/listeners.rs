@@ -25,6 +25,7 @@ use berthd_api::grpc::{
     PeerService, Queries, RecoveryService, SessionsService,
 };
 use berthd_api::peer::{self, LocalMember, Replica};
+use berthd_diagnostics::leader::LeaderFindings;
 use berthd_leader::Backend;
 use berthd_watch::network::Network;
 use berthd_watch::network_policy::NetworkPolicies;
@@ -133,13 +134,11 @@ pub fn services(
     backend: &Backend,
     admin: AdminService,
     network_policies: &NetworkPolicies,
+    findings: LeaderFindings,
 ) -> Routes {
     let allocator = AllocatorServer::new(AllocatorService::new(backend.clone()));
     let facts = FactsServer::new(FactsService::new(backend.reads.clone()));
-    let checks = ChecksServer::new(ChecksService::new(
-        backend.clone(),
-        network_policies.clone(),
-    ));
+    let checks = ChecksServer::new(ChecksService::new(backend.clone(), findings));
     let network_policies =
         NetworkPoliciesServer::new(NetworkPoliciesService(network_policies.clone()));
     let recovery = RecoveryServer::new(RecoveryService::new(backend.clone()));

@@ -19,6 +19,7 @@ use berthd_api::peer::{
     Announcement, Dialer, Links, LocalMember, LocalReplica, Membership, PeerHistories,
     PeerSnapshots, REMIND_EVERY, Registry, Replica, VitalsTable, slow_disk,
 };
+use berthd_diagnostics::leader::LeaderFindings;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_leader::engine::{Engine, EngineOptions, Registered};
 use berthd_leader::refusals;
@@ -256,6 +257,7 @@ impl Running {
             .filter_map(|(listener, files)| Some((listener, files.clone()?)))
             .collect();
         let forecaster = Forecaster::new(self.engine.backend().reads, self.queries.runtime());
+        let findings = LeaderFindings::new(self.engine.backend(), self.policies.clone());
         let gauges = Gauges::register(
             &metrics,
             self.links.clone(),
@@ -264,7 +266,7 @@ impl Running {
                 own.clone(),
                 self.last_backup.clone(),
                 forecaster.clone(),
-                self.policies.clone(),
+                findings.clone(),
             ),
         );
         let admin = AdminService::new(
@@ -273,10 +275,11 @@ impl Running {
             own,
             self.policies.clone(),
             forecaster,
+            findings.clone(),
             self.allows_flows_export,
         );
         let gateway = Gateway {
-            routes: listeners::services(&self.engine.backend(), admin, &self.policies),
+            routes: listeners::services(&self.engine.backend(), admin, &self.policies, findings),
             calls: calls.clone(),
             open_at: client_certificates
                 .is_none()

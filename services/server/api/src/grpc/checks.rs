@@ -13,22 +13,22 @@ mod verify_history;
 use super::taken;
 use berth_proto::v1::checks_server::Checks;
 use berth_proto::v1::*;
+use berthd_diagnostics::leader::LeaderFindings;
 use berthd_leader::Backend;
-use berthd_watch::network_policy::NetworkPolicies;
 use futures::stream::BoxStream;
 use tonic::{Request, Response, Status};
 
 #[derive(Clone)]
 pub struct ChecksService {
     backend: Backend,
-    policies: NetworkPolicies,
+    findings: LeaderFindings,
 }
 
 // === impl ChecksService ===
 
 impl ChecksService {
-    pub fn new(backend: Backend, policies: NetworkPolicies) -> Self {
-        Self { backend, policies }
+    pub fn new(backend: Backend, findings: LeaderFindings) -> Self {
+        Self { backend, findings }
     }
 }
 
@@ -116,7 +116,7 @@ impl Checks for ChecksService {
         let is_old_client = list_troubles::is_old_client(request.metadata());
         let (_, request) = taken(request)?;
         let troubles =
-            list_troubles::list(&self.backend, &self.policies, request, is_old_client).await?;
+            list_troubles::list(&self.backend, &self.findings, request, is_old_client).await?;
         Ok(Response::new(troubles))
     }
 }

@@ -51,12 +51,20 @@ pub async fn list(
         all.extend(reservations(&ledger));
         if status.role.leads() {
             all.extend(backend.disk.low().map(|free| full_disk(&name, free)));
-            all.extend(leaked(&ledger, backend.reads.facts()).map(leak));
-            all.extend(claims::without_pod(&ledger, backend.reads.facts()));
         }
         Ok(with_acknowledgements(all, &ledger))
     })
     .await
+}
+
+/// The findings about allocations and claims whose pods the leader's facts lack.
+pub(crate) async fn without_pods(backend: &Backend) -> Result<Vec<Finding>, Failure> {
+    let facts = backend.reads.facts().clone();
+    let found = backend.reads.read_frozen(move |ledger, _| {
+        let leaks = leaked(ledger, &facts).map(leak);
+        leaks.chain(claims::without_pod(ledger, &facts)).collect()
+    });
+    found.await
 }
 
 /// Of a subnet that still has room, and will not have for long.

@@ -3,7 +3,7 @@
 use super::enforcement::{Enforcement, Gap, NOT_ENFORCED, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
-use berth_domain::id::{ClusterName, Namespace, PodName};
+use berth_domain::id::{Namespace, PodName};
 use berth_policy::{Direction, ENTRIES_MAX, Pod, Policy};
 use berth_proto::v1::{NetworkPolicyMode, Trouble};
 use berthd_facts::{Facts, Lookup};
@@ -17,10 +17,10 @@ const NO_NODE: &str = "no node enforces NetworkPolicies. Berth cannot enforce th
  or set the Helm value network.policy=off if another plugin enforces them";
 
 impl NetworkPolicies {
-    /// As of now, of this cluster; none = of all. `berthd-diagnostics` gives them their severity.
-    pub async fn troubles(&self, cluster: Option<&ClusterName>) -> Result<Vec<Trouble>, Failure> {
+    /// The present troubles of all clusters. `berthd-diagnostics` gives them their severity.
+    pub async fn troubles(&self) -> Result<Vec<Trouble>, Failure> {
         let mut troubles = self.node_troubles();
-        troubles.extend(self.policy_troubles(cluster).await?);
+        troubles.extend(self.policy_troubles().await?);
         Ok(troubles)
     }
 
@@ -39,17 +39,10 @@ impl NetworkPolicies {
         troubles.collect()
     }
 
-    async fn policy_troubles(
-        &self,
-        cluster: Option<&ClusterName>,
-    ) -> Result<Vec<Trouble>, Failure> {
+    async fn policy_troubles(&self) -> Result<Vec<Trouble>, Failure> {
         let facts = self.0.reads.facts().clone();
         let mut lists = facts.policy_lists();
-        lists.retain(|list| {
-            cluster.is_none_or(|name| *name == list.cluster)
-                && list.mode != NetworkPolicyMode::Off
-                && !list.policies.is_empty()
-        });
+        lists.retain(|list| list.mode != NetworkPolicyMode::Off && !list.policies.is_empty());
         if lists.is_empty() {
             return Ok(Vec::new());
         }

@@ -9,8 +9,9 @@ use berth_domain::id::FindingId;
 use berth_domain::row::Acknowledgement;
 use berth_proto::v1;
 use berthd_diagnostics::finding::{Finding, encode_acknowledgement};
+use berthd_diagnostics::leader::Freshness;
 use berthd_diagnostics::usage::warnings;
-use berthd_diagnostics::{audit, lists, moving, objects};
+use berthd_diagnostics::{lists, moving};
 use berthd_leader::wall_clock::{date, now_wall_ms};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
@@ -24,6 +25,8 @@ const NO_FORECASTS: &str = "subnets that will soon be full are not listed yet, b
 
 struct Found {
     findings: Vec<Finding>,
+    not_compared: Vec<String>,
+    reports_pending: bool,
     is_from_leader: bool,
     has_forecasts: bool,
 }
@@ -33,14 +36,7 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListWarningsRequest,
 ) -> Result<v1::ListWarningsResponse, Failure> {
-    // First, so that the findings are complete if no report is pending.
-    let pending = objects::reports_pending(&service.backend).await?;
     let found = find(service, request.stale).await?;
-    let not_compared = if found.is_from_leader {
-        audit::not_compared(&service.backend).await?
-    } else {
-        Vec::new()
-    };
     let ledger = service.look(true, Ledger::clone).await?;
     let facts = service.backend.reads.facts().clone();
     blocking(move || {
@@ -51,8 +47,8 @@ pub(super) async fn list(
         }
         let mut report = v1::ListWarningsResponse {
             complete: found.is_from_leader,
-            reports_pending: found.is_from_leader && pending.is_some(),
-            not_compared,
+            reports_pending: found.reports_pending,
+            not_compared: found.not_compared,
             beside: moving::statuses(&ledger, &facts),
             unused_acknowledgements: unused
                 .values()
@@ -129,35 +125,26 @@ pub(super) async fn unacknowledge(
 }
 
 async fn find(service: &AdminService, stale: bool) -> Result<Found, Failure> {
-    let turn = Arc::clone(&service.walking).lock_owned().await;
-    let service = service.clone();
-    // In a task of its own, so that an abandoned call keeps its turn until its walks have ended.
-    let found = tokio::spawn(async move {
-        let _turn = turn;
-        let of_objects =
-            match objects::list(&service.backend, &service.network_policies, None).await {
-                Err(_) if stale => None,
-                listed => Some(listed?),
-            };
-        let is_from_leader = of_objects.is_some();
-        let forecasts = service.forecaster.recent(FORECAST_PATIENCE).await;
-        let has_forecasts = forecasts.is_some();
-        let mut findings = warnings::list(
-            &service.backend,
-            &service.certificates,
-            forecasts.unwrap_or_default(),
-        )
-        .await?;
-        findings.extend(of_objects.unwrap_or_default());
-        Ok(Found {
-            findings,
-            is_from_leader,
-            has_forecasts,
-        })
-    });
-    found.await.map_err(|error| Failure::Unavailable {
-        reason: format!("listing the findings failed: {error}; try again"),
-    })?
+    let of_leader = if stale {
+        service.findings.get(Freshness::Recent).await.ok()
+    } else {
+        Some(service.findings.get(Freshness::Fresh).await?)
+    };
+    let is_from_leader = of_leader.is_some();
+    let of_leader = of_leader.unwrap_or_default();
+    let forecasts = service.forecaster.recent(FORECAST_PATIENCE).await;
+    let has_forecasts = forecasts.is_some();
+    let forecasts = forecasts.unwrap_or_default();
+    let mut findings = warnings::list(&service.backend, &service.certificates, forecasts).await?;
+    findings.extend(of_leader.of_holders);
+    findings.extend(of_leader.of_objects);
+    Ok(Found {
+        findings,
+        not_compared: of_leader.not_compared,
+        reports_pending: of_leader.reports_pending.is_some(),
+        is_from_leader,
+        has_forecasts,
+    })
 }
 
 async fn acknowledged(service: &AdminService) -> Result<Vec<String>, Failure> {

@@ -4,13 +4,13 @@ use crate::grpc::decode::optional_name;
 use berth_domain::id::ClusterName;
 use berth_proto::v1;
 use berthd_diagnostics::finding::Finding;
+use berthd_diagnostics::leader::{Freshness, LeaderFindings};
+use berthd_diagnostics::lists;
 use berthd_diagnostics::reason::{Reason, Severity};
 use berthd_diagnostics::usage::warnings;
-use berthd_diagnostics::{audit, lists, objects};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
-use berthd_watch::network_policy::NetworkPolicies;
 use tonic::metadata::MetadataMap;
 
 /// The user agents of the releases that know no severities.
@@ -35,25 +35,34 @@ pub(super) fn is_old_client(headers: &MetadataMap) -> bool {
 
 pub(super) async fn list(
     backend: &Backend,
-    policies: &NetworkPolicies,
+    findings: &LeaderFindings,
     request: v1::ListTroublesRequest,
     is_old_client: bool,
 ) -> Result<v1::ListTroublesResponse, Failure> {
     let cluster = optional_name("cluster", &request.cluster, ClusterName::new)?;
-    let mut found = objects::list(backend, policies, cluster.as_ref()).await?;
+    // The operator names its cluster, and a check does not.
+    let freshness = if cluster.is_some() {
+        Freshness::Recent
+    } else {
+        Freshness::Fresh
+    };
+    let all = findings.get(freshness).await?;
+    let mut found = all.of_objects;
     let mut pending = None;
-    // The operator names its cluster.
-    if cluster.is_none() {
-        pending = objects::reports_pending(backend).await?;
+    if let Some(cluster) = cluster {
+        found.retain(|one| ["", cluster.as_str()].contains(&one.subject.cluster.as_str()));
+    } else {
+        pending = all.reports_pending;
         if is_old_client {
             found.extend(warnings::list(backend, &Vec::new(), Vec::new()).await?);
+            found.extend(all.of_holders);
             found = found.into_iter().filter_map(for_old_check).collect();
         }
     }
     let events = blocking(move || Ok(lists::first_events(&found))).await?;
     Ok(v1::ListTroublesResponse {
         troubles: events.into_iter().chain(pending).map(Into::into).collect(),
-        not_compared: audit::not_compared(backend).await?,
+        not_compared: all.not_compared,
     })
 }
 

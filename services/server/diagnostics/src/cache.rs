@@ -1,0 +1,103 @@
+//! Shares the result of a costly computation among its readers.
+
+use berthd_replica::failure::Failure;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, timeout};
+
+/// A scrape has two seconds. After this time, a reader that accepts an older result gets the last one.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// An older result is never shown, so that a computation that hangs makes the scrapes stale.
+const OUTDATED_AFTER: Duration = Duration::from_secs(120);
+
+pub(crate) struct Cache<T> {
+    /// The lock lets one computation run at a time.
+    turn: Arc<Mutex<()>>,
+    last: watch::Sender<Option<Entry<T>>>,
+}
+
+struct Entry<T> {
+    term: u64,
+    begun: Instant,
+    value: Arc<T>,
+}
+
+impl<T: Send + Sync + 'static> Cache<T> {
+    pub fn new() -> Self {
+        Self {
+            turn: Arc::default(),
+            last: watch::Sender::new(None),
+        }
+    }
+
+    /// Returns a result of this raft term. With an `age_max` of zero, its computation began after this call.
+    pub async fn get(
+        &self,
+        term: u64,
+        age_max: Duration,
+        compute: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<Arc<T>, Failure> {
+        let asked = Instant::now();
+        let within = |age: Duration| {
+            let last = self.last.borrow();
+            let last = last.as_ref()?;
+            (last.term == term && last.begun + age > asked).then(|| Arc::clone(&last.value))
+        };
+        if let Some(value) = within(age_max) {
+            return Ok(value);
+        }
+        let renewed = async {
+            let turn = Arc::clone(&self.turn).lock_owned().await;
+            if let Some(value) = within(age_max) {
+                return Ok(value);
+            }
+            let last = self.last.clone();
+            // The task outlives a reader that gives up, so its work is not lost.
+            let task = tokio::spawn(async move {
+                let _turn = turn;
+                let begun = Instant::now();
+                let value = Arc::new(compute.await?);
+                last.send_replace(Some(Entry {
+                    term,
+                    begun,
+                    value: Arc::clone(&value),
+                }));
+                Ok(value)
+            });
+            task.await.map_err(|error| Failure::Unavailable {
+                reason: format!("listing the findings failed: {error}; try again"),
+            })?
+        };
+        match within(OUTDATED_AFTER).filter(|_| !age_max.is_zero()) {
+            Some(last) => timeout(PATIENCE, renewed).await.unwrap_or(Ok(last)),
+            None => renewed.await,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::{pending, ready};
+
+    const HOUR: Duration = Duration::from_secs(3_600);
+
+    /// Promise: readers share a result, even an expired one while the next is late. A fresh reader and a new term do not (the controls).
+    #[tokio::test]
+    async fn readers_share_a_result_within_its_age_and_term() {
+        let cache = Cache::new();
+        let get = async |term, age_max, next: u8| {
+            *cache
+                .get(term, age_max, ready(Ok(next)))
+                .await
+                .expect("a result")
+        };
+        assert_eq!(tokio::join!(get(1, HOUR, 1), get(1, HOUR, 2)), (1, 1));
+        assert_eq!(get(1, Duration::ZERO, 3).await, 3);
+        assert_eq!(get(1, HOUR, 4).await, 3);
+        assert_eq!(get(2, HOUR, 5).await, 5);
+        let late = cache.get(2, Duration::from_nanos(1), pending()).await;
+        assert_eq!(late, Ok(Arc::new(5)));
+    }
+}
