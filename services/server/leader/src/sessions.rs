@@ -112,6 +112,7 @@ pub struct NodeSessions {
     pub(crate) registration: Arc<Registration>,
     pub(crate) auditor: Arc<Auditor>,
     pub(crate) guard: Arc<LedgerGuard>,
+    pub(crate) reserved: Arc<lending::ReservedCache>,
     pub sessions: Sessions,
 }
 
@@ -158,9 +159,10 @@ impl NodeSessions {
         self.keep_alive(epoch)?;
         self.guard.forget_denial(&opening.node);
         self.registration.record_machine(&known, &opening).await;
+        let reserved = Arc::clone(&self.reserved);
         let mut opened = self
             .reads
-            .read(move |ledger| opened(ledger, node, epoch))
+            .read(move |ledger| opened(ledger, node, epoch, &reserved))
             .await??;
         // Machines that share a kernel have one boot id, so the ledger would let both have this session.
         if known.node.names_its_machine() && opened.node.identity != known.node.identity {
@@ -182,9 +184,10 @@ impl NodeSessions {
         let heard = heard.map_err(|failure| self.with_leader_hint(failure));
         if matches!(heard, Err(Failure::Busy { .. })) {
             let renewal = renewal.clone();
+            let reserved = Arc::clone(&self.reserved);
             let ended = self
                 .reads
-                .read(move |ledger| renewed(ledger, &renewal).map(|_| ()));
+                .read(move |ledger| renewed(ledger, &renewal, &reserved).map(|_| ()));
             ended.await??;
         }
         heard?;
@@ -204,8 +207,9 @@ impl NodeSessions {
         let fences = Arc::clone(&renewal.fences);
         let node = renewal.node.clone();
         let place = self.reads.facts().place(&node);
+        let reserved = Arc::clone(&self.reserved);
         let look = move |ledger: &Ledger| -> Result<Found, Failure> {
-            let mut found = renewed(ledger, &renewal)?;
+            let mut found = renewed(ledger, &renewal, &reserved)?;
             found
                 .0
                 .changes
@@ -339,7 +343,12 @@ impl NodeSessions {
     }
 }
 
-fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, Failure> {
+fn opened(
+    ledger: &Ledger,
+    node: NodeId,
+    epoch: SessionEpoch,
+    reserved: &lending::ReservedCache,
+) -> Result<Opened, Failure> {
     let open = ledger.open_session(node);
     let is_open = open.is_some_and(|row| row.epoch == epoch);
     let Some(registered) = ledger.node(node).filter(|_| is_open) else {
@@ -365,7 +374,7 @@ fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, 
         strays: ledger.node_strays(node).cloned().collect(),
         block: block_orders(ledger, node),
         revision: ledger.revision(),
-        lent: Lent::of(ledger, node),
+        lent: Lent::of(ledger, node, reserved),
     })
 }
 
@@ -373,7 +382,11 @@ fn opened(ledger: &Ledger, node: NodeId, epoch: SessionEpoch) -> Result<Opened, 
 type Found = (Renewed, Vec<Arc<Allocation>>, Option<Joined>);
 
 /// Whether the session is open, and what of that which the agent misses is still bound as it says.
-fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
+fn renewed(
+    ledger: &Ledger,
+    renewal: &Renewal,
+    reserved: &lending::ReservedCache,
+) -> Result<Found, Failure> {
     let node = registered(ledger, &renewal.node, None)?;
     let open = ledger.open_session(node);
     let own = open.filter(|row| row.epoch == renewal.epoch && row.boot == renewal.boot);
@@ -403,7 +416,7 @@ fn renewed(ledger: &Ledger, renewal: &Renewal) -> Result<Found, Failure> {
         ended: ended(ledger, node, renewal.open.as_deref().unwrap_or_default()),
         revision: ledger.revision(),
         open_again: ledger.is_told_otherwise(session),
-        lent: Lent::of(ledger, node),
+        lent: Lent::of(ledger, node, reserved),
         doubted: ledger.node_allocations(node).cloned().collect(),
         warnings: Vec::new(),
         eni_macs: eni_macs(ledger, node),

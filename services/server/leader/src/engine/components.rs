@@ -236,6 +236,7 @@ impl Components {
             self.process.clone(),
         ));
         let sessions = Arc::new(NodeSessions {
+            reserved: Arc::default(),
             guard: Arc::clone(&guard),
             reads: reads.clone(),
             admission: Arc::clone(&admission),

@@ -10,9 +10,9 @@ use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{AddressState, Allocation};
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Carrier};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 /// What an agent may do while no leader answers.
@@ -23,7 +23,7 @@ pub struct Lent {
     /// Of the ENIs that these are on.
     pub carriers: BTreeMap<EniId, Carrier>,
     /// The pods that must wait for a leader anyway.
-    pub reserved: Reserved,
+    pub reserved: Arc<Reserved>,
     /// Where pods' annotations may make addresses static.
     pub annotated: Vec<ClusterName>,
 }
@@ -46,17 +46,36 @@ struct Place {
     eni: Option<EniId>,
 }
 
+/// The reserved pods of one revision, by the vSwitches of the lent addresses. Every renewal needs them, on the raft thread.
+#[derive(Default)]
+pub(crate) struct ReservedCache(Mutex<(Revision, ByVSwitches)>);
+
+type ByVSwitches = BTreeMap<BTreeSet<VSwitchId>, Arc<Reserved>>;
+
+impl ReservedCache {
+    fn get(&self, ledger: &Ledger, vswitches: BTreeSet<VSwitchId>) -> Arc<Reserved> {
+        let (revision, known) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if *revision != ledger.revision() {
+            known.clear();
+            *revision = ledger.revision();
+        }
+        let entry = known.entry(vswitches);
+        Arc::clone(entry.or_insert_with_key(|lent| Arc::new(lending::reserved(ledger, lent))))
+    }
+}
+
 // === impl Lent ===
 
 impl Lent {
     /// Leaves `annotated` empty, because only the facts know it.
-    pub(super) fn of(ledger: &Ledger, node: NodeId) -> Self {
+    pub(super) fn of(ledger: &Ledger, node: NodeId, cache: &ReservedCache) -> Self {
         let sets = lending::of_node(ledger, node);
         let vswitches = sets.iter().map(|set| set.vswitch.id).collect();
         // Who has nothing to give need not know for whom.
-        let reserved = match sets.is_empty() {
-            true => Reserved::default(),
-            false => lending::reserved(ledger, &vswitches),
+        let reserved = if sets.is_empty() {
+            Arc::default()
+        } else {
+            cache.get(ledger, vswitches)
         };
         let pool = ledger
             .node(node)

@@ -5,9 +5,10 @@ use super::samples::*;
 use super::sessions::{open, renewal};
 use crate::backend::Backend;
 use crate::sessions::GivenBind;
+use berth_domain::command::Command;
 use berth_domain::id::*;
 use berth_domain::lending::LentSet;
-use berth_domain::row::AddressState;
+use berth_domain::row::{AddressState, Quota};
 use berthd_allocator::sessions::Times;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
@@ -78,6 +79,32 @@ fn an_agent_has_what_is_warm() {
                 .report_bind(given("c4", ip("10.0.0.200")))
                 .await,
         );
+        cluster.shutdown().await;
+    });
+}
+
+/// Promise: the first renewal after a change names the pods that must now wait for a leader.
+#[test]
+fn reserved_pods_follow_the_ledger() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &[]).await;
+        done(&backend, register_node("n1", 4)).await;
+        let epoch = open(&backend, "n1", "boot-1").await.epoch;
+        lent(&backend, epoch, 4).await;
+        for (addresses, reserved) in [(Some(5), 1), (None, 0)] {
+            let quota = Quota {
+                cluster: ClusterName::new("default").expect("a name"),
+                namespace: Namespace::new("shop").expect("a name"),
+                addresses,
+                static_addresses: None,
+            };
+            done(&backend, proposal(Command::SetQuota(quota))).await;
+            let renewed = backend.sessions.renew(renewal("n1", epoch)).await;
+            let lent = renewed.expect("it lives").lent;
+            assert_eq!(lent.reserved.namespaces.len(), reserved);
+        }
         cluster.shutdown().await;
     });
 }
