@@ -35,7 +35,7 @@ pub(super) struct Relabelled {
 /// The zones that have vSwitches.
 #[derive(Clone, Debug)]
 pub(super) struct Zones {
-    all: BTreeSet<Zone>,
+    all: Arc<BTreeSet<Zone>>,
     /// The zone "default", if it has a vSwitch that is not a cloud's.
     fallback: Option<Zone>,
 }
@@ -47,7 +47,7 @@ impl Zones {
         let is_fallback =
             |row: &&Arc<VSwitch>| row.zone.as_str() == DEFAULT_ZONE && row.cloud.is_none();
         Self {
-            all: ledger.vswitches().map(|row| row.zone.clone()).collect(),
+            all: Arc::new(ledger.vswitches().map(|row| row.zone.clone()).collect()),
             fallback: ledger
                 .vswitches()
                 .find(is_fallback)

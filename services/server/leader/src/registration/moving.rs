@@ -15,11 +15,14 @@ use berth_domain::row::{Allocation, Node};
 use berthd_allocator::sessions::Lent;
 use berthd_facts::NodePlace;
 use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// While no node moves, the leader skips one look for every so many nodes that it has compared.
+const NODES_PER_LOOK: usize = 1_000;
 
 impl Registration {
     /// Keeps the gate's list of relabelled nodes, until the process ends.
@@ -27,16 +30,21 @@ impl Registration {
         let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
         loop {
             ticks.tick().await;
-            if let Err(failure) = self.find_moves().await {
+            let skipped = self.find_moves().await.unwrap_or_else(|failure| {
                 tracing::debug!(%failure, "cannot look for relabelled nodes; trying again");
+                0
+            });
+            for _ in 0..skipped {
+                ticks.tick().await;
             }
         }
     }
 
-    async fn find_moves(self: &Arc<Self>) -> Result<(), Failure> {
+    /// Returns the number of looks to skip.
+    async fn find_moves(self: &Arc<Self>) -> Result<usize, Failure> {
         if !self.reads.role().leads() {
             self.admission.moves.replace(Vec::new());
-            return Ok(());
+            return Ok(0);
         }
         let any_joined = |ledger: &Ledger| ledger.nodes().any(|node| node.joined);
         let ledger = self
@@ -44,9 +52,17 @@ impl Registration {
             .read_stale(move |ledger, _| any_joined(ledger).then(|| Arc::new(ledger.clone())));
         let Some(ledger) = ledger.await? else {
             self.admission.moves.replace(Vec::new());
-            return Ok(());
+            return Ok(0);
         };
-        let nodes = Joined::movable(&ledger);
+        let frozen = Arc::clone(&ledger);
+        let facts = self.reads.facts().clone();
+        let found = blocking(move || {
+            let mut nodes = Joined::movable(&frozen);
+            let compared = nodes.len();
+            nodes.retain(|one| one.relabelled(&facts).is_some() || one.fallback().is_some());
+            Ok((nodes, compared))
+        });
+        let (nodes, compared) = found.await?;
         let mut moves = JoinSet::new();
         for joined in &nodes {
             if let Some(relabelled) = joined.relabelled(self.reads.facts()) {
@@ -60,7 +76,11 @@ impl Registration {
                 tracing::debug!(node = %joined.node.name, %failure, "cannot move the node yet; trying again");
             }
         }
-        Ok(())
+        Ok(if nodes.is_empty() {
+            compared / NODES_PER_LOOK
+        } else {
+            0
+        })
     }
 
     async fn prepare(
