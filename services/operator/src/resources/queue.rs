@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::{FutureExt, StreamExt};
@@ -74,7 +75,8 @@ impl<'a, S: Spec> Queue<'a, S> {
                 Some(row) = retries.next() => queue.due.extend([row]),
                 () = sleep_until(resync_at) => {}
             }
-            let is_resync = resync_at <= Instant::now();
+            let begun = Instant::now();
+            let is_resync = resync_at <= begun;
             let store = cache.store().await;
             changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
             match store {
@@ -94,9 +96,18 @@ impl<'a, S: Spec> Queue<'a, S> {
                 }
             }
             if is_resync {
-                resync_at = Instant::now() + context.resync;
+                resync_at = Instant::now() + queue.pause_after(begun.elapsed());
             }
         }
+    }
+
+    /// The leader walks all pods for each PodNetworking's status, so a slow round of those lengthens the pause.
+    fn pause_after(&self, round: Duration) -> Duration {
+        let usual = self.context.resync;
+        if S::KIND.name == Kind::POD_NETWORKING.name && self.failures.is_empty() {
+            return (round * 30).clamp(usual, usual * 6);
+        }
+        usual
     }
 
     /// Says why the kind cannot be listed. A missing definition also gets an event.
