@@ -13,16 +13,18 @@ use crate::{fast_path, overlay, policy, services, stacked};
 /// The machine does not inherit the environment. It learns of the long run by this filter, which matches no test.
 const LONG_RUN: &str = "long-run";
 
-/// Promise: missing modules are named. Once they are loaded, trunk members, ipvlan, IPVS and SCTP work. The long run also repeats
-/// other tests here: Linux 6.1 accepts the eBPF programs, and they forward, judge and translate there too.
+/// Promise: missing modules are named. Once they are loaded, trunk members, ipvlan, IPVS and SCTP work. Linux 6.1 accepts the
+/// eBPF programs, and they translate there too. The long run adds the overlay under IPVS, and the fast path.
 #[test]
 fn its_modules_and_its_verifier() {
     if !virtual_machine::is_inside() {
         return boot();
     }
     let repeats_other_tests = std::env::args().any(|word| word == LONG_RUN);
-    // These two come first, because a module stays loaded.
+    // A module stays loaded, so each step that misses one comes before its users.
     stacked::trunk_and_ipvlan(repeats_other_tests);
+    println!("Services at the socket");
+    services::own_eni::trunk_and_ipvlan();
     let mut world = World::overlay(if repeats_other_tests { 2 } else { 1 }, Underlay::Ipv4, &[]);
     let kubernetes = world.enforce();
     until("the module is named", || {
@@ -38,8 +40,6 @@ fn its_modules_and_its_verifier() {
     drop(kubernetes);
     drop(world);
     overlay::every_path_works(&World::overlay(3, Underlay::Ipv4, &[]));
-    println!("Services at the socket");
-    services::own_eni::trunk_and_ipvlan();
     println!("The fast path");
     fast_path::hard_packets_arrive(World::overlay(2, Underlay::Ipv4, &[]));
     fast_path::bypasses_the_stack(World::in_vpc(&["--mode shared"; 2]));

@@ -26,7 +26,7 @@ fn partitions_violate_nothing() {
     let mut run = Run::shipped(3);
     let mut random = Random::new(3);
     let mut served = Vec::new();
-    let count = wanted("BERTH_CUTS", repetitions(4, 21));
+    let count = wanted("BERTH_CUTS", repetitions(7, 21));
     for fault in CUTS.iter().cycle().take(count) {
         let struck = fault.strike(&mut run, &mut random);
         served.push(struck.served_after);

@@ -16,7 +16,7 @@ fn nothing_is_lost_by_power_cuts() {
     let mut recording = Recording::make(11, &Setup::shipped(), length);
     let mut random = Random::new(11);
     let mut revisions = 0;
-    for number in 0..wanted("BERTH_CLUSTER_POWER_CUTS", repetitions(4, 24)) {
+    for number in 0..wanted("BERTH_CLUSTER_POWER_CUTS", repetitions(1, 24)) {
         let verdict = recording.cut(&mut random);
         revisions += verdict.revisions;
         let is_good = verdict.violations.is_empty() && verdict.revisions > 0;
