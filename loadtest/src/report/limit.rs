@@ -114,7 +114,7 @@ fn of_full_subnet(report: &Report) -> (&'static str, &'static str) {
         |usage: Usage| usage.percent(usage.count("bound") + usage.count("held")) >= 0.9 * allowed;
     let will_fill = report.forecast.as_ref().is_some_and(|forecast| {
         forecast.fullest_percent(|subnet| subnet.pods)
-            > report.scenario.thresholds().forecast_limit_percent()
+            >= 0.9 * report.scenario.thresholds().forecast_limit_percent()
     });
     if will_fill || usages(&report.timeline).any(is_filled) {
         ADDRESSES
