@@ -8,7 +8,7 @@ use crate::Error;
 use crate::report::{Forecast, SubnetForecast};
 use crate::scenario::{Churn, replay};
 use crate::setup::ranges;
-use dry_run::{Change, DryRun};
+use dry_run::{Change, DryRun, Zone};
 
 /// The number of single pods has a Poisson distribution, and exceeds this margin for about 0.2 % of the time.
 const STANDARD_DEVIATIONS: f64 = 3.0;
@@ -29,10 +29,12 @@ pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     let subnets = ranges::parse(&churn.cidrs)?;
     let mut run = DryRun::new(&steady);
     let stopped_at_seconds = run.play(&scheduled_workloads(&steady, cooling_seconds));
-    let subnets = subnets.iter().zip(&run.zones).map(|(cidrs, zone)| {
-        let peak = |cooling_seconds| peak(&steady, &zone.changes, zone.share, cooling_seconds);
-        SubnetForecast::new(cidrs, peak(0.0), peak(cooling_seconds))
-    });
+    let [pods, addresses] = [0.0, cooling_seconds]
+        .map(|cooling_seconds| zone_peaks(&steady, &run.zones, cooling_seconds));
+    let subnets = subnets
+        .iter()
+        .enumerate()
+        .map(|(zone, cidrs)| SubnetForecast::new(cidrs, pods[zone], addresses[zone]));
     let node_used_percent = churn.pods_per_node().map(|room| {
         let changes: Vec<_> = run
             .zones
@@ -105,6 +107,25 @@ fn cycle_seconds(churn: &Churn) -> f64 {
     rollouts
         .chain(drains)
         .fold((repetitions.unwrap_or(60) * longest) as f64, f64::max)
+}
+
+/// Zones with equally many nodes differ only by chance, so each gets their highest peak. A replay has its recorded zones.
+fn zone_peaks(churn: &Churn, zones: &[Zone], cooling_seconds: f64) -> Vec<u64> {
+    let peaks: Vec<u64> = zones
+        .iter()
+        .map(|zone| peak(churn, &zone.changes, zone.share, cooling_seconds))
+        .collect();
+    if churn.replay.is_some() {
+        return peaks;
+    }
+    let highest = |zone: &Zone| {
+        let alike = zones
+            .iter()
+            .zip(&peaks)
+            .filter(|(other, _)| other.share == zone.share);
+        alike.map(|(_, peak)| *peak).fold(0, u64::max)
+    };
+    zones.iter().map(highest).collect()
 }
 
 /// The most addresses in use at once, by these changes and this share of the single pods.
