@@ -10,15 +10,15 @@ use bytes::Bytes;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-/// After a fetch that failed.
+/// The pause after a failed fetch.
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
 /// Consecutive encoded groups of another replica.
 #[derive(Clone, Debug, Default)]
 pub struct Fetched {
-    /// Each with its revision, as it is stored, from the revision asked for on; empty = it has none either.
+    /// The stored groups with their revisions, from the wanted one on; empty = the sender lacks them too.
     pub groups: Vec<(u64, Bytes)>,
-    /// What lies before this revision nobody has any more; 0 = all of it is there.
+    /// The oldest revision that any replica keeps; 0 = all wanted groups are kept.
     pub oldest: u64,
 }
 
