@@ -77,6 +77,14 @@ fn the_overlay_beside_vpns() {
                 POD_CIDRS[0]
             ),
         );
+        // Until 0.6.0, the routes to nodes had the pods' metric.
+        let to_nodes = |node: &Node| ip(&node.namespace, "route show table 97001");
+        let current_routes = to_nodes(node);
+        script(
+            &node.namespace,
+            "route flush table 97001; \
+             route add 10.79.2.2 via 10.79.2.2 dev vxlan.berth onlink table 97001 proto 97 metric 1024",
+        );
         node.serve(node_port, pod.addresses[0], false);
         let open = [node_port, (pod.addresses[0], PORT).into()]
             .map(|at| connect(&other.namespace, &pod, at));
@@ -85,6 +93,9 @@ fn the_overlay_beside_vpns() {
             0
         );
         open.iter().for_each(exchange);
+        until("only the current routes are left", || {
+            to_nodes(node) == current_routes
+        });
 
         node_port_answers_over_vpn(node, &pod, "");
         node.nft("table ip vpn { chain marks { type filter hook prerouting priority -150; ip daddr 192.0.2.9 meta mark set 1; }; }");
