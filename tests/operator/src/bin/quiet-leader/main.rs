@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use berth_client::{Client, Options};
 use berth_operator_tests::operator::Operator;
-use berth_testkit::polling::eventually_within;
+use berth_proto::v1::GetPodNetworkingRequest;
+use berth_testkit::polling::{eventually, eventually_within};
 use berth_testkit::process::{Cluster, Setup};
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section, median, percentile};
@@ -35,6 +36,9 @@ struct Arguments {
     /// The length of the quiet step; the other steps are shorter
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// Adds a PodNetworking that selects every pod
+    #[arg(long)]
+    match_all: bool,
     /// A folder that keeps the filled ledger for later runs
     #[arg(long)]
     keep: Option<PathBuf>,
@@ -59,6 +63,18 @@ async fn main() {
     let is_synced = async || operator.log().contains("in sync with Kubernetes");
     let synced = eventually_within(LISTED_WITHIN, is_synced).await;
     synced.expect("the operator reports its list");
+
+    if arguments.match_all {
+        objects::create_rule(&kubernetes).await;
+        let request = GetPodNetworkingRequest {
+            name: "all".into(),
+            stale: false,
+        };
+        eventually("the rule", async || {
+            berth.get_pod_networking(request.clone()).await
+        })
+        .await;
+    }
 
     let server = &cluster.members()[0];
     let run = Run {

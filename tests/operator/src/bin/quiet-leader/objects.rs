@@ -57,7 +57,7 @@ impl Workload {
     }
 }
 
-/// The workload that has the claim template. With a template, the leader compares every pod with its request.
+/// The workload that has the claim template.
 pub const TEMPLATED: Workload = Workload(9);
 
 pub fn node_name(node: usize) -> String {
@@ -177,6 +177,16 @@ impl fmt::Display for Objects {
             pods / 10
         )
     }
+}
+
+/// Creates a PodNetworking for all pods, so that the leader must compare each of them with its request.
+pub async fn create_rule(server: &ApiServer) {
+    let rule = json!({
+        "apiVersion": "berth.io/v1beta1", "kind": "PodNetworking", "metadata": {"name": "all", "generation": 1},
+        "spec": {"selector": {"matchAll": true}, "vSwitchOptions": ["pods"]},
+    });
+    let path = "/apis/berth.io/v1beta1/podnetworkings";
+    Kubernetes::of(server).await.create(path, &rule).await;
 }
 
 fn namespace_json(number: usize) -> String {
