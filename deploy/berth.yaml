@@ -117,6 +117,7 @@ metadata:
   namespace: berth
 data:
   BERTH_INITIAL_CLUSTER_STATE: new
+  BERTH_ALLOW_FLOWS_EXPORT: "false"
   BERTH_CLUSTER_VERSION_HOLD_OFF_S: "600"
   BERTH_CLUSTER_VERSION_WAITS_FOR_AGENTS: "true"
 ---
@@ -2118,7 +2119,7 @@ spec:
         app.kubernetes.io/name: berth
         app.kubernetes.io/component: server
       annotations:
-        "berth.io/config": "12ddefffcee9af77"
+        "berth.io/config": "572372ce93a4ecb8"
     spec:
       serviceAccountName: berth
       priorityClassName: "system-cluster-critical"
