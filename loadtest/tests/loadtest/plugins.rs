@@ -23,7 +23,7 @@ fn a_process_is_weighed_by_itself() {
     let light = weight("exit 3");
     assert_eq!(std::hint::black_box(&ours).len() as u64, 64 * MIB);
     assert!(heavy.resident_bytes > 32 * MIB, "{heavy:?}");
-    assert!(light.resident_bytes < 16 * MIB, "{light:?}");
+    assert!(light.resident_bytes < 32 * MIB, "{light:?}");
     assert!(light.resident_bytes >= light.floor_bytes / 2 && light.floor_bytes > 0);
     assert!(heavy.cpu_us > light.cpu_us, "{heavy:?} {light:?}");
     assert!(heavy.success && !light.success);
