@@ -217,13 +217,8 @@ impl Recording {
                 .collect::<Vec<_>>()
                 .join(" ")
         };
-        // Series that no query names would only slow promtool down.
-        let queries = ["alerts.yaml", "dashboard.json"]
-            .map(|file| fs::read_to_string(format!("{MONITORING}/{file}")).expect("a file"))
-            .concat();
         names
             .into_iter()
-            .filter(|name| queries.contains(name.split('{').next().expect("a metric")))
             .map(|name| json!({"series": name, "values": values(name)}))
             .collect()
     }
