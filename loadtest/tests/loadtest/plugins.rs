@@ -24,6 +24,9 @@ fn a_process_is_weighed_by_itself() {
     assert_eq!(std::hint::black_box(&ours).len() as u64, 64 * MIB);
     assert!(heavy.resident_bytes > 32 * MIB, "{heavy:?}");
     assert!(light.resident_bytes < 32 * MIB, "{light:?}");
+    // The floor is the size of the debug program, which varies with the page cache.
+    let own_bytes = light.resident_bytes.saturating_sub(light.floor_bytes);
+    assert!(own_bytes < 8 * MIB, "{light:?}");
     assert!(light.resident_bytes >= light.floor_bytes / 2 && light.floor_bytes > 0);
     assert!(heavy.cpu_us > light.cpu_us, "{heavy:?} {light:?}");
     assert!(heavy.success && !light.success);
