@@ -212,7 +212,7 @@ async fn an_answer_has_its_handover_number() {
         .handover;
     assert!(number > 0);
     let streamed = synced(&mut watch(&client, None).await).await;
-    has(&format!("{streamed:?}"), &format!("handover: {number} "));
+    assert_eq!(streamed.locations[0].handover, number);
     assert_eq!(
         client
             .allocate(add("two"))
