@@ -100,7 +100,7 @@ pub struct Thresholds {
     pub hand_over_p99_ms: Option<f64>,
     /// Of the fullest subnet at its fullest: bound, held and cooling addresses.
     pub subnet_used_percent: Option<f64>,
-    /// The same share if the scenario went on. The limit may exceed 100.
+    /// The used share of a subnet if the scenario went on. The limit may exceed 100.
     pub forecast_used_percent: Option<f64>,
     /// Of the pods that were to start during the churn: those that had not begun at its end.
     pub skipped_percent: Option<f64>,

@@ -293,7 +293,7 @@ pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
         .count() as u64
 }
 
-/// With stages, a process of one arrival a second is stretched to the changing rate.
+/// The times at which single pods arrive. Stages stretch a process of one arrival a second to their changing rate.
 fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Duration> + '_> {
     if churn.stages.is_empty() {
         return Box::new(arrivals(random, churn.arrivals_per_second));

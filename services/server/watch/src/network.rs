@@ -37,7 +37,7 @@ use tokio::time::{Instant, timeout};
 const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Nodes that start together share a snapshot. A later one gets a new snapshot, rather than many batches after an old one.
 const SNAPSHOT_REUSE: Duration = Duration::from_secs(5);
-/// With many watchers a snapshot is dear and batches are rare, so it is kept longer.
+/// A snapshot is kept longer among many watchers, because it is dear then and batches are rare.
 const SNAPSHOT_REUSE_PER_WATCHER: Duration = Duration::from_millis(5);
 
 /// One per process; clones share it.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// With the longest names, or each address on another node, a message stays below 1 MB. A receiver keeps a buffer as large as
+/// A message stays below 1 MB, even with the longest names or each address on another node. A receiver keeps a buffer as large as
 /// the largest message.
 const NODES_MAX: usize = 500;
 const ADDRESSES_MAX: usize = 16_384;
