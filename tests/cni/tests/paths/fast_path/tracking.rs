@@ -94,10 +94,15 @@ fn a_flush_loses_no_close() {
         (client, listener.accept().expect("a call").0)
     };
     let flush = |node: &Node| node.namespace.inside(|| run("conntrack", &["--flush"]));
-    let (mut client, server) = call();
+    let ends = call();
+    until("the connection is fast", || node.carries_fast(&ends));
+    let (mut client, server) = ends;
     until("it has an entry", || is_established(node, own));
-    flush(node);
-    until("the entry is back", || is_established(node, own));
+    // The first entry may be the kernel's. The agent's second one shows that it has told the programs of its first.
+    for _ in 0..2 {
+        flush(node);
+        until("the entry is back", || is_established(node, own));
+    }
 
     node.agent.stop();
     flush(node);
