@@ -53,7 +53,8 @@ kubectl delete pods orders cart search >/dev/null
 kubectl --namespace berth rollout restart daemonset/berth-agent >/dev/null
 wait_for_rollouts
 retry "$PATIENCE" all_answer
-berthctl flows "$HOST" --output json | jq --exit-status '.gaps == [] and (.items | length) == 5' >/dev/null
+# An agent that was down reports that it may have missed denials. No allowed call may be missing.
+berthctl flows "$HOST" --output json | jq --exit-status 'all(.gaps[]; .cause == "denials_full") and (.items | length) == 5' >/dev/null
 enrich
 expect 5432 default/orders
 expect 6379 default/cart
