@@ -56,6 +56,9 @@ class Review:
     def findings(self, report: Json) -> list[Json]:
         return [one for one in report["errors"] + report["warnings"] if any(names(one, pod) for pod in self.pods)]
 
+    def findings_of(self, app: App, findings: list[Json]) -> list[Json]:
+        return [one for one in findings if any(names(one, pod) for pod in app.own(self.pods))]
+
     def await_findings(self, seconds: float = FINDING_SECONDS) -> list[Json]:
         """Waits until a finding names each pod that differs, and returns the findings that have a cause."""
         found: list[Json] = []
@@ -78,17 +81,29 @@ class Review:
     def judge_pods(self) -> None:
         """Each pod has what was declared. A remedy may lead to another finding, but not to the same again."""
         tried: set[tuple[str, str]] = set()
+
+        def unmended() -> list[str]:
+            found = self.await_findings()
+            return [
+                f"the remedy did not work: {one['message']}"
+                for app in self.apps
+                for one in self.findings_of(app, found)
+                if (app.name, one["reason"]) in tried
+            ]
+
         await_none(lambda: self.unsettled(self.apps))
         while findings := self.await_findings():
             for app in self.apps:
-                own = [one for one in findings if any(names(one, pod) for pod in app.own(self.pods))]
+                own = self.findings_of(app, findings)
                 attempts = {(app.name, one["reason"]) for one in own}
                 if attempts & tried:
-                    raise Failure(f"the remedy did not work: {self.differences(self.pods)}")
+                    raise Failure(f"a finding has returned after its remedy: {attempts & tried}")
                 tried |= attempts
                 if own:
                     self.owner.mend(app, own)
             await_none(lambda: self.unsettled(self.apps))
+            # A refused object keeps its finding until the operator's next try.
+            await_none(unmended, FINDING_SECONDS)
         self.judge.remember(self.pods)
 
     def unreached(self, services: list[Json]) -> list[str]:
