@@ -64,8 +64,8 @@ remedy "The subnet is refused"
 retry "$PATIENCE" kubectl wait --for=condition=Ready node/cp
 start_pod first cp
 
-symptom 'untolerated taint' own describe pod berth-1
-remedy "A server stays Pending"
+symptom NotFound own get pod berth-1
+remedy "A server is missing or stays Pending"
 
 symptom 'cannot join the cluster' own logs berth-1
 symptom NotReady kubectl get node n1
