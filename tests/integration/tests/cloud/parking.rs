@@ -65,6 +65,28 @@ async fn claims_need_no_node() {
     world.agree().await;
 }
 
+/// Promise: `whohas` names an address' claim also for the time in which a cloud job had the address.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_in_a_job_has_its_claim() {
+    const ADDRESS: &str = "10.1.4.44";
+    let world = World::usual(1, TYPE, "shared").await;
+    let made = world.client.create_claim(claim("db-0", ADDRESS)).await;
+    made.expect("made");
+    until_parked(&world).await;
+    let who_has = async |at_wall_ms| {
+        let request = v1::WhoHasRequest {
+            address: ADDRESS.into(),
+            at_wall_ms,
+            stale: false,
+        };
+        world.client.who_has(request).await.expect("read")
+    };
+    let parked = who_has(0).await;
+    let before = who_has(parked.since_wall_ms - 1).await;
+    assert_eq!(before.state(), v1::AddressState::Reserved);
+    assert_eq!(before.claim, "default/shop/db-0");
+}
+
 /// Promise: in every mode a pod gets the address that it names, also on another node; another namespace's pod does not. The cloud
 /// keeps holding the address when the last node is removed.
 #[tokio::test(flavor = "multi_thread")]

@@ -69,6 +69,7 @@ pub async fn assert_agree_with_who_has(client: &Client) {
         let kind = match who.state() {
             AddressState::Bound => "pod",
             AddressState::Held | AddressState::Disputed => "claim",
+            AddressState::Reserved | AddressState::Releasing if !who.claim.is_empty() => "claim",
             _ if who.reservation.is_some() => "reservation",
             _ => "",
         };

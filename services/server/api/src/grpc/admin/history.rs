@@ -12,6 +12,7 @@ use berth_domain::id::*;
 use berth_domain::row::AddressState;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject as Asked;
+use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::holdings::Period;
 use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking};
@@ -236,7 +237,7 @@ pub(super) async fn state(
     let (since_wall_ms, since_revision, revision) =
         (then.since_wall_ms, then.since_revision.0, then.revision.0);
     let on = then.allocation.as_ref().map(|allocation| allocation.node);
-    let (mut allocation, claim, is_gone) = service
+    let (mut allocation, mut claim, is_gone) = service
         .backend
         .reads
         .read_stale(move |ledger, _| {
@@ -248,6 +249,10 @@ pub(super) async fn state(
             )
         })
         .await?;
+    // While a cloud job moves a static address, its state names only the job.
+    if [v1::AddressState::Reserved, v1::AddressState::Releasing].contains(&state) {
+        claim = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
+    }
     if is_gone && let (Some(allocation), Some(node)) = (&mut allocation, on) {
         let names = reader.node_names(BTreeSet::from([node])).await?;
         if let Some(name) = names.get(&node) {

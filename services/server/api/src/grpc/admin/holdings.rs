@@ -27,7 +27,36 @@ pub(super) async fn list(
     _caller: &Caller,
     request: v1::ListHoldingsRequest,
 ) -> Result<v1::ListHoldingsResponse, Failure> {
-    let query = Arc::new(query(&request)?);
+    read_page(service, &request).await
+}
+
+/// The name of the claim that had an address at a moment; empty if none had it.
+pub(super) async fn claim_at(
+    service: &AdminService,
+    address: IpAddr,
+    wall_ms: u64,
+) -> Result<String, Failure> {
+    let mut request = v1::ListHoldingsRequest {
+        address: address.to_string(),
+        from_wall_ms: wall_ms,
+        until_wall_ms: wall_ms,
+        stale: true,
+        ..Default::default()
+    };
+    loop {
+        let mut page = read_page(service, &request).await?;
+        if !page.holdings.is_empty() || page.next_page_token.is_empty() {
+            return Ok(page.holdings.pop().unwrap_or_default().claim);
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+async fn read_page(
+    service: &AdminService,
+    request: &v1::ListHoldingsRequest,
+) -> Result<v1::ListHoldingsResponse, Failure> {
+    let query = Arc::new(query(request)?);
     let cursor = cursor(&request.page_token)?;
     let read = {
         let query = Arc::clone(&query);
