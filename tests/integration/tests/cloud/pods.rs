@@ -1,5 +1,6 @@
 //! Pods of nodes in pools get addresses of ENIs.
 
+use crate::parking::until_parked;
 use crate::periods;
 use crate::vswitches::two;
 use crate::world::{Came, World, region};
@@ -209,6 +210,9 @@ async fn scheduled_pods_are_expected() {
         let claim = crate::statics::claim(pod, "");
         world.client.create_claim(claim).await.expect("made");
     }
+    until_parked(&world).await;
+    let count_in_cloud = || world.in_cloud().values().map(BTreeSet::len).sum::<usize>();
+    let parked = count_in_cloud();
     let _facts = world.scheduled(1, &[&names[..], &statics].concat()).await;
     world
         .until("twenty-five are warm", async || {
@@ -220,10 +224,7 @@ async fn scheduled_pods_are_expected() {
         })
         .await;
     world.agree().await;
-    assert_eq!(
-        world.in_cloud().values().map(BTreeSet::len).sum::<usize>(),
-        25
-    );
+    assert_eq!(count_in_cloud(), parked + 25);
     let before = world.changes();
     addresses(world.come(names.into_iter().map(|name| (1, name))).await);
     assert_eq!(world.changes(), before, "all were there");
