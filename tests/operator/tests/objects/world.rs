@@ -37,8 +37,13 @@ pub struct World {
 /// Every kube-apiserver on the PATH, so that the oldest and the newest release can be there.
 pub fn releases() -> Vec<PathBuf> {
     let path = env::var_os("PATH").unwrap_or_default();
-    let programs = env::split_paths(&path).map(|folder| folder.join("kube-apiserver"));
-    let programs: Vec<PathBuf> = programs.filter(|program| program.is_file()).collect();
+    let mut programs = Vec::new();
+    for program in env::split_paths(&path).map(|folder| folder.join("kube-apiserver")) {
+        // A PATH may repeat a folder, and some tests cannot run twice on one server.
+        if program.is_file() && !programs.contains(&program) {
+            programs.push(program);
+        }
+    }
     assert!(
         !programs.is_empty(),
         "this test needs kube-apiserver on the PATH"
