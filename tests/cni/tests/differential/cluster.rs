@@ -148,6 +148,11 @@ impl Cluster {
                 }
             }
         }
+        // A busy kernel drops idle neighbours, and IPv6 forgets a path MTU with its router. That must not happen in one cluster alone.
+        for (node, number) in self.world.nodes.iter().zip(1..) {
+            let pin = format!("neigh change fd00:79:{number}::1 dev eth0 router nud permanent");
+            ip(&node.namespace, &pin);
+        }
         // A stall must not let one cluster alone send lost data again. Linux has this setting from 6.11 on.
         if Path::new("/proc/sys/net/ipv4/tcp_rto_min_us").exists() {
             for host in HOSTS {
