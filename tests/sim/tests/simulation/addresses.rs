@@ -114,7 +114,10 @@ fn a_full_journal_loses_no_address() {
 #[test]
 fn a_new_eni_is_attached_first() {
     let bug = Bug::Ledger(Ledger::GrantedBeforeAttached);
-    finds(in_cloud(), bug, "E4", |script| script.start(0, 0).map(drop));
+    // If the pod runs before the next comparison with the cloud, E9 sees the same fault first.
+    finds(in_cloud(), bug, "E4 or E9", |script| {
+        script.start(0, 0).map(drop)
+    });
 }
 
 /// Promise (R11): a node whose ENI is full of cooling addresses gets another one.
