@@ -166,7 +166,7 @@ pub fn run(arguments: Arguments) -> Result<bool> {
     let mut stages = Stages::default();
     stages.add(build);
     thread::scope(|scope| {
-        let simulates = wanted.contains(&Name::Simulation);
+        let simulates = wanted.contains(&Name::Simulation) && !arguments.long;
         let simulation = simulates.then(|| scope.spawn(|| simulate(&arguments)));
         if wanted.contains(&Name::Tests) {
             stages.add(side_by_side::run(
@@ -182,7 +182,10 @@ pub fn run(arguments: Arguments) -> Result<bool> {
         Ok::<(), Error>(())
     })?;
     for name in wanted {
-        if name == Name::PathsV2 {
+        if name == Name::Simulation && arguments.long {
+            // Beside the long tests, the simulation would starve until its time limit.
+            stages.add(simulate(&arguments)?);
+        } else if name == Name::PathsV2 {
             stages.add(paths_with_v2(&programs)?);
         } else if matches!(name, Name::Ipvs | Name::OldestKernel) {
             let programs = with_tests(&selected, |test| stage_of(test) == name);
