@@ -1810,7 +1810,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1850,7 +1850,7 @@ spec:
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         - name: prepare
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
           securityContext: {runAsUser: 0, privileged: true}
@@ -1861,7 +1861,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, run-agent]
           env:
@@ -1929,7 +1929,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -2039,7 +2039,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -2206,7 +2206,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.7.0"
+          image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:
