@@ -39,6 +39,12 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  # A first install reads the other network's ranges and settings.
+  - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get]}
+  # `check` names the webhooks that would keep Berth from starting. Their Services lead to their pods.
+  - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list]}
+  - {apiGroups: [""], resources: [services], verbs: [get]}
   {{- if include "berth.effectiveBeside" . }}
   # These policies stop covering a pod that moves to Berth, so `check` warns if there are any.
   - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}

@@ -12,6 +12,7 @@ use berth_domain::row::AddressState;
 use berth_proto::v1::BesideStatus;
 use berthd_allocator::request::{AddressRequest, Part, Pod, joined};
 use berthd_facts::{ClusterNetwork, Facts, NamedPod, PodFact, is_outside};
+use berthd_leader::Backend;
 use ipnet::IpNet;
 use std::collections::BTreeSet;
 
@@ -59,25 +60,38 @@ pub(crate) fn may_be_foreign(ledger: &Ledger) -> impl Fn(&PodFact) -> bool {
     }
 }
 
+/// The nodes whose agents report that new pods do not reach Berth.
+pub(crate) fn blocked_nodes(ledger: &Ledger, backend: &Backend) -> BTreeSet<String> {
+    let blocked = ledger.nodes().filter(|node| {
+        let problems = backend.sessions.network_problems(ledger, node.id);
+        let mut reasons = problems
+            .iter()
+            .map(|problem| Reason::named(&problem.reason));
+        reasons.any(|reason| matches!(reason, Reason::InstallBlocked | Reason::NetworkNotInUse))
+    });
+    blocked.map(|node| node.name.to_string()).collect()
+}
+
 /// The finding about a pod that runs on another network, unless it is meant to.
 pub(crate) fn finding(
     ledger: &Ledger,
     facts: &Facts,
     beside: Option<&Beside>,
     pod: &NamedPod,
+    blocked: &BTreeSet<String>,
 ) -> Option<Finding> {
     // Terway's pods are in the same VPC, and have findings of their own.
     if !is_foreign(ledger, pod) || pod.fact.is_terways {
         return None;
     }
     let (reason, rest) = match beside {
-        Some(beside) => misplaced(ledger, facts, beside, pod)?,
+        Some(beside) => misplaced(ledger, facts, beside, pod, blocked)?,
         None => {
             // A new pod would be no better off on a node that Berth does not serve.
             ledger.node_named(&NodeName::said(&pod.fact.node).ok()?)?;
             let rest = format!(
                 "so Berth's pods may not reach it; {}. To run both networks, name the other's range in the Helm value network.beside.cidrs",
-                re_create(pod)
+                how_to_move(pod, blocked)
             );
             (Reason::PodOnOtherNetwork, rest)
         }
@@ -101,6 +115,7 @@ fn misplaced(
     facts: &Facts,
     beside: &Beside,
     pod: &NamedPod,
+    blocked: &BTreeSet<String>,
 ) -> Option<(Reason, String)> {
     let ranges = || beside.cidrs.iter().flat_map(|text| text.parse::<IpNet>());
     // A family that Berth lacks has no calls between the networks.
@@ -124,7 +139,7 @@ fn misplaced(
                 Reason::PodNotMoved,
                 format!(
                     "although it is chosen for Berth's network; {}",
-                    re_create(pod)
+                    how_to_move(pod, blocked)
                 ),
             )
         });
@@ -167,6 +182,18 @@ fn request(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<String> {
     Some(format!("PodNetworking {}", rule.name))
 }
 
+/// A new pod on a blocked node would get the other network again.
+fn how_to_move(pod: &NamedPod, blocked: &BTreeSet<String>) -> String {
+    let node = &pod.fact.node;
+    if blocked.contains(node) {
+        format!(
+            "first mend node {node} as `berthctl check` says, because no new pod there reaches Berth"
+        )
+    } else {
+        re_create(pod)
+    }
+}
+
 fn re_create(pod: &NamedPod) -> String {
     let object = format!("pod {} --namespace {}", pod.name, pod.namespace);
     match pod.fact.owner.split_once('/') {
@@ -179,7 +206,8 @@ fn re_create(pod: &NamedPod) -> String {
 }
 
 /// The sentences for `berthctl explain`; none = the pod is on no other network.
-pub fn explain(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Vec<String>> {
+pub fn explain(ledger: &Ledger, backend: &Backend, pod: &NamedPod) -> Option<Vec<String>> {
+    let facts = backend.reads.facts();
     if !pod.fact.is_on_other_network(ledger) {
         return None;
     }
@@ -192,10 +220,14 @@ pub fn explain(ledger: &Ledger, facts: &Facts, pod: &NamedPod) -> Option<Vec<Str
         .into_iter()
         .find(|one| one.cluster == pod.cluster);
     if let Some(beside) = network.as_ref().and_then(setting) {
-        sentences.push(match finding(ledger, facts, Some(&beside), pod) {
+        let blocked = blocked_nodes(ledger, backend);
+        sentences.push(match finding(ledger, facts, Some(&beside), pod, &blocked) {
             Some(found) => format!("At present {}.", found.message),
             None if is_chosen(&beside, pod) => {
-                format!("To move the pod to Berth's network, {}.", re_create(pod))
+                format!(
+                    "To move the pod to Berth's network, {}.",
+                    how_to_move(pod, &blocked)
+                )
             }
             None => {
                 "The Helm value network.beside does not choose the pod for Berth's network.".into()

@@ -49,7 +49,8 @@ pub(crate) async fn list(
         }));
         found.extend(crate::declared::findings(&facts));
         found.extend(crate::operator::findings(&facts));
-        found.extend(crate::pod_network::findings(&ledger, &facts));
+        let blocked = crate::moving::blocked_nodes(&ledger, &backend);
+        found.extend(crate::pod_network::findings(&ledger, &facts, &blocked));
         found.extend(crate::rollouts::findings(&ledger, &facts));
         found.extend(crate::side_effects::findings(&ledger, &facts));
         found.extend(ipam_claims(&ledger, &facts));

@@ -18,7 +18,8 @@ const FAILS_FOR_MS: u64 = 20_000;
 /// A refusal by the servers explains a pod's failures for so long.
 const EXPLAINS_FOR_MS: u64 = 120_000;
 
-pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
+/// `blocked` has the names of [`moving::blocked_nodes`].
+pub(crate) fn findings(ledger: &Ledger, facts: &Facts, blocked: &BTreeSet<String>) -> Vec<Finding> {
     let mut found = Vec::new();
     // A recovering ledger lacks pods and sessions, and is a finding of its own.
     if ledger.is_recovering() {
@@ -81,7 +82,13 @@ pub(crate) fn findings(ledger: &Ledger, facts: &Facts) -> Vec<Finding> {
         let mut failing = BTreeMap::new();
         for pod in pods.iter().filter(|pod| !pod.fact.is_terminating) {
             if pod.fact.has_address {
-                found.extend(moving::finding(ledger, facts, beside.as_ref(), pod));
+                found.extend(moving::finding(
+                    ledger,
+                    facts,
+                    beside.as_ref(),
+                    pod,
+                    blocked,
+                ));
             } else if let Some(finding) = setup_failed(ledger, facts, beside.as_ref(), pod) {
                 failing.insert(&pod.fact.node, finding);
             }

@@ -101,9 +101,21 @@ fn only_misplaced_pods_are_findings() {
         ),
     ] {
         let (ledger, facts, _session) = cluster(serve, pod.clone());
-        let found = crate::pod_network::findings(&ledger, &facts);
+        let found = crate::pod_network::findings(&ledger, &facts, &BTreeSet::new());
         let reasons = Vec::from_iter(found.into_iter().map(|one| one.reason));
         assert_eq!(reasons, Vec::from_iter(expected), "{serve} {pod:?}");
+    }
+}
+
+/// Promise: nobody is told to re-create a pod on a node whose new pods do not reach Berth. Elsewhere they are (the control).
+#[test]
+fn a_blocked_node_is_mended_first() {
+    let (ledger, facts, _session) = cluster("chosen", pod("db", OLD));
+    for (blocked, advice) in [("n1", "; first mend node n1"), ("n2", "; re-create it")] {
+        let found = crate::pod_network::findings(&ledger, &facts, &[blocked.into()].into());
+        assert_eq!(found[0].reason, Reason::PodNotMoved);
+        assert!(found[0].message.contains(advice), "{found:?}");
+        assert_eq!(found[0].message.contains("re-create"), blocked != "n1");
     }
 }
 

@@ -137,7 +137,7 @@ reasons! {
             "choose the pod and re-create it, or remove the request";
         PodNotMoved(Pod: Warning) alert "",
             "the pod is chosen for Berth's network, but still runs on the other one",
-            "re-create the pod";
+            "mend its node if that has a finding; otherwise re-create the pod";
     }
     "Pods that wait for an address" {
         NoNodeCanServe(Pod: Warning) alert "",
@@ -275,6 +275,9 @@ reasons! {
         InstallBlocked(Node: Error) alert "BerthNetworkBroken",
             "another plugin still serves the node, because Berth's pods would not work there",
             "set the values that the message names";
+        NetworkNotInUse(Node: Error) alert "BerthNetworkBroken",
+            "the node's new pods do not reach Berth",
+            "remove the cause that the message names";
         PeerUnreachable(Node: Error) alert "BerthNetworkBroken",
             "the UDP port is blocked, or nodes without a tunnel are not on one link",
             "open the overlay's port between the nodes, or use the tunnel";
@@ -489,6 +492,12 @@ reasons! {
             "renew it, or see berth-operator's log";
     }
     "The operator" {
+        InstallUndecided(Operator: Error) alert "BerthCheckFails",
+            "a first install without `subnets` could not decide by itself, and has changed no node",
+            "set the Helm values that the message names";
+        WebhookBlocksStart(Operator: Error) alert "BerthCheckFails",
+            "an admission webhook fails closed for what Berth writes, and needs Berth's network itself",
+            "add [the exemption](../troubleshooting.md#admission-webhooks) that the message has";
         OperatorTaskFailing(Operator: Warning) alert "",
             "a task of the leading operator has failed for a minute",
             "remove the cause that the message names, or see berth-operator's log";

@@ -59,7 +59,7 @@ pub(super) async fn pod(
     let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
     let elsewhere = reported
         .as_ref()
-        .and_then(|pod| moving::explain(&ledger, backend.reads.facts(), &pod.named));
+        .and_then(|pod| moving::explain(&ledger, backend, &pod.named));
     let is_waiting = explained.allocations.is_empty() && elsewhere.is_none();
     if let Some(sentences) = elsewhere {
         // Without an allocation, the first sentence says that the pod has no address.
