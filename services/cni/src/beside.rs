@@ -6,12 +6,14 @@
 mod cache;
 mod chain;
 mod conf_dir;
+mod lookup;
 mod plugin;
 
 use std::time::Duration;
 
 use berth_client::beside::{Beside, Serve};
 use berth_client::output::note;
+use berth_proto::v1::{PodAnnotations, PodIdentity};
 use serde_json::{Value, json};
 
 use crate::arguments::Arguments;
@@ -28,23 +30,36 @@ const DEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Result<Option<Value>, Error>;
 
-/// Gives a call to the other network, to Berth (`own`), or to both.
-pub fn route(environment: &Environment, input: &Value, own: impl FnOnce() -> Outcome) -> Outcome {
+/// Gives a call to the other network, to Berth (`own`), or to both. `own` gets the annotations that had to be looked up.
+pub fn route(
+    environment: &Environment,
+    input: &Value,
+    own: impl FnOnce(Option<PodAnnotations>) -> Outcome,
+) -> Outcome {
     if !Config::is_main_plugin(input) || (plugin::is_nested() && environment.verb != Verb::Add) {
-        return own();
+        return own(None);
     }
     let setting = Some(&input["beside"]).filter(|setting| !setting.is_null());
     let setting = setting.map(Beside::parse).transpose();
     if matches!(environment.verb, Verb::Del | Verb::Check) {
         // A mistake in the setting must not keep a pod from ending.
-        return follow_record(environment, input, setting.ok().flatten().as_ref(), own);
+        return follow_record(environment, input, setting.ok().flatten().as_ref(), || {
+            own(None)
+        });
     }
     let Some(beside) = setting.map_err(Error::config)? else {
-        return own();
+        return own(None);
     };
     let version = SpecVersion::read(input)?;
     match environment.verb {
-        Verb::Add if !is_chosen(environment, input, &beside)? => {
+        Verb::Add => {
+            let pod = Arguments::parse(&environment.arguments)?.pod;
+            let looked_up = look_up(environment, input, &beside, &pod);
+            let annotations = looked_up.clone().or_else(|| config::annotations(input));
+            let annotations = annotations.unwrap_or_default().own.into_iter().collect();
+            if beside.chooses(&pod.namespace, &annotations) {
+                return own(looked_up);
+            }
             let result = add(environment, input, &beside)?;
             Ok(Some(result::convert(result, version)))
         }
@@ -59,25 +74,37 @@ pub fn route(environment: &Environment, input: &Value, own: impl FnOnce() -> Out
         Verb::Gc => {
             version.must_have("GC", SpecVersion::V1_1_0)?;
             // Neither network's failure keeps the other from collecting.
-            collect(input, &beside).and(own())
+            collect(input, &beside).and(own(None))
         }
-        _ => own(),
+        _ => own(None),
     }
 }
 
-fn is_chosen(environment: &Environment, input: &Value, beside: &Beside) -> Result<bool, Error> {
-    let namespace = Arguments::parse(&environment.arguments)?.pod.namespace;
+/// The pod's annotations, if the choice needs them and the runtime passes none. A failure must not stop the other network's
+/// pods, so it leaves the pod unchosen, and the servers report it if it did ask.
+fn look_up(
+    environment: &Environment,
+    input: &Value,
+    beside: &Beside,
+    pod: &PodIdentity,
+) -> Option<PodAnnotations> {
     // The key's presence counts, since Go writes a pod without annotations as null.
-    if input["runtimeConfig"].get(POD_ANNOTATIONS).is_none()
-        && beside.goes_by_annotations(&namespace)
-    {
-        return Err(Error::config(format!(
-            "cannot tell whether this pod asks for Berth, because the container runtime or Multus passes no annotations (capability \
-             {POD_ANNOTATIONS}); empty the Helm value network.beside.optInNamespaces, and choose pods with network.beside.namespaces"
-        )));
+    let are_passed = input["runtimeConfig"].get(POD_ANNOTATIONS).is_some();
+    if are_passed || !beside.goes_by_annotations(&pod.namespace) {
+        return None;
     }
-    let annotations = config::annotations(input).unwrap_or_default();
-    Ok(beside.chooses(&namespace, &annotations.own.into_iter().collect()))
+    // A repeated ADD stays with the network that the DEL will reach.
+    if Record::find(environment).is_some() {
+        return None;
+    }
+    let found = lookup::annotations(input, pod.clone());
+    if let Err(reason) = &found {
+        note(&format!(
+            "berth-cni: the pod gets the other network, because its annotations are unknown ({reason}); if it asks for Berth, \
+             check the container node of this node's berth-agent, and re-create the pod"
+        ));
+    }
+    found.ok()
 }
 
 fn add(environment: &Environment, input: &Value, beside: &Beside) -> Result<Value, Error> {

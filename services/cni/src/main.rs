@@ -71,11 +71,12 @@ fn main() -> ExitCode {
         Verb::Version => Ok(Some(version::run(&cni_version))),
         _ if decoded.as_ref().is_ok_and(loopback::is_asked) => loopback::run(&environment, input),
         // What cannot be read says nothing, and its sandbox is gone all the same.
-        Verb::Del => beside::route(&environment, input, || {
+        Verb::Del => beside::route(&environment, input, |_| {
             release(environment.clone(), &decoded, started)
         }),
-        _ => beside::route(&environment, input, || {
-            let config = Config::read(decoded.as_ref().map_err(Error::clone)?)?;
+        _ => beside::route(&environment, input, |looked_up| {
+            let mut config = Config::read(decoded.as_ref().map_err(Error::clone)?)?;
+            config.annotations = config.annotations.or(looked_up);
             answer(environment.clone(), config, started)
         }),
     });

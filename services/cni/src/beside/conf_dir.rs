@@ -4,13 +4,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use berth_client::beside::{Beside, CONF_DIR};
+use berth_client::output::note;
 use serde_json::Value;
 
 use super::chain::Chain;
+use super::plugin;
 use crate::config::PLUGIN_TYPE;
 use crate::error::{Code, Error};
 
 const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
+/// These plugins filter or route a pod's packets, so no pod may start without them.
+const INDISPENSABLE: [&str; 5] = ["cilium-cni", "firewall", "sbr", "tuning", "vrf"];
 
 /// The network that the runtime would take without Berth.
 pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
@@ -32,6 +36,7 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
             chain
                 .plugins
                 .retain(|plugin| chained.iter().all(|other| other["type"] != plugin["type"]));
+            drop_uninstalled(&mut chain, &file);
             return Ok(chain);
         }
     }
@@ -41,6 +46,24 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
         folder.display()
     );
     Err(Error::new(Code::TryAgainLater, message))
+}
+
+/// A mesh's uninstall removes its program, but cleans only the first conflist, which is Berth's by then.
+/// The main plugin stays, and so does one with capabilities, because pods ask for those.
+fn drop_uninstalled(chain: &mut Chain, file: &Path) {
+    let main = chain.main_type().to_owned();
+    chain.plugins.retain(|config| {
+        let name = plugin::type_of(config);
+        let is_needed = name == main || config["capabilities"].is_object() || INDISPENSABLE.contains(&name);
+        let stays = is_needed || plugin::find(config).is_ok();
+        if !stays {
+            note(&format!(
+                "berth-cni: skipping the plugin {name}, because its program is gone; remove its entry from {}",
+                file.display()
+            ));
+        }
+        stays
+    });
 }
 
 /// The file that still configures another network of this name.

@@ -1,12 +1,17 @@
 //! The program beside another network, on a node without an agent.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::os::unix::fs::symlink;
+use std::os::unix::net::UnixListener;
 use std::path::PathBuf;
 use std::process::Command;
+use std::thread;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use berth_proto::v1::{PodFact, PodLookup, PolicyPod};
+use prost::Message;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -20,6 +25,8 @@ const RECORD: &str = "results/old-pod-eth0";
 struct Node {
     folder: TempDir,
     input: Value,
+    /// Whether the program waits for a lookup even on a stalling machine.
+    is_patient: bool,
 }
 
 impl Node {
@@ -32,7 +39,11 @@ impl Node {
             "runtimeConfig": {ANNOTATIONS: null, "ipRanges": [[{"subnet": "10.244.1.0/24"}]],
                 "portMappings": [{"hostPort": 80, "containerPort": 8080, "protocol": "tcp"}]},
         });
-        let node = Self { folder, input };
+        let node = Self {
+            folder,
+            input,
+            is_patient: false,
+        };
         fs::create_dir(node.path("results")).expect("a folder");
         for name in ["main", "ports", "mesh", "multus"] {
             symlink(format!("{TESTS}/plugin.sh"), node.path(name)).expect("a link");
@@ -89,9 +100,13 @@ impl Node {
         self.write("input", &self.input);
         let mut command = Command::new(program);
         command
+            .envs(self.is_patient.then_some(("BERTH_TEST_PATIENT", "1")))
             .envs([("CNI_CONTAINERID", "pod"), ("CNI_IFNAME", "eth0")])
             .env("CNI_NETNS", self.path("netns"))
-            .env("CNI_ARGS", "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop")
+            .env(
+                "CNI_ARGS",
+                "IgnoreUnknown=1;K8S_POD_NAMESPACE=shop;K8S_POD_NAME=web",
+            )
             .env("CNI_PATH", self.folder.path())
             .env("BERTH_CNI_CACHE_DIR", self.folder.path())
             .current_dir(self.folder.path())
@@ -150,7 +165,7 @@ fn an_unchosen_pod_lives_without_the_agent() {
     node.call("DEL", "").expect("repeated");
 }
 
-/// Promise: a pod that is chosen, or may be, never gets the other network; one without a network is told what to do.
+/// Promise: a pod that is chosen never gets the other network; one without a network is told what to do.
 #[test]
 fn no_pod_falls_back() {
     let mut node = Node::new("0.3.1");
@@ -162,8 +177,77 @@ fn no_pod_falls_back() {
     node.call("ADD", "main").expect("not chosen");
     node.input["runtimeConfig"][ANNOTATIONS] = json!({"berth.io/static-address": "keep"});
     node.refuses_add("check that Berth is running");
+}
+
+/// Promise: without the runtime's annotations, the node's answer chooses the network.
+#[test]
+fn the_node_tells_what_multus_does_not() {
+    let mut node = Node::new("1.0.0");
     node.input["runtimeConfig"] = json!({});
-    node.refuses_add("passes no annotations");
+    node.is_patient = true;
+    let listener = UnixListener::bind(node.path("annotations.sock")).expect("bound");
+    thread::spawn(move || {
+        for key in ["berth.io/socket-services", "berth.io/address"] {
+            let (mut stream, _) = listener.accept().expect("a caller");
+            let mut question = Vec::new();
+            stream.read_to_end(&mut question).expect("a question");
+            let pod = PolicyPod::decode(&question[..]).expect("a pod");
+            assert_eq!([pod.namespace, pod.name], ["shop", "web"]);
+            let answer = PodLookup {
+                pod: Some(PodFact {
+                    annotations: [(key.into(), "10.88.0.77".into())].into(),
+                    ..PodFact::default()
+                }),
+                ..PodLookup::default()
+            };
+            let bytes = answer.encode_length_delimited_to_vec();
+            stream.write_all(&bytes).expect("sent");
+        }
+    });
+    node.call("ADD", "main ports").expect("it asks for nothing");
+    node.call("ADD", "main ports")
+        .expect("a repeat asks nobody");
+    node.call("DEL", "ports main").expect("ended");
+    node.refuses_add("check that Berth is running");
+}
+
+/// Promise: a pod starts and ends on the other network while the node's lookup is absent, hangs, or has died.
+#[test]
+fn a_failed_lookup_stops_no_pod() {
+    let mut node = Node::new("1.0.0");
+    node.input["runtimeConfig"] = json!({});
+    let lives = || {
+        node.call("ADD", "main ports").expect("started");
+        node.call("CHECK", "main ports").expect("whole");
+        node.call("DEL", "ports main").expect("ended");
+    };
+    lives();
+    let silent = UnixListener::bind(node.path("annotations.sock")).expect("bound");
+    lives();
+    drop(silent);
+    lives();
+}
+
+/// Promise: the entry that an uninstalled mesh has left stops no pod. A missing program that pods need does (the control).
+#[test]
+fn an_uninstalled_mesh_is_skipped() {
+    let node = Node::new("1.1.0");
+    node.set("10-berth.conflist", "plugins", json!([node.input]));
+    node.call("ADD", "main ports mesh").expect("installed");
+    node.remove("mesh");
+    node.call("DEL", "ports main").expect("ended");
+    node.call("ADD", "main ports").expect("started");
+    node.call("STATUS", "main ports").expect("ready");
+    node.remove("ports");
+    node.call("ADD", "main").expect_err("no host ports");
+    node.set(
+        OLD,
+        "plugins",
+        json!([{"type": "main"}, {"type": "firewall"}]),
+    );
+    node.call("ADD", "main").expect_err("no firewall");
+    node.remove("main");
+    node.refuses_add("its program is not in CNI_PATH");
 }
 
 /// Promise: CHECK and DEL reach the plugins of the ADD whatever the setting has become, also if both networks have one name.

@@ -1,4 +1,5 @@
 //! Tells the agent a pod's labels and its namespace's NetworkPolicies, so that a new pod does not depend on the operator.
+//! Tells berth-cni a pod's annotations, which Multus does not pass.
 //!
 //! Each answer is a consistent read. A watch could be late, and would need the right to list all pods.
 
@@ -26,10 +27,17 @@ use crate::objects::{NetworkPolicy, Object, Pod};
 use crate::pauses::Pauses;
 use crate::{chain, cluster};
 
-/// See `PodLookup` in network_policy.proto.
-const SOCKET: &str = "pods.sock";
 const OWNER_ONLY: u32 = 0o600;
 const REQUEST_BYTES_MAX: u64 = 4_096;
+
+/// Each caller has its own socket. Both speak as `PodLookup` in network_policy.proto says.
+#[derive(Clone, Copy)]
+enum Caller {
+    /// The agent gets the policies, and the pod if there are any.
+    Agent,
+    /// berth-cni gets only the pod, so it needs no right to list policies.
+    Plugin,
+}
 
 #[derive(Deserialize)]
 struct PolicyList {
@@ -46,7 +54,7 @@ pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
             .map_err(|error| chain(&*error));
         warn!(
             failure,
-            "cannot look pods up for berth-agent; check that the folder of --socket is writable. Trying again"
+            "cannot look pods up for berth-agent and berth-cni; check that the folder of --socket is writable. Trying again"
         );
         sleep(pauses.after(began.elapsed())).await;
     }
@@ -54,19 +62,37 @@ pub async fn serve(node: &Node, kubeconfig: Option<&Path>) -> Infallible {
 
 async fn listen(node: &Node, kubeconfig: Option<&Path>) -> Result<Infallible, Box<dyn Error>> {
     let kubernetes = cluster::client(kubeconfig).await?;
-    let path = node.socket.with_file_name(SOCKET);
-    // An earlier run's. If it stays, the bind fails and says why.
-    drop(fs::remove_file(&path));
-    let listener = UnixListener::bind(&path)?;
-    fs::set_permissions(&path, Permissions::from_mode(OWNER_ONLY))?;
+    let for_agent = bind(&node.socket.with_file_name("pods.sock"))?;
+    let for_plugin = bind(&node.socket.with_file_name("annotations.sock"))?;
     loop {
-        let (stream, _) = listener.accept().await?;
-        tokio::spawn(answer(stream, kubernetes.clone(), node.name.clone()));
+        let (stream, caller) = tokio::select! {
+            accepted = for_agent.accept() => (accepted?.0, Caller::Agent),
+            accepted = for_plugin.accept() => (accepted?.0, Caller::Plugin),
+        };
+        tokio::spawn(answer(
+            stream,
+            caller,
+            kubernetes.clone(),
+            node.name.clone(),
+        ));
     }
 }
 
-/// The agent logs what fails.
-async fn answer(mut stream: UnixStream, kubernetes: Client, node: String) -> std::io::Result<()> {
+fn bind(path: &Path) -> std::io::Result<UnixListener> {
+    // An earlier run's. If it stays, the bind fails and says why.
+    drop(fs::remove_file(path));
+    let listener = UnixListener::bind(path)?;
+    fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY))?;
+    Ok(listener)
+}
+
+/// The caller logs what fails.
+async fn answer(
+    mut stream: UnixStream,
+    caller: Caller,
+    kubernetes: Client,
+    node: String,
+) -> std::io::Result<()> {
     let mut request = Vec::new();
     (&mut stream)
         .take(REQUEST_BYTES_MAX)
@@ -74,9 +100,12 @@ async fn answer(mut stream: UnixStream, kubernetes: Client, node: String) -> std
         .await?;
     let pod = PolicyPod::decode(&request[..]).ok();
     let found = match pod.filter(|pod| is_name(&pod.namespace) && is_name(&pod.name)) {
-        Some(pod) => look_up(&kubernetes, &pod, &node)
-            .await
-            .map_err(|failure| chain(&failure)),
+        Some(pod) => match caller {
+            Caller::Agent => look_up(&kubernetes, &pod, &node)
+                .await
+                .map_err(|failure| chain(&failure)),
+            Caller::Plugin => look_up_annotations(&kubernetes, &pod, &node).await,
+        },
         None => Err("the pod's namespace or name is not valid in Kubernetes".to_owned()),
     };
     let answer = found.unwrap_or_else(|error| PodLookup {
@@ -107,6 +136,30 @@ async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<Pod
             .filter(|fact| fact.node == node);
     }
     Ok(found)
+}
+
+/// A namesake's annotations must not choose this sandbox's network. Failures are logged here, since runtimes drop a plugin's log.
+async fn look_up_annotations(
+    kubernetes: &Client,
+    pod: &PolicyPod,
+    node: &str,
+) -> Result<PodLookup, String> {
+    let reason = match get_pod(kubernetes, pod).await {
+        Ok(Some(fact)) if fact.node == node && (pod.uid.is_empty() || fact.uid == pod.uid) => {
+            return Ok(PodLookup {
+                pod: Some(fact),
+                ..PodLookup::default()
+            });
+        }
+        Ok(_) => "Kubernetes has no such pod on this node".to_owned(),
+        Err(failure) => chain(&failure),
+    };
+    warn!(
+        pod = format!("{}/{}", pod.namespace, pod.name),
+        reason,
+        "cannot read a pod's annotations, so it gets the other network; if it asks for Berth, remove the cause and re-create it"
+    );
+    Err(reason)
 }
 
 async fn list_policies(

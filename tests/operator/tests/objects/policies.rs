@@ -200,11 +200,14 @@ async fn an_upgrade_waits_for_a_choice() {
 }
 
 /// Promise: with the chart's rights and no operator, a node learns its own pods and their namespace's policies. It tells its agent
-/// nothing of other pods, and a failure never reads as "no policies".
+/// and berth-cni nothing of other pods, and a failure never reads as "no policies".
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_looks_up_its_own_pods() {
     let api = Api::start().await;
-    let own = POD.replace("{name: db-0}", "{name: db-1, labels: {app: db}}");
+    let own = POD.replace(
+        "{name: db-0}",
+        "{name: db-1, labels: {app: db}, annotations: {berth.io/claim: vip}}",
+    );
     api.apply(&format!("{POLICY}---{POD}---{own}  nodeName: worker-1"))
         .expect("accepted");
     let folder = tempfile::tempdir().expect("a folder");
@@ -224,13 +227,13 @@ async fn a_node_looks_up_its_own_pods() {
         Sink::start().await,
     );
     let _node = Operator::start_with("node", &kubeconfig, sink.endpoint(), &flags);
-    let look_up = async |namespace: &str, name: &str| {
-        let connect = async || UnixStream::connect(folder.path().join("pods.sock")).ok();
+    let ask = async |socket: &str, namespace: &str, name: &str, uid: &str| {
+        let connect = async || UnixStream::connect(folder.path().join(socket)).ok();
         let mut stream = eventually("it listens", connect).await;
         let pod = PolicyPod {
             namespace: namespace.into(),
             name: name.into(),
-            uid: String::new(),
+            uid: uid.into(),
         };
         stream.write_all(&pod.encode_to_vec()).expect("sent");
         stream.shutdown(Shutdown::Write).expect("connected");
@@ -238,6 +241,7 @@ async fn a_node_looks_up_its_own_pods() {
         stream.read_to_end(&mut answer).expect("an answer");
         PodLookup::decode_length_delimited(&answer[..]).expect("a lookup")
     };
+    let look_up = async |namespace: &str, name: &str| ask("pods.sock", namespace, name, "").await;
     // The node reports an error when the API server is slow.
     let answer = async |namespace: &str, name: &str| {
         eventually("the API server answers", async || {
@@ -259,6 +263,13 @@ async fn a_node_looks_up_its_own_pods() {
     }
     assert_eq!(answer("default", "any").await, PodLookup::default());
     assert!(look_up("shop", "no name").await.error.contains("not valid"));
+    let for_plugin =
+        async |name: &str, uid: &str| ask("annotations.sock", "shop", name, uid).await.pod;
+    let own = eventually("it answers", async || for_plugin("db-1", "").await).await;
+    assert_eq!(own.annotations["berth.io/claim"], "vip");
+    eventually("the uid fits", async || for_plugin("db-1", &own.uid).await).await;
+    assert_eq!(for_plugin("db-1", "a namesake's").await, None);
+    assert_eq!(for_plugin("db-0", "").await, None);
     api.kubectl("delete clusterrolebinding/berth-agent");
     eventually("it is refused", async || {
         look_up("shop", "db-1")

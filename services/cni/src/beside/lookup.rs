@@ -1,0 +1,56 @@
+//! Asks `berth-operator node` for a pod's annotations, which Multus and some runtimes do not pass.
+
+use std::io::{self, Read, Write};
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use berth_client::fail_open_limit;
+use berth_proto::v1::{PodAnnotations, PodIdentity, PodLookup, PolicyPod};
+use prost::Message;
+use serde_json::Value;
+
+use crate::config::{Config, Server};
+
+/// The socket is beside the agent's, and speaks as `PodLookup` in network_policy.proto says.
+const SOCKET: &str = "annotations.sock";
+/// The limit is short, because the other network's pods wait for the answer too.
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// The annotations that Berth reads, or why they are unknown.
+pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, String> {
+    let config = Config::read(input).map_err(|error| error.message)?;
+    let Server::Socket(agent) = config.ipam.server else {
+        return Err("the CNI configuration names no agent".into());
+    };
+    let socket = Path::new(&agent).with_file_name(SOCKET);
+    let question = PolicyPod {
+        namespace: pod.namespace,
+        name: pod.name,
+        uid: pod.uid,
+    };
+    // The call has its own thread, because a socket's timeouts do not cover the connect.
+    let (sender, receiver) = mpsc::channel();
+    thread::Builder::new()
+        .spawn(move || drop(sender.send(exchange(&socket, &question))))
+        .map_err(|error| error.to_string())?;
+    let answer = receiver
+        .recv_timeout(fail_open_limit(ANSWER_WITHIN))
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map_err(|error| format!("{SOCKET}: {error}"))?;
+    let fact = answer.pod.ok_or(answer.error)?;
+    let own = fact.annotations.into_iter().collect();
+    Ok(PodAnnotations { own })
+}
+
+fn exchange(socket: &Path, pod: &PolicyPod) -> io::Result<PodLookup> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.write_all(&pod.encode_to_vec())?;
+    stream.shutdown(Shutdown::Write)?;
+    let mut answer = Vec::new();
+    stream.read_to_end(&mut answer)?;
+    PodLookup::decode_length_delimited(&answer[..]).map_err(io::Error::other)
+}
