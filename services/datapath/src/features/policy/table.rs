@@ -21,6 +21,9 @@ use crate::kernel::nftables::{
 use crate::kernel::{FAST_MARK, octets};
 use crate::pods::netfilter::{INVALID, LOCAL, REPLY, UNTRACKED};
 
+/// The chain runs before iptables' filter, or another policy controller would reject a denied call before Berth has recorded it.
+/// It also stays clear of the firewall's recorders, which are one step to each side of a chain.
+const FORWARD_PRIORITY: i32 = -3;
 /// Behind IPVS, which takes packets for Services from the input hook.
 const INPUT_PRIORITY: i32 = 110;
 /// Before IPVS gives the answers of a backend on the node the Service's address.
@@ -308,7 +311,13 @@ impl Builder<'_> {
             ];
         }
         let replies = [INGRESS_REPLIES, EGRESS_REPLIES];
-        let forward = hook("forward", Hook::Forward, 0, &[EGRESS, INGRESS], &replies);
+        let forward = hook(
+            "forward",
+            Hook::Forward,
+            FORWARD_PRIORITY,
+            &[EGRESS, INGRESS],
+            &replies,
+        );
         let input = hook("input", Hook::Input, INPUT_PRIORITY, &[EGRESS], &[]);
         let mut output = hook(
             "output",
