@@ -44,3 +44,4 @@ mod runner;
 mod scheduling;
 mod servers;
 mod subnets;
+mod webhooks;

@@ -20,5 +20,6 @@ mod tenants;
 mod terway;
 mod values;
 mod vms;
+mod webhooks;
 mod workloads;
 mod world;

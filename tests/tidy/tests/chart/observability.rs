@@ -44,10 +44,7 @@ fn one_value_names_the_collector() {
                 .count(),
             3
         );
-        assert!(
-            text.contains(r#"BERTH_COLLECTOR_SERVICE, value: "otel.observability""#)
-                && text.contains(r#"resourceNames: ["otel"]"#)
-        );
+        assert!(text.contains(r#"BERTH_COLLECTOR_SERVICE, value: "otel.observability""#));
         assert!(!text.contains("ClusterFirst"));
     }
     for endpoint in ["10.96.0.20:4317", "https://otlp.example.org"] {

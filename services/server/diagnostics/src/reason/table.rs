@@ -498,6 +498,9 @@ reasons! {
         WebhookBlocksStart(Operator: Error) alert "BerthCheckFails",
             "an admission webhook fails closed for what Berth writes, and needs Berth's network itself",
             "add [the exemption](../troubleshooting.md#admission-webhooks) that the message has";
+        WebhookMayBlockStart(Operator: Warning) alert "",
+            "the same, unless one of the webhook's `matchConditions` spares Berth, which Berth cannot tell",
+            "add the exemption, or acknowledge the finding";
         OperatorTaskFailing(Operator: Warning) alert "",
             "a task of the leading operator has failed for a minute",
             "remove the cause that the message names, or see berth-operator's log";

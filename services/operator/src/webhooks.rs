@@ -1,0 +1,162 @@
+//! Finds the admission webhooks that would keep Berth from starting again.
+//!
+//! Such a webhook refuses Berth's writes while it is unreachable, and is unreachable while Berth is down.
+
+mod conditions;
+#[cfg(test)]
+mod tests;
+mod verdict;
+mod writes;
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_client::beside::Beside;
+use k8s_openapi::api::admissionregistration::v1::{ServiceReference, ValidatingWebhook};
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use kube::Api;
+use kube::api::{ListParams, ObjectMeta};
+use kube::core::{Request, Selector};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::failure::{Failure, within};
+use crate::network::RECORD;
+use crate::runner::Runner;
+use writes::{Installation, Labels};
+
+const LOOK_EVERY: Duration = Duration::from_secs(15);
+
+/// The messages, by reason and subject.
+type Findings = BTreeMap<(&'static str, String), String>;
+
+#[derive(Deserialize)]
+struct List<T> {
+    /// Go writes an empty list as null.
+    items: Option<Vec<T>>,
+}
+
+/// A configuration of either kind, since a mutating webhook has all the fields of a validating one.
+#[derive(Deserialize)]
+struct Configuration {
+    metadata: ObjectMeta,
+    webhooks: Option<Vec<ValidatingWebhook>>,
+}
+
+/// Keeps the findings current.
+pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner) -> Infallible {
+    let mut open = Findings::new();
+    let task = runner
+        .task("check the admission webhooks")
+        .every(LOOK_EVERY);
+    task.run(async || {
+        let found = look(kubernetes, namespace).await?;
+        for key in open.keys().chain(found.keys()) {
+            let (reason, subject) = key;
+            runner.set_finding(reason, subject, found.get(key).cloned());
+        }
+        open = found;
+        Ok::<_, Failure>(())
+    })
+    .await
+}
+
+async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Failure> {
+    let mut found = Findings::new();
+    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
+    let record = within(maps.get_opt(RECORD)).await?;
+    // Without a conflist, Berth is no pod's network.
+    let Some(conflist) = record.and_then(|record| record.data?.remove("conflist")) else {
+        return Ok(found);
+    };
+    let conflist: Value = serde_json::from_str(&conflist).unwrap_or_default();
+    let beside = Beside::parse(&conflist["plugins"][0]["beside"]).ok();
+    let installation = read_installation(kubernetes, namespace).await?;
+    for kind in ["mutating", "validating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        for configuration in list::<Configuration>(kubernetes, path, ListParams::default()).await? {
+            let name = configuration.metadata.name.unwrap_or_default();
+            for webhook in configuration.webhooks.unwrap_or_default() {
+                if let Some(service) = &webhook.client_config.service
+                    && let Some(blocked) = verdict::blocked(&webhook, &installation)
+                    && is_down_with_berth(kubernetes, service, beside.as_ref()).await?
+                {
+                    let subject = format!("{kind}/{name}/{}", webhook.name);
+                    let object = format!("{kind}webhookconfiguration {name}");
+                    let message = blocked.message(&object, &webhook, namespace);
+                    found.insert((blocked.reason(), subject), message);
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The pods' labels come from their templates, because the values can add some, and a refused pod does not exist.
+async fn read_installation(
+    kubernetes: &kube::Client,
+    namespace: &str,
+) -> Result<Installation, Failure> {
+    let labels = |object: &Value| Labels::deserialize(&object["metadata"]["labels"]).ok();
+    let mut installation = Installation::new(namespace);
+    let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
+    let own: Vec<Value> = list(kubernetes, "/api/v1/namespaces".into(), named).await?;
+    let own = own
+        .iter()
+        .find(|object| object["metadata"]["name"] == namespace);
+    installation
+        .namespace_labels
+        .extend(own.and_then(labels).unwrap_or_default());
+    for workload in &mut installation.workloads {
+        let path = format!("/apis/apps/v1/namespaces/{namespace}/{}", workload.resource);
+        let selected =
+            ListParams::default().labels_from(&Selector::from_iter(workload.labels.clone()));
+        for object in list::<Value>(kubernetes, path, selected).await? {
+            workload
+                .labels
+                .extend(labels(&object["spec"]["template"]).unwrap_or_default());
+        }
+    }
+    Ok(installation)
+}
+
+/// Whether nothing answers at the Service while Berth's network is down.
+async fn is_down_with_berth(
+    kubernetes: &kube::Client,
+    service: &ServiceReference,
+    beside: Option<&Beside>,
+) -> Result<bool, Failure> {
+    let namespace = &service.namespace;
+    let services = Api::<Service>::namespaced(kubernetes.clone(), namespace);
+    let Some(service) = within(services.get_opt(&service.name)).await? else {
+        return Ok(true);
+    };
+    // A Service without a selector leads to hosts that somebody has named, and not to pods.
+    let Some(selector) = service.spec.and_then(|spec| spec.selector) else {
+        return Ok(false);
+    };
+    let living = ListParams::default()
+        .labels_from(&Selector::from_iter(selector))
+        .fields("status.phase!=Succeeded,status.phase!=Failed");
+    let pods: Vec<Value> = list(
+        kubernetes,
+        format!("/api/v1/namespaces/{namespace}/pods"),
+        living,
+    )
+    .await?;
+    Ok(verdict::need_berth(&pods, namespace, beside))
+}
+
+async fn list<T: DeserializeOwned>(
+    kubernetes: &kube::Client,
+    path: String,
+    params: ListParams,
+) -> Result<Vec<T>, Failure> {
+    let request = Request::new(path)
+        .list(&params)
+        .map_err(kube::Error::BuildRequest)?;
+    let list: List<T> = within(kubernetes.request(request)).await?;
+    Ok(list.items.unwrap_or_default())
+}

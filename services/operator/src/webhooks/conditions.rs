@@ -1,0 +1,110 @@
+//! Evaluates the part of CEL in which exemptions are written: tests of the request's user, namespace and resource. Pure.
+//!
+//! Each result is none if it depends on anything else.
+
+use super::writes::Write;
+
+/// The limit bounds the recursion.
+const EXPRESSION_BYTES_MAX: usize = 2_000;
+
+/// Whether a webhook's `matchCondition` is true of this write.
+pub fn holds(expression: &str, write: &Write) -> Option<bool> {
+    let expression = expression.trim();
+    // Escapes, comments and long strings would mislead `split`.
+    let is_plain = ["\\", "//", "'''", "\"\"\""]
+        .iter()
+        .all(|mark| !expression.contains(mark));
+    if !is_plain || expression.len() > EXPRESSION_BYTES_MAX || split(expression, "?").len() > 1 {
+        return None;
+    }
+    let alternatives = split(expression, "||");
+    if alternatives.len() > 1 {
+        return Some(!all(alternatives
+            .iter()
+            .map(|part| Some(!holds(part, write)?)))?);
+    }
+    let demands = split(expression, "&&");
+    if demands.len() > 1 {
+        return all(demands.iter().map(|part| holds(part, write)));
+    }
+    for (operator, is_equal) in [("==", true), ("!=", false)] {
+        if let [left, right] = split(expression, operator)[..] {
+            return Some((text(left, write)? == text(right, write)?) == is_equal);
+        }
+    }
+    if let [item, list] = split(expression, " in ")[..] {
+        let item = text(item, write)?;
+        if list == "request.userInfo.groups" {
+            return Some(write.groups().iter().any(|group| group == item));
+        }
+        let entries = split(list.strip_prefix('[')?.strip_suffix(']')?, ",");
+        return Some(!all(entries
+            .iter()
+            .map(|entry| Some(text(entry, write)? != item)))?);
+    }
+    if let Some(negated) = expression.strip_prefix('!') {
+        return Some(!holds(negated, write)?);
+    }
+    if let [whole, prefix] = split(expression, ".startsWith")[..] {
+        return Some(text(whole, write)?.starts_with(text(in_parentheses(prefix)?, write)?));
+    }
+    match expression {
+        "true" => Some(true),
+        "false" => Some(false),
+        "has(request.namespace)" => Some(!write.namespace.is_empty()),
+        _ => holds(in_parentheses(expression)?, write),
+    }
+}
+
+/// One false part decides, even beside unknown ones.
+pub fn all(parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let parts = Vec::from_iter(parts);
+    if parts.contains(&Some(false)) {
+        Some(false)
+    } else {
+        (!parts.contains(&None)).then_some(true)
+    }
+}
+
+fn in_parentheses(expression: &str) -> Option<&str> {
+    expression.strip_prefix('(')?.strip_suffix(')')
+}
+
+/// The value of a field or of a plain string.
+fn text<'a>(term: &'a str, write: &'a Write) -> Option<&'a str> {
+    match term {
+        "request.userInfo.username" => Some(&write.user),
+        "request.namespace" | "object.metadata.namespace" => Some(&write.namespace),
+        "request.operation" => Some(write.operation),
+        "request.resource.group" => Some(write.group),
+        "request.resource.resource" => Some(write.resource),
+        _ => {
+            let inner = term.strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?;
+            (!inner.contains(['"', '\''])).then_some(inner)
+        }
+    }
+}
+
+/// Splits at each operator that is outside of strings and brackets.
+fn split<'a>(expression: &'a str, operator: &str) -> Vec<&'a str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut depth = 0;
+    let mut quote = None;
+    for (at, character) in expression.char_indices() {
+        match character {
+            _ if quote == Some(character) => quote = None,
+            _ if quote.is_some() => {}
+            '"' | '\'' => quote = Some(character),
+            '(' | '[' | '{' => depth += 1,
+            ')' | ']' | '}' => depth -= 1,
+            _ if depth == 0 && at >= start && expression[at..].starts_with(operator) => {
+                parts.push(expression[start..at].trim());
+                start = at + operator.len();
+            }
+            _ => {}
+        }
+    }
+    parts.push(expression[start..].trim());
+    parts
+}

@@ -1,0 +1,153 @@
+//! Which of Berth's writes wait for a webhook, and how to exempt them. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use berth_client::beside::Beside;
+use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use kube::core::{Selector, SelectorExt};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::conditions;
+use super::writes::{Installation, Labels, NAMESPACE_LABEL, Write};
+
+/// What Berth cannot write while a webhook is down.
+pub struct Blocked {
+    resources: BTreeSet<&'static str>,
+    /// False = a condition that is not understood may spare all of them.
+    is_certain: bool,
+}
+
+/// None = the webhook fails open, as Berth's own does, or sees none of Berth's writes.
+pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
+    if webhook.failure_policy.as_deref() == Some("Ignore") {
+        return None;
+    }
+    let has_namespace = selects(
+        webhook.namespace_selector.as_ref(),
+        &installation.namespace_labels,
+    );
+    let mut blocked = Blocked {
+        resources: BTreeSet::new(),
+        is_certain: false,
+    };
+    for write in installation.writes() {
+        // An object without a namespace passes every namespaceSelector.
+        let is_selected = (has_namespace || write.namespace.is_empty())
+            && selects(webhook.object_selector.as_ref(), &write.labels)
+            && webhook
+                .rules
+                .iter()
+                .flatten()
+                .any(|rule| covers(rule, &write));
+        if !is_selected {
+            continue;
+        }
+        let listed = webhook.match_conditions.iter().flatten();
+        let matches = conditions::all(
+            listed.map(|condition| conditions::holds(&condition.expression, &write)),
+        );
+        if matches != Some(false) {
+            blocked.resources.insert(write.resource);
+            blocked.is_certain |= matches.is_some();
+        }
+    }
+    (!blocked.resources.is_empty()).then_some(blocked)
+}
+
+/// Whether all of a webhook's pods need Berth's network. While it has none, its namespace decides.
+pub fn need_berth(pods: &[Value], namespace: &str, beside: Option<&Beside>) -> bool {
+    let needs_berth = |pod: &Value| {
+        let annotations =
+            BTreeMap::deserialize(&pod["metadata"]["annotations"]).unwrap_or_default();
+        pod["spec"]["hostNetwork"] != true
+            && beside.is_none_or(|beside| beside.chooses(namespace, &annotations))
+    };
+    if pods.is_empty() {
+        needs_berth(&Value::Null)
+    } else {
+        pods.iter().all(needs_berth)
+    }
+}
+
+fn selects(selector: Option<&LabelSelector>, labels: &Labels) -> bool {
+    let selector = selector.and_then(|selector| Selector::try_from(selector.clone()).ok());
+    selector.is_none_or(|selector| selector.matches(labels))
+}
+
+fn covers(rule: &RuleWithOperations, write: &Write) -> bool {
+    let fits = |pattern: &str, value: &str| pattern == "*" || pattern == value;
+    let lists = |patterns: &Option<Vec<String>>, value| {
+        patterns
+            .iter()
+            .flatten()
+            .any(|pattern| fits(pattern, value))
+    };
+    let has_resource = rule.resources.iter().flatten().any(|pattern| {
+        let (first, second) = pattern.split_once('/').unwrap_or((pattern, ""));
+        fits(first, write.resource) && fits(second, write.subresource)
+    });
+    let scope = if write.namespace.is_empty() {
+        "Cluster"
+    } else {
+        "Namespaced"
+    };
+    has_resource
+        && lists(&rule.operations, write.operation)
+        && lists(&rule.api_groups, write.group)
+        && lists(&rule.api_versions, "v1")
+        && rule
+            .scope
+            .as_deref()
+            .is_none_or(|pattern| fits(pattern, scope))
+}
+
+impl Blocked {
+    pub fn reason(&self) -> &'static str {
+        if self.is_certain {
+            "WebhookBlocksStart"
+        } else {
+            "WebhookMayBlockStart"
+        }
+    }
+
+    /// `object` is the webhook's configuration, as kubectl names it.
+    pub fn message(&self, object: &str, webhook: &ValidatingWebhook, namespace: &str) -> String {
+        let doubt = if self.is_certain {
+            ""
+        } else {
+            ", unless its matchConditions spare Berth"
+        };
+        format!(
+            "the webhook {} fails closed, and does not answer while Berth is down. Berth then cannot write its {}, and cannot start \
+             again{doubt}. Exempt Berth with `kubectl patch {object} --patch '{}'`, and also in the settings of whatever installs that webhook",
+            webhook.name,
+            Vec::from_iter(self.resources.iter().copied()).join(", "),
+            exemption(webhook, namespace)
+        )
+    }
+}
+
+/// A strategic merge patch. Kubernetes' controllers create Berth's pods, so those need the namespace. Certificate requests and
+/// volumes have no namespace, so those need the user.
+fn exemption(webhook: &ValidatingWebhook, namespace: &str) -> Value {
+    // A patch merges conditions by name, but replaces a selector's expressions.
+    let present = webhook
+        .namespace_selector
+        .iter()
+        .flat_map(|selector| &selector.match_expressions);
+    let mut expressions = Vec::from_iter(present.flatten().map(|expression| json!(expression)));
+    let other_namespaces =
+        json!({"key": NAMESPACE_LABEL, "operator": "NotIn", "values": [namespace]});
+    if !expressions.contains(&other_namespaces) {
+        expressions.push(other_namespaces);
+    }
+    let other_users =
+        format!("!request.userInfo.username.startsWith(\"system:serviceaccount:{namespace}:\")");
+    json!({"webhooks": [{
+        "name": webhook.name,
+        "namespaceSelector": {"matchExpressions": expressions},
+        "matchConditions": [{"name": "not-berth", "expression": other_users}],
+    }]})
+}

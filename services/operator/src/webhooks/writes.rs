@@ -1,0 +1,140 @@
+//! What must be written to Kubernetes before Berth runs again. Pure.
+
+use std::collections::BTreeMap;
+
+pub type Labels = BTreeMap<String, String>;
+
+pub const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
+/// The writes of a start on new nodes, with a rebuild: who makes them, their operations, and their resources.
+const WRITES: [[&str; 3]; 11] = [
+    ["controller", "CREATE", "pods persistentvolumeclaims"],
+    ["scheduler", "CREATE", "pods/binding"],
+    ["kubelet", "CREATE", "serviceaccounts/token"],
+    ["kubelet", "UPDATE", "pods/status"],
+    ["agent", "CREATE", "certificatesigningrequests"],
+    ["operator", "UPDATE", "certificatesigningrequests/approval"],
+    ["operator", "UPDATE", "certificatesigningrequests/status"],
+    ["operator", "CREATE UPDATE", "leases configmaps secrets"],
+    ["operator", "DELETE", "pods persistentvolumeclaims"],
+    ["operator", "CREATE", "persistentvolumes"],
+    ["operator", "UPDATE", "pods statefulsets/scale"],
+];
+
+/// Berth's objects, as a webhook's selectors see them.
+pub struct Installation {
+    pub namespace: String,
+    pub namespace_labels: Labels,
+    /// The agents, the operator and the servers.
+    pub workloads: [Workload; 3],
+}
+
+pub struct Workload {
+    pub resource: &'static str,
+    /// The controller that creates its pods.
+    controller: &'static str,
+    /// Its pods' labels.
+    pub labels: Labels,
+}
+
+/// One request to the API server.
+pub struct Write {
+    pub operation: &'static str,
+    pub group: &'static str,
+    pub resource: &'static str,
+    pub subresource: &'static str,
+    /// Empty if the object has none.
+    pub namespace: String,
+    pub labels: Labels,
+    pub user: String,
+}
+
+impl Installation {
+    /// With the labels that every installation has.
+    pub fn new(namespace: &str) -> Self {
+        let workload = |component: &str, resource, controller| Workload {
+            resource,
+            controller,
+            labels: Labels::from([
+                ("app.kubernetes.io/name".into(), "berth".into()),
+                ("app.kubernetes.io/component".into(), component.into()),
+            ]),
+        };
+        Self {
+            namespace: namespace.to_owned(),
+            namespace_labels: [(NAMESPACE_LABEL.into(), namespace.into())].into(),
+            workloads: [
+                workload("agent", "daemonsets", "daemon-set-controller"),
+                workload("operator", "deployments", "replicaset-controller"),
+                workload("server", "statefulsets", "statefulset-controller"),
+            ],
+        }
+    }
+
+    /// Each write appears once for each workload, whose pods have labels of their own.
+    pub fn writes(&self) -> Vec<Write> {
+        let mut all = Vec::new();
+        for [author, operations, resources] in WRITES {
+            for operation in operations.split(' ') {
+                for resource in resources.split(' ') {
+                    let write = |workload| self.write(author, operation, resource, workload);
+                    all.extend(self.workloads.iter().map(write));
+                }
+            }
+        }
+        all
+    }
+
+    fn write(
+        &self,
+        author: &str,
+        operation: &'static str,
+        path: &'static str,
+        workload: &Workload,
+    ) -> Write {
+        let (resource, subresource) = path.split_once('/').unwrap_or((path, ""));
+        let namespace = self.namespace.as_str();
+        let (group, own_namespace) = match resource {
+            "certificatesigningrequests" => ("certificates.k8s.io", ""),
+            "persistentvolumes" => ("", ""),
+            "leases" => ("coordination.k8s.io", namespace),
+            "statefulsets" => ("apps", namespace),
+            _ => ("", namespace),
+        };
+        let user = match author {
+            "controller" => format!("system:serviceaccount:kube-system:{}", workload.controller),
+            "scheduler" => "system:kube-scheduler".to_owned(),
+            "kubelet" => "system:node:any".to_owned(),
+            _ => format!("system:serviceaccount:{namespace}:berth-{author}"),
+        };
+        let has_labels = matches!(path, "pods" | "pods/status" | "persistentvolumeclaims");
+        Write {
+            operation,
+            group,
+            resource,
+            subresource,
+            namespace: own_namespace.to_owned(),
+            labels: if has_labels {
+                workload.labels.clone()
+            } else {
+                Labels::new()
+            },
+            user,
+        }
+    }
+}
+
+impl Write {
+    /// The groups that Kubernetes gives the user.
+    pub fn groups(&self) -> Vec<String> {
+        let mut groups = vec!["system:authenticated".to_owned()];
+        match Vec::from_iter(self.user.split(':'))[..] {
+            [_, "serviceaccount", namespace, _] => {
+                groups.push("system:serviceaccounts".into());
+                groups.push(format!("system:serviceaccounts:{namespace}"));
+            }
+            [_, "node", _] => groups.push("system:nodes".into()),
+            _ => {}
+        }
+        groups
+    }
+}
