@@ -78,6 +78,8 @@ workloads() {
   retry has_holdings "shop/orders-$1"
   berthctl claim template set "shop/queue-$1" --workload "StatefulSet/queue-$1" --slots 2 --vswitch "$pods" --address "10.4$1.0.110-10.4$1.0.113"
   cni ADD "queue-$1-1" "$node" "$pods"
+  # The slot remembers this pod's name.
+  cni DEL "queue-$1-1" "$node" "$pods"
   cni ADD "etl-$1" "$node" "$pods"
   berthctl claim template set "tenant-$1/etl" --pod-labels 'app=etl,tier!=canary' --slots 2 --vswitch "tenant-$1"
   berthctl claim template set "shop/export-$1" --workload "Job/export-$1" --slots 2 --vswitch "$pods"
@@ -167,6 +169,9 @@ retry is_raised
 berthctl vswitch create default --zone default --cidr 10.40.0.0/24 >/dev/null
 berthctl vswitch create cloud --zone cn-hangzhou-i --cidr 10.1.0.0/20 --network vpc --cloud-id vsw-i >/dev/null
 past 1 i-g7 ecs.g7.xlarge >/dev/null
+# This node's ENI outlives it, with the static address.
+berthctl node remove ecs-1 --confirmed-dead >/dev/null
+retry is_parked 10.1.1.60
 stop_server
 start_server
 # Without facts, new pods would wait for it.

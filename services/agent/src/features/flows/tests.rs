@@ -153,10 +153,16 @@ fn the_ring_keeps_its_size() {
     assert!(windows(&folder, 181_000..=182_000).any(|one| one.until_wall_ms == 185_000));
 }
 
-/// Promise: the flows that release 0.6.0 recorded stay readable. `tests/golden/record.sh` made these calls.
+/// Promise: the flows that releases 0.6.0 and 0.7.0 recorded stay readable.
 #[test]
-fn the_flows_of_0_6_0_are_read() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/586e021f/flows");
+fn the_flows_of_releases_are_read() {
+    read_recorded_flows("586e021f");
+    read_recorded_flows("e67d75a1");
+}
+
+/// `tests/golden/record.sh` made these calls.
+fn read_recorded_flows(commit: &str) {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/{commit}/flows"));
     let records = Vec::from_iter(windows(&folder, 0..=u64::MAX).flat_map(|one| one.records));
     let call_to = |port: u32| records.iter().find(|one| one.port == port).expect("a call");
 

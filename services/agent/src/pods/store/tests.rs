@@ -156,6 +156,12 @@ fn the_folder_of_0_6_0_opens() {
     open_recorded_folder("586e021f");
 }
 
+/// Promise: so does a state folder of release 0.7.0.
+#[test]
+fn the_folder_of_0_7_0_opens() {
+    open_recorded_folder("e67d75a1");
+}
+
 /// Checks what `tests/golden/record.sh` has put into the folder of this commit, and returns its copy of the cluster.
 fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     let folder = TempDir::new().expect("a folder");
