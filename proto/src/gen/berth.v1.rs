@@ -3,8 +3,7 @@
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AttachmentKey {
-    /// The Kubernetes cluster; one Berth may serve several. Berth's own programs use "default" unless configured otherwise. Up to 63
-    /// bytes.
+    /// The Kubernetes cluster; one Berth may serve several. Up to 63 bytes. Empty = "default", as in Berth's own programs.
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
     /// The CNI network's name. Up to 63 bytes.
@@ -338,7 +337,7 @@ impl RefusalCode {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AllocateRequest {
-    /// Required, with all four fields.
+    /// Required. Only its `cluster` may be empty.
     #[prost(message, optional, tag = "1")]
     pub attachment: ::core::option::Option<AttachmentKey>,
     /// Absent = a container that is no Kubernetes pod. It gets a dynamic address.
@@ -361,7 +360,7 @@ pub struct AllocateRequest {
     /// Specific addresses, at most one per family. Empty = any.
     #[prost(string, repeated, tag = "7")]
     pub requested_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Required. How long the caller still waits, from 1,000 to 120,000. The server may wait for an address until 500 ms before that.
+    /// How long the caller still waits, from 1,000 to 120,000. 0 = 30,000. The server may wait for an address until 500 ms before that.
     #[prost(uint64, tag = "8")]
     pub deadline_ms: u64,
     /// Only for berth-agent: the epoch of its session. 0 = the caller has no session.
@@ -649,7 +648,7 @@ pub struct AllocateResponse {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseRequest {
     /// `container_id` is required. An empty `cluster` or `network` matches any. Without `interface`, all of the container's interfaces
-    /// are released, in every network. Only a complete key also stops an ADD that has not arrived yet.
+    /// are released, in every network. Only a key with `network` and `interface` also stops an ADD that has not arrived yet.
     #[prost(message, optional, tag = "1")]
     pub attachment: ::core::option::Option<AttachmentKey>,
     /// The node's name. Empty = the node of the caller's certificate. Without certificates, the complete key or `boot_id` must then
@@ -696,7 +695,7 @@ pub struct ReleaseResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckRequest {
-    /// Required, with all four fields.
+    /// Required. Only its `cluster` may be empty.
     #[prost(message, optional, tag = "1")]
     pub attachment: ::core::option::Option<AttachmentKey>,
     /// Required. The interface's addresses in prevResult, without prefix length. Those that other plugins added may be among them.
@@ -715,7 +714,7 @@ pub struct CheckResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CollectRequest {
-    /// Required. As in AttachmentKey.
+    /// Empty = "default"; refused if the node has attachments of this network in another cluster, because the GC would miss them.
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
     /// Required. As in AttachmentKey.
@@ -770,6 +769,9 @@ pub struct StatusRequest {
     /// Set by the installer while another plugin serves the node. The agent is then ready only if a pod would work, and reach the other nodes.
     #[prost(message, optional, tag = "3")]
     pub displacement: ::core::option::Option<Displacement>,
+    /// Set by the installer: why the node's new pods do not reach Berth; empty = they do again. The agent only notes it, and reports it.
+    #[prost(string, optional, tag = "4")]
+    pub network_problem: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The installer's plan to put Berth's CNI configuration before another plugin's.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2210,6 +2212,7 @@ pub mod facts_report {
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FactsBegin {
+    /// Required, because Berth frees the addresses of this cluster's pods that the reports do not list.
     #[prost(string, tag = "1")]
     pub cluster: ::prost::alloc::string::String,
     /// The source's name: "operator", "loadtest".
@@ -2492,6 +2495,9 @@ pub struct ClusterNetworkFact {
     /// Set while Berth runs beside another pod network.
     #[prost(message, optional, tag = "6")]
     pub beside: ::core::option::Option<BesideFact>,
+    /// The Helm values that an install without subnets has chosen, as `--set` takes them: "subnets\[0\].cidr=10.144.0.0/16".
+    #[prost(string, repeated, tag = "7")]
+    pub chosen_values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The Helm value network.beside, and the source's view of the other network.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4991,7 +4997,8 @@ pub struct RegisterNodeRequest {
     /// The node's pods get addresses from this zone's vSwitches. Empty = from any vSwitch.
     #[prost(string, tag = "3")]
     pub zone: ::prost::alloc::string::String,
-    /// Required. The instance id or machine id, which tells a re-created node from the old one. If there is none, repeat `name`.
+    /// The instance id or machine id, which tells a re-created node from the old one. Empty = a registered node keeps its own, and a new
+    /// one gets `name`. Required with `pool`, because the cloud attaches ENIs to this instance.
     #[prost(string, tag = "4")]
     pub identity: ::prost::alloc::string::String,
     /// Such as "ecs.g7.4xlarge". It limits the node's pods, in the pool's ENI mode or else in shared mode. Empty = no limit; refused
@@ -5561,6 +5568,7 @@ pub struct ActionCount {
 pub struct CreateClaimRequest {
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<Change>,
+    /// Empty = "default".
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -5574,7 +5582,7 @@ pub struct CreateClaimRequest {
     /// vSwitch has.
     #[prost(string, repeated, tag = "6")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// "never" | "delete" | "ttl=10m", 5 minutes at least | "scale-down"
+    /// "never" | "delete" | "ttl=10m", 5 minutes at least | "scale-down". Empty = "never".
     #[prost(string, tag = "7")]
     pub policy: ::prost::alloc::string::String,
     /// Instead of a pod: any pod of the namespace that asks for this key gets the addresses, one at a time.
@@ -5899,6 +5907,7 @@ pub struct Allocation {
     #[prost(string, repeated, tag = "120")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// An empty `cluster` means "default".
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExplainPodRequest {
     #[prost(string, tag = "1")]
@@ -9522,6 +9531,7 @@ pub struct PodReach {
     #[prost(uint64, tag = "760")]
     pub outside: u64,
 }
+/// An empty `cluster` means "default".
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MatchPodRequest {
     #[prost(string, tag = "1")]
@@ -9807,6 +9817,7 @@ pub mod policies_server {
 pub struct SetClaimTemplateRequest {
     #[prost(message, optional, tag = "1")]
     pub change: ::core::option::Option<Change>,
+    /// Empty = "default".
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
@@ -10770,6 +10781,9 @@ pub struct ListWarningsResponse {
     /// The clusters in which Berth runs beside another pod network. Only the leader knows them.
     #[prost(message, repeated, tag = "10")]
     pub beside: ::prost::alloc::vec::Vec<BesideStatus>,
+    /// The Helm values that an install without subnets has chosen, as `--set` takes them. Only the leader knows them.
+    #[prost(string, repeated, tag = "11")]
+    pub chosen_values: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The progress of a move between another pod network and Berth's.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -11173,7 +11187,7 @@ pub struct AdoptAllocationResponse {
 pub struct ImportEnisRequest {
     #[prost(bool, tag = "1")]
     pub dry_run: bool,
-    /// The Kubernetes cluster of the pods.
+    /// The Kubernetes cluster of the pods. Empty = "default".
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
     /// Absent = import only the detached ENIs of `fixed`.

@@ -200,6 +200,65 @@ async fn a_shim_without_times_still_works() {
     }
 }
 
+/// Promise: ADD, CHECK, GC and DEL without a cluster mean "default", also for a DEL that overtakes its ADD. An ADD needs no deadline.
+#[tokio::test]
+async fn a_shim_needs_no_cluster_and_no_deadline() {
+    let (berthd, _folder, client) = start().await;
+    // Berth's own client would fill the deadline in.
+    let mut shim = berthd.allocator().await;
+    let short_add = |name| without(add(name), "attachment.cluster deadline_ms");
+    let short_del = |name| without(del(name), "attachment.cluster");
+    let added = shim.allocate(short_add("one")).await.expect("an address");
+    let list = client.list_allocations(Default::default()).await;
+    let stored = list.expect("a list").allocations.remove(0).attachment;
+    assert_eq!(stored.expect("a key").cluster, "default");
+    let check = v1::CheckRequest {
+        attachment: short_add("one").attachment,
+        addresses: vec![added.get_ref().addresses[0].address.clone()],
+    };
+    shim.check(check).await.expect("it is found");
+
+    let mut stranger = short_del("one");
+    stranger.node = "worker-9".into();
+    stranger.boot_id = "boot-9".into();
+    let answer = client.release(stranger).await.expect("an answer");
+    assert!(!answer.released, "another node's DEL frees nothing");
+    let collected = client.collect(without(gc(2_000), "cluster")).await;
+    assert_eq!(collected.expect("an answer").released, 1);
+
+    client.release(short_del("late")).await.expect("an answer");
+    let late = client.allocate(short_add("late")).await;
+    assert_eq!(late.expect_err("too late").code(), RefusalCode::Tombstone);
+}
+
+/// Promise: a claim needs no cluster and no policy, and a node no identity. Control: a registered node keeps its own.
+#[tokio::test]
+async fn an_administrator_gets_berthctls_defaults() {
+    let (_berthd, _folder, client) = start().await;
+    let claim = v1::CreateClaimRequest {
+        namespace: "web".into(),
+        pod: "db".into(),
+        vswitch: "pods".into(),
+        ..Default::default()
+    };
+    let claim = client.create_claim(claim).await.expect("a claim");
+    assert_eq!(claim.name, "default/web/db");
+    assert_eq!(claim.policy, "never");
+    let explain = v1::ExplainPodRequest {
+        namespace: "web".into(),
+        pod: "db".into(),
+        ..Default::default()
+    };
+    client.explain_pod(explain).await.expect("an answer");
+
+    let register = |name| client.register_node(without(node(name), "identity"));
+    let new = register("worker-7").await.expect("a node");
+    assert_eq!(new.identity, "worker-7");
+    let known = register("worker-1").await.expect("a node");
+    assert_eq!(known.identity, node("worker-1").identity);
+    assert_ne!(known.identity, "worker-1");
+}
+
 /// Promise: a later interface of AllocateAll does not silently go without what the first one has.
 #[tokio::test]
 async fn all_interfaces_are_complete() {
@@ -224,7 +283,7 @@ async fn all_interfaces_are_complete() {
 #[tokio::test]
 async fn the_other_calls() {
     let (_berthd, _folder, client) = start().await;
-    for (omitted, field) in [("name", "name"), ("identity", "identity"), ("zone", "")] {
+    for (omitted, field) in [("name", "name"), ("identity", ""), ("zone", "")] {
         let answer = client.register_node(without(node("worker-1"), omitted));
         assert_eq!(named(answer.await), field);
     }

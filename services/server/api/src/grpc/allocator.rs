@@ -135,7 +135,10 @@ impl AllocatorService {
     ) -> Result<ReleaseResponse, Status> {
         let mut request = release(caller, request).map_err(Failure::from)?;
         check::own_attachment(&self.backend, caller, &request).await?;
-        if request.node.is_none() || !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
+        if request.node.is_none()
+            || request.named.cluster.is_none()
+            || !omitted::is_ordered(&request.boot, request.invoked_at_ms)
+        {
             Box::pin(omitted::complete_del(&self.backend, &mut request)).await?;
         }
         let span = Span::current();
@@ -251,8 +254,12 @@ impl Allocator for AllocatorService {
         request: Request<CollectRequest>,
     ) -> Result<Response<CollectResponse>, Status> {
         let (caller, request) = super::taken(request)?;
+        let lacks_cluster = request.cluster.is_empty();
         let request = collect(&caller, request).map_err(Failure::from)?;
         own_node(&caller, &request.node)?;
+        if lacks_cluster {
+            omitted::check_gc_cluster(&self.backend, &request).await?;
+        }
         omitted::check_gc(&self.backend, &request).await?;
         let collected = first_add::collect(&self.backend, request).await?;
         Ok(Response::new(CollectResponse {

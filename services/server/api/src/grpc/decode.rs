@@ -43,6 +43,25 @@ pub(crate) fn optional_name<T>(
     }
 }
 
+/// What Berth's own programs call the cluster unless they are configured otherwise.
+pub(crate) const DEFAULT_CLUSTER: &str = "default";
+
+/// The cluster that a call means.
+pub(crate) fn cluster_or_default(said: &str) -> &str {
+    match said {
+        "" => DEFAULT_CLUSTER,
+        said => said,
+    }
+}
+
+/// The key that a shim or an administrator names. Not for agents' reports, in which an empty cluster is an unknown one.
+pub(crate) fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
+    if let Some(key) = key.as_mut().filter(|key| key.cluster.is_empty()) {
+        key.cluster = DEFAULT_CLUSTER.into();
+    }
+    attachment(key)
+}
+
 /// The key of an allocation.
 pub(crate) fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
     let key = key.ok_or_else(|| invalid("attachment", "is missing"))?;
@@ -276,8 +295,11 @@ pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
     }
 }
 
-/// "never", "delete", "ttl=10m".
+/// "never", "delete", "ttl=10m". Empty = "never", which cannot lose an address.
 pub(crate) fn policy(text: &str) -> Decoded<Policy> {
+    if text.is_empty() {
+        return Ok(Policy::Never);
+    }
     berthd_allocator::release_policy::parse(text).map_err(|reason| invalid("policy", reason))
 }
 
@@ -348,14 +370,14 @@ pub(crate) fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> 
     })
 }
 
-/// A pod's name in three parts; none may be empty.
+/// A pod's name in three parts; only the cluster may be empty.
 pub(crate) fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<ClaimName> {
     let [cluster, namespace, pod] = parts;
     if pod.is_empty() || namespace.is_empty() {
         return Err(invalid(field, "a claim needs a namespace and a pod name"));
     }
     Ok(ClaimName::of_pod(
-        name(field, cluster, ClusterName::new)?,
+        name(field, cluster_or_default(cluster), ClusterName::new)?,
         name(field, namespace, Namespace::new)?,
         name(field, pod, PodName::new)?,
     ))

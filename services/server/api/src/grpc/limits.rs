@@ -40,6 +40,8 @@ pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3600);
 
 /// Shortest and longest `deadline_ms`. A shorter one cannot be kept; longer than two minutes no runtime waits.
 pub const DEADLINE_MS: std::ops::RangeInclusive<u64> = 1_000..=120_000;
+/// Of an ADD that names no deadline: the default of `berth-cni`.
+pub const ALLOCATE_DEADLINE_MS: u64 = 30_000;
 /// Of a DEL that names no deadline.
 pub const RELEASE_DEADLINE_MS: u64 = 10_000;
 /// Rows on a page if the caller does not say.

@@ -144,6 +144,7 @@ fn named(request: &v1::CreateClaimRequest) -> decode::Decoded<ClaimName> {
         key,
         ..
     } = request;
+    let cluster = decode::cluster_or_default(cluster);
     match (pod.as_str(), key.as_str()) {
         (pod, "") if pod.contains(['@', '=']) => {
             decode::claim_name("pod", &format!("{cluster}/{namespace}/{pod}"))

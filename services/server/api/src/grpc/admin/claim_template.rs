@@ -11,7 +11,7 @@ use berth_domain::Ledger;
 use berth_domain::command::{Command, DeleteClaimTemplate};
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
-use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow, Policy};
+use berth_domain::row::{ClaimTemplate, LabelSelector, Overflow};
 use berth_domain::workload::{canonical, is_same, split};
 use berth_proto::v1;
 use berthd_facts::Facts;
@@ -28,6 +28,7 @@ pub(super) async fn set(
     mut request: v1::SetClaimTemplateRequest,
 ) -> Result<v1::ClaimTemplate, Failure> {
     let change = decode::change(request.change.clone())?;
+    request.cluster = decode::cluster_or_default(&request.cluster).to_owned();
     let known = format!("{}/{}/{}", request.cluster, request.namespace, request.name);
     let _alone = service.alone(&known).await;
     let is_masked = request.update_mask.is_some();
@@ -96,10 +97,7 @@ fn template(request: &v1::SetClaimTemplateRequest) -> Decoded<ClaimTemplate> {
         vswitch: VSwitchId(0),
         slots: request.slots,
         overflow: overflow(&request.overflow)?,
-        policy: match request.policy.as_str() {
-            "" => Policy::Never,
-            text => decode::policy(text)?,
-        },
+        policy: decode::policy(&request.policy)?,
         security_groups: groups(&request.security_groups)?,
         ranges: decode::ranges("addresses", &request.addresses)?,
     })
@@ -260,7 +258,7 @@ mod tests {
             vswitch: VSwitchId(1),
             slots,
             overflow,
-            policy: Policy::Never,
+            policy: berth_domain::row::Policy::Never,
             security_groups: Vec::new(),
             selector: None,
             ranges: Vec::new(),

@@ -26,8 +26,9 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) async fn pod(
     service: &AdminService,
     caller: &Caller,
-    request: v1::ExplainPodRequest,
+    mut request: v1::ExplainPodRequest,
 ) -> Result<v1::ExplainPodResponse, Failure> {
+    request.cluster = decode::cluster_or_default(&request.cluster).to_owned();
     let named = name("pod", &request.pod, PodName::new)?;
     if named.as_str().is_empty() {
         return Err(decode::invalid("pod", "is empty").into());

@@ -15,7 +15,7 @@ pub(super) async fn adopt(
 ) -> Result<v1::AdoptAllocationResponse, Failure> {
     let mut command = Adopt {
         boot: None,
-        key: decode::attachment(request.attachment)?.into(),
+        key: decode::attachment_or_default(request.attachment)?.into(),
         node: name("node", &request.node, NodeName::said)?,
         pod: decode::pod(request.pod)?,
         addresses: decode::addresses("addresses", &request.addresses)?,

@@ -70,15 +70,16 @@ pub(super) async fn register(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// Who names none says the node's name, in whatever spelling: a node that is there keeps what it is known by.
+/// An empty identity names none, and so does the node's name in any spelling. A registered node then keeps its own.
 async fn identity(
     service: &AdminService,
     request: &v1::RegisterNodeRequest,
 ) -> Result<NodeIdentity, Failure> {
-    let said = name("identity", &request.identity, NodeIdentity::new)?;
     let node = name("name", &request.name, NodeName::said)?;
-    if !node.is_said(said.as_str()) {
-        return Ok(said);
+    // A pool's node must name its instance, because the cloud attaches ENIs to it.
+    let is_left_out = request.identity.is_empty() && request.pool.is_empty();
+    if !is_left_out && !node.is_said(&request.identity) {
+        return Ok(name("identity", &request.identity, NodeIdentity::new)?);
     }
     let by_name = name("identity", node.as_str(), NodeIdentity::new)?;
     let known = service.backend.reads.read(move |ledger| {

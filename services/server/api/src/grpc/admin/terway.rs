@@ -42,8 +42,9 @@ pub(super) async fn report(
 pub(super) async fn import(
     service: &AdminService,
     caller: &Caller,
-    request: v1::ImportEnisRequest,
+    mut request: v1::ImportEnisRequest,
 ) -> Result<v1::ImportEnisResponse, Failure> {
+    request.cluster = decode::cluster_or_default(&request.cluster).to_owned();
     let backend = &service.backend;
     let change = decode::change(Some(v1::Change {
         reason: "berthctl import terway".into(),

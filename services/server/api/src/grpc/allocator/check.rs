@@ -25,7 +25,7 @@ pub(super) async fn check(
     caller: &Caller,
     request: CheckRequest,
 ) -> Result<CheckResponse, Failure> {
-    let key = decode::attachment(request.attachment)?;
+    let key = decode::attachment_or_default(request.attachment)?;
     let expected = listed(&request.addresses)?;
     let look = backend.reads.read(move |ledger| {
         let row = ledger

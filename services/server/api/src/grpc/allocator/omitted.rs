@@ -1,13 +1,14 @@
-//! Calls that leave out `invoked_at_ms`, `boot_id` or a DEL's `node`.
+//! Calls that leave out `invoked_at_ms`, `boot_id`, the cluster or a DEL's `node`.
 //!
 //! A shim that never sends them works with every release, so they cannot be required. A call is refused only where the omission would
 //! give a wrong result. That takes a read of the ledger, which complete calls skip.
 
-use crate::grpc::decode::{Decoded, invalid};
+use crate::grpc::decode::{DEFAULT_CLUSTER, Decoded, invalid};
 use berth_domain::Ledger;
-use berth_domain::id::{BootId, NodeName};
+use berth_domain::id::{BootId, ClusterName, NodeName};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Allocation;
+use berth_proto::v1::AllocateRequest;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Collect, Release};
@@ -68,6 +69,19 @@ pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
     check("pod", |one| one.pod.name.as_bytes().is_empty())
 }
 
+/// An interface without a cluster must not fall into the default one while the others name another.
+pub(super) fn check_clusters(interfaces: &[AllocateRequest]) -> Decoded<()> {
+    let keys = interfaces.iter().flat_map(|request| &request.attachment);
+    let mut clusters = keys.map(|key| key.cluster.as_str());
+    if clusters.clone().any(str::is_empty)
+        && clusters.any(|name| !name.is_empty() && name != DEFAULT_CLUSTER)
+    {
+        let reason = "is missing from some of the interfaces; set it in each";
+        return Err(invalid("attachment.cluster", reason));
+    }
+    Ok(())
+}
+
 /// Names the missing field if that is why an ADD counts as outdated. Agents leave the time out on purpose.
 pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
     let refusal = match &failure {
@@ -90,6 +104,9 @@ pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Re
     if rows.is_empty() && request.node.is_none() {
         rows = targets_by_boot(backend, request).await?;
     }
+    if rows.is_empty() && request.named.cluster.is_none() {
+        assume_default_cluster(backend, request).await?;
+    }
     check_order(&rows, &request.boot, request.invoked_at_ms)?;
     if request.boot.as_bytes().is_empty()
         && let Some(newest) = rows.iter().max_by_key(|row| row.generation)
@@ -100,6 +117,37 @@ pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Re
         request.invoked_at_ms = times.fold(request.invoked_at_ms, u64::max);
     }
     Ok(())
+}
+
+/// Lets a DEL that found nothing stop a late ADD without a cluster: only a complete key leaves a tombstone.
+async fn assume_default_cluster(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
+    let mut named = request.named.clone();
+    named.cluster = ClusterName::new(DEFAULT_CLUSTER).ok();
+    let Some(key) = named.key() else {
+        return Ok(());
+    };
+    // An allocation with this key is another node's, and the DEL must not reach it.
+    let is_free = move |ledger: &Ledger| ledger.allocation(&key).is_none();
+    if backend.reads.read(is_free).await? {
+        request.named = named;
+    }
+    Ok(())
+}
+
+/// Refuses a GC without a cluster if the node's pods in its network are of another cluster than the default one.
+pub(super) async fn check_gc_cluster(backend: &Backend, request: &Collect) -> Result<(), Failure> {
+    let node = request.node.clone();
+    let rows = backend.reads.read(move |ledger| on_node(ledger, &node));
+    let rows = rows.await?.unwrap_or_default();
+    let mut keys = rows.iter().map(|row| &row.key);
+    let other = keys.find(|key| key.network == request.network && key.cluster != request.cluster);
+    let Some(cluster) = other.map(|key| &key.cluster) else {
+        return Ok(());
+    };
+    let reason = format_args!(
+        "is missing, but this node has addresses of cluster {cluster} in this network; send the cluster that the ADDs named"
+    );
+    Err(invalid("cluster", reason).into())
 }
 
 /// Refuses a GC that would keep a stale allocation, or release one that is newer than its list.

@@ -20,14 +20,14 @@ pub(in crate::grpc) fn allocate(
     Ok(request::Allocate {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
-        key: decode::attachment(request.attachment)?,
+        key: decode::attachment_or_default(request.attachment)?,
         pod: decode::pod(request.pod)?,
         node: name("node", &request.node, NodeName::said)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         invoked_at_ms: request.invoked_at_ms,
         vswitch: optional_name("vswitch", &request.vswitch, VSwitchName::new)?,
         requested: decode::addresses("requested_addresses", &request.requested_addresses)?,
-        deadline_ms: number("deadline_ms", request.deadline_ms, limits::DEADLINE_MS)?,
+        deadline_ms: deadline(request.deadline_ms, limits::ALLOCATE_DEADLINE_MS)?,
         session: session(request.session_epoch),
         offered: decode::addresses("offered_addresses", &request.offered_addresses)?,
         annotations: { request.annotations }.map(|said| annotations::read(said.own)),
@@ -39,6 +39,13 @@ pub(in crate::grpc) fn allocate(
             .transpose()?,
         machine: machine(&request.machine_id, &request.boot_id)?,
     })
+}
+
+fn deadline(said_ms: u64, default_ms: u64) -> Decoded<u64> {
+    match said_ms {
+        0 => Ok(default_ms),
+        _ => number("deadline_ms", said_ms, limits::DEADLINE_MS),
+    }
 }
 
 /// What is not understood says nothing: the node's links are only looked at to choose better.
@@ -62,6 +69,7 @@ pub(super) fn allocate_all(
         let why = format_args!("has {count} entries, but must have 1 to {INTERFACES_MAX}");
         return Err(decode::invalid(FIELD, why));
     }
+    omitted::check_clusters(&request.interfaces)?;
     let requests = request.interfaces.into_iter();
     let requests: Vec<_> = requests
         .map(|request| allocate(caller, request))
@@ -74,10 +82,7 @@ pub(super) fn allocate_all(
 }
 
 pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<request::Release> {
-    let deadline_ms = match request.deadline_ms {
-        0 => limits::RELEASE_DEADLINE_MS,
-        said => number("deadline_ms", said, limits::DEADLINE_MS)?,
-    };
+    let deadline_ms = deadline(request.deadline_ms, limits::RELEASE_DEADLINE_MS)?;
     let stranger = request.stranger.map(decode::stranger).transpose()?;
     let node = if request.node.is_empty() && caller.role == Role::Node {
         &*caller.name
@@ -131,10 +136,11 @@ pub(super) fn collect(caller: &Caller, request: CollectRequest) -> Decoded<reque
             name("valid.interface", &attachment.interface, InterfaceName::new)?,
         ));
     }
+    let cluster = decode::cluster_or_default(&request.cluster);
     Ok(request::Collect {
         principal: caller.principal.clone(),
         trace_id: caller.trace_id,
-        cluster: name("cluster", &request.cluster, ClusterName::new)?,
+        cluster: name("cluster", cluster, ClusterName::new)?,
         network: name("network", &request.network, NetworkName::new)?,
         node: name("node", &request.node, NodeName::said)?,
         boot: name("boot_id", &request.boot_id, BootId::new)?,

@@ -13,9 +13,6 @@ use berth_proto::v1;
 use berthd_leader::sessions::{Report, Unrecorded};
 use berthd_replica::failure::Failure;
 
-/// What `berth-cni` calls the cluster unless its configuration names one.
-const DEFAULT_CLUSTER: &str = "default";
-
 pub(super) async fn report(
     service: &RecoveryService,
     caller: &Caller,
@@ -46,7 +43,7 @@ pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> De
     for mut sandbox in request.live {
         match &mut sandbox.attachment {
             Some(key) if key.cluster.is_empty() => {
-                key.cluster = DEFAULT_CLUSTER.into();
+                key.cluster = decode::DEFAULT_CLUSTER.into();
                 unrecorded.links.push(live(sandbox, &boot)?);
             }
             Some(_) => report.live.push(live(sandbox, &boot)?),

@@ -9,7 +9,7 @@ use berth_domain::address::AddressRange;
 use berth_domain::apply::{settled_at_ms, taken_over};
 use berth_domain::command::{CreateClaim, DescribeClaim, ImportStep};
 use berth_domain::id::{VSwitchId, VSwitchName};
-use berth_domain::row::{Claim, Policy, VSwitch};
+use berth_domain::row::{Claim, VSwitch};
 use berth_proto::v1;
 use berthd_leader::Requester;
 use berthd_replica::failure::Failure;
@@ -62,10 +62,7 @@ fn try_one(
         name: name.clone(),
         vswitch: VSwitchId(0),
         addresses: decode::addresses("address", &row.addresses)?,
-        policy: match row.policy.as_str() {
-            "" => Policy::Never,
-            text => decode::policy(text)?,
-        },
+        policy: decode::policy(&row.policy)?,
         security_groups: pool::groups(&row.security_groups)?,
     };
     let description = description::decoded(&row.description)?;
