@@ -5,8 +5,14 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Built or kept by tools, never ours.
-const SKIPPED: [&str; 3] = ["target", ".git", "node_modules"];
+/// Built or kept by tools, or left by the manual's examples; never ours.
+const SKIPPED: [&str; 5] = [
+    "target",
+    ".git",
+    "node_modules",
+    "berth-data",
+    "report.html",
+];
 
 /// Files by their path from the repository's root, with `/` between; bytes that are not UTF-8 are an empty text.
 #[derive(Debug, Default)]

@@ -5,6 +5,7 @@ mod control;
 mod facts;
 mod fleet;
 mod kubelet;
+mod local;
 mod moment;
 mod ownership;
 mod report;
@@ -40,14 +41,18 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// End the cluster that --keep left running, and remove its data
+    /// Start one server for the README's examples. Use it as: eval "$(cargo xtask demo serve)"
+    Serve,
+    /// End what `serve` or --keep left running, and remove its data
     Stop,
 }
 
 const PROGRAMS: [&str; 3] = ["berthd", build::PLUGIN, "berthctl"];
+/// The demo builds the load tester too, so that the README's examples need no second build.
+const README_PROGRAMS: [&str; 4] = ["berthd", build::PLUGIN, "berthctl", "berth-loadtest"];
 
 const PLAN: &str = "\
-The demo builds berthd, berth-cni and berthctl, and then, without root and on loopback only,
+The demo builds berthd, berth-cni, berthctl and berth-loadtest, and then, without root and on loopback only,
   1. starts three berthd replicas with their data in a temporary directory;
   2. makes three vSwitches in three zones, and six nodes;
   3. drives pods through the berth-cni program as a container runtime would: a Deployment scaled up and down,
@@ -57,19 +62,23 @@ The demo builds berthd, berth-cni and berthctl, and then, without root and on lo
 Ctrl-C ends it at any time and leaves nothing behind.
 ";
 
-/// Runs the demo, or ends the one that was kept; whether the verdict holds.
+/// Runs the demo, or starts or ends what stays running; whether the verdict holds.
 pub fn run(arguments: Arguments) -> Result<bool> {
     let interrupt = Interrupt::listen()?;
-    if let Some(Verb::Stop) = arguments.verb {
-        return standing::stop(&interrupt);
+    match arguments.verb {
+        Some(Verb::Serve) => return local::serve(arguments.release, &interrupt),
+        Some(Verb::Stop) => return standing::stop(&interrupt),
+        None => {}
     }
     if arguments.cloud {
         return in_cloud(arguments.release, &interrupt);
     }
-    standing::refuse_if_running()?;
+    if arguments.keep {
+        standing::refuse_if_running()?;
+    }
     println!("{PLAN}");
     let begun = Instant::now();
-    let programs = build::programs(&PROGRAMS, arguments.release, &interrupt)?;
+    let programs = build::programs(&README_PROGRAMS, arguments.release, &interrupt)?;
     println!("built in {}", report::seconds(begun.elapsed()));
 
     let scratch = scratch::Scratch::create()?;

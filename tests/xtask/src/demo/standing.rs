@@ -1,4 +1,4 @@
-//! The cluster that `--keep` left running: remembered in a file, ended by `cargo xtask demo stop`.
+//! What `--keep` or `serve` left running: remembered in a file, ended by `cargo xtask demo stop`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,17 +14,15 @@ use crate::workspace;
 /// A replica that is asked to end hands over and closes its stores first.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Notes what runs, and says what to try.
-pub fn remember(
-    processes: &[u32],
-    folder: &Path,
-    endpoints: &[String],
-    address: &str,
-) -> Result<()> {
+/// Notes what `stop` must end and remove.
+pub fn remember(processes: &[u32], folder: &Path, endpoints: &[String]) -> Result<()> {
     let state = json!({"processes": processes, "folder": folder, "endpoints": endpoints});
     let path = state_file()?;
     fs::write(&path, format!("{state:#}"))
-        .map_err(|error| Error::system(format!("cannot write {}", path.display()), &error))?;
+        .map_err(|error| Error::system(format!("cannot write {}", path.display()), &error))
+}
+
+pub fn say_what_to_try(endpoints: &[String], address: &str) -> Result<()> {
     let berthctl = workspace::target()?.join("debug/berthctl");
     println!("\nThe cluster runs on. Try:\n");
     println!("  export BERTH_ENDPOINTS={}", endpoints.join(","));

@@ -120,12 +120,8 @@ impl Story {
         let (_, addresses) = self.fleet.whereabouts("db-0")?;
         let mut processes = self.cluster.release();
         processes.extend(self.fleet.facts().release());
-        standing::remember(
-            &processes,
-            &scratch.keep(),
-            &endpoints,
-            addresses.first().map_or("", String::as_str),
-        )
+        standing::remember(&processes, &scratch.keep(), &endpoints)?;
+        standing::say_what_to_try(&endpoints, addresses.first().map_or("", String::as_str))
     }
 
     /// The last words of replicas that ended by themselves.
