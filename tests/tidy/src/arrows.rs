@@ -167,6 +167,9 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// It links none of Berth's code, so every package may use it.
 const TESTKIT_CORE: &str = "berth-testkit-core";
 
+/// It names the other packages only for their features.
+const HACK: &str = "workspace-hack";
+
 /// (package, what it must never link, however far away, why)
 const NEVER_LINKED: &[(&str, &[&str], &str)] = &[
     (
@@ -225,7 +228,8 @@ pub fn between_members(tree: &Tree) -> Vec<String> {
         .map(|name| format!("{} may not depend on {name}", member.package))
         .collect()
     };
-    members.iter().flat_map(forbidden).collect()
+    let checked = members.iter().filter(|member| member.package != HACK);
+    checked.flat_map(forbidden).collect()
 }
 
 /// The server's crates share one row. Among themselves they form a chain, which cargo keeps from becoming a cycle.

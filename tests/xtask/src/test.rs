@@ -4,6 +4,7 @@
 //! lowest priority. The two Kubernetes clusters come last, and run side by side too.
 
 mod built;
+mod filter;
 mod long_only;
 pub mod packages;
 mod processor;
@@ -28,7 +29,7 @@ use crate::workspace;
 
 #[derive(Debug, Args)]
 pub struct Arguments {
-    /// Only the tests whose name, such as "tests/cni paths: reach::shared", contains one of these
+    /// Only the tests whose name, such as "tests/cni paths: reach::shared", contains one of these; builds only what may have them
     filter: Vec<String>,
     /// Only what needs nothing but Rust and a C compiler
     #[arg(long, group = "scope")]
@@ -148,10 +149,21 @@ impl Arguments {
 pub fn run(arguments: Arguments) -> Result<bool> {
     let wanted = arguments.stages()?;
     let needs_root = |stage: &Name| !matches!(stage, Name::Build | Name::Simulation);
-    if !arguments.portable && wanted.iter().any(needs_root) {
+    let is_filtered = !arguments.filter.is_empty() && wanted == [Name::Tests];
+    if !is_filtered && !arguments.portable && wanted.iter().any(needs_root) {
         packages::provide()?;
     }
-    let (build, programs) = built::build(arguments.scope())?;
+    let (build, programs) = if is_filtered {
+        built::run(filter::builds(&arguments.filter)?)?
+    } else {
+        built::build(arguments.scope())?
+    };
+    if is_filtered && !arguments.portable {
+        let with_root = scope::select(programs.clone(), Scope::Remaining, &arguments.filter)?;
+        if !with_root.is_empty() {
+            packages::provide()?;
+        }
+    }
     let mut selected = scope::select(programs.clone(), arguments.scope(), &arguments.filter)?;
     let mut left_out = 0;
     if !arguments.long && arguments.filter.is_empty() {

@@ -35,7 +35,7 @@ pub fn build(scope: Scope) -> Result<(Stage, Vec<Program>)> {
 }
 
 /// With a warning the stage does not hold, but the tests can run.
-fn run(commands: Vec<Command>) -> Result<(Stage, Vec<Program>)> {
+pub fn run(commands: Vec<Command>) -> Result<(Stage, Vec<Program>)> {
     let root = workspace::root()?;
     let mut programs = Vec::new();
     let stage = Stage::measure(Name::Build, || {
