@@ -9,8 +9,8 @@ use crate::kernel::{Kernel, Link, MAIN};
 use crate::model::settings::overlap;
 use crate::{Error, Host};
 
-/// The beginnings of the names that Flannel, Calico, Cilium and the plugin `bridge` give their links.
-const LINKS: [&str; 7] = [
+/// The beginnings of the names that Flannel, Calico, Cilium, kube-router and the plugin `bridge` give their links.
+const LINKS: [&str; 8] = [
     "flannel",
     "cni0",
     "cali",
@@ -18,6 +18,7 @@ const LINKS: [&str; 7] = [
     "vxlan-v6.calico",
     "tunl0",
     "cilium_host",
+    "kube-bridge",
 ];
 /// Flannel's daemon writes its whole range there, also the part that no node has yet.
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
@@ -108,14 +109,20 @@ impl OtherPlugin {
         Some(format!("{range} {place}"))
     }
 
-    /// Estimates the plugin's whole ranges, because the kernel shows only the nodes' blocks.
-    pub fn cidrs(&self) -> Vec<IpNet> {
+    /// Estimates the plugin's whole ranges, because the kernel shows only the nodes' blocks. The estimate stops short of `services`.
+    pub fn cidrs(&self, services: &[IpNet]) -> Vec<IpNet> {
         let whole = self.0.iter().map(|(range, place)| {
             if place.ends_with(FLANNEL_FILE) {
                 return *range;
             }
             let usual = USUAL_LENGTHS[usize::from(range.addr().is_ipv6())];
-            IpNet::new_assert(range.addr(), range.prefix_len().min(usual)).trunc()
+            let is_likely = |wider: &IpNet| {
+                wider.prefix_len() >= usual && !services.iter().any(|used| overlap(*used, *wider))
+            };
+            let wider = std::iter::successors(Some(range.trunc()), |range| {
+                range.supernet().filter(is_likely)
+            });
+            wider.last().unwrap_or(*range)
         });
         IpNet::aggregate(&whole.collect())
     }
@@ -139,9 +146,13 @@ mod tests {
         assert_eq!(other.overlap(net("10.244.64.0/18")), None);
         other.add(net("10.244.1.0/24"), Some("on cni0".into()));
         other.add(net("fe80::/64"), Some("on cni0".into()));
-        assert_eq!(other.cidrs(), [net("10.244.0.0/16")]);
+        assert_eq!(other.cidrs(&[]), [net("10.244.0.0/16")]);
+        assert_eq!(
+            other.cidrs(&[net("10.244.64.0/18")]),
+            [net("10.244.0.0/18")]
+        );
         other.add_flannels(file);
         assert!(other.overlap(net("10.244.64.0/18")).is_some());
-        assert_eq!(other.cidrs(), [net("10.244.0.0/17")]);
+        assert_eq!(other.cidrs(&[]), [net("10.244.0.0/17")]);
     }
 }

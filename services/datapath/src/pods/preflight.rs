@@ -65,7 +65,7 @@ impl FirstPod {
         beside: &[IpNet],
         lans: &[IpNet],
     ) -> Result<(), Error> {
-        let estimate = other.cidrs();
+        let estimate = other.cidrs(&self.node_cidrs);
         for &subnet in &self.subnets {
             let listed = |ranges: &[IpNet], key: &str| {
                 let range = ranges.iter().find(|range| overlap(**range, subnet))?;
@@ -100,7 +100,7 @@ impl FirstPod {
 }
 
 fn check_started(other: &OtherPlugin, uptime_ms: u64) -> Result<(), Error> {
-    if uptime_ms < STARTS_WITHIN_MS && other.cidrs().is_empty() {
+    if uptime_ms < STARTS_WITHIN_MS && other.cidrs(&[]).is_empty() {
         return Err(Error::Config(
             "that plugin has shown no range since the node booted; wait up to 3 minutes".into(),
         ));
