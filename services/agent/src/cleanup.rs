@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use crate::journal::{FileError, at};
 use crate::pods::Pods;
 use crate::pods::sandbox::{Sandbox, inside};
 use crate::{clock, features, state_dir};
+use files::Installed;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const INSTALLED_AGAIN: &str = "Nothing is removed, because Berth is installed on this node again.";
@@ -49,13 +50,15 @@ struct Usage {
     pod_count: usize,
     /// The addresses of the pods that have ended.
     ended: BTreeSet<IpAddr>,
-    has_successor: bool,
+    /// Berth's configurations that another plugin's would follow.
+    succeeded: Vec<PathBuf>,
 }
 
 struct Cleaner<'a> {
     state_dir: &'a Path,
     options: &'a CleanUp,
     recorded: Vec<Recorded>,
+    files: Installed,
 }
 
 /// Returns what to tell the user.
@@ -74,6 +77,7 @@ pub fn run(arguments: &Arguments, options: &CleanUp) -> Result<String, Error> {
         state_dir,
         options,
         recorded,
+        files: Installed::find(options),
     };
     match options.stage {
         None => cleaner
@@ -150,8 +154,7 @@ impl Cleaner<'_> {
         }
         features::remove_all()?;
         berth_datapath::ReversePathFilters::open(self.state_dir, &clock::boot_id()?).restore()?;
-        files::remove_conflist(self.options)?;
-        files::remove_plugin(self.options)?;
+        self.files.remove_all()?;
         // A later installation has nothing to recover.
         files::remove(&self.state_dir.join(crate::session::ledger::FILE))?;
         Ok("Removed Berth's network from this node.".into())
@@ -171,15 +174,17 @@ impl Cleaner<'_> {
         Ok(Usage {
             pod_count: sandboxes.len().max(veths.len()),
             ended,
-            has_successor: files::has_successor(self.options),
+            succeeded: self.files.succeeded(),
         })
     }
 
     fn shrink(&self, usage: &Usage) -> Result<(), Error> {
         cleanup::shrink(&usage.ended)?;
         // A runtime without any configuration cannot end a pod.
-        if usage.pod_count == 0 || usage.has_successor {
-            files::remove_conflist(self.options)?;
+        for conflist in &self.files.conflists {
+            if usage.pod_count == 0 || usage.succeeded.contains(conflist) {
+                files::remove_conflist(conflist)?;
+            }
         }
         Ok(())
     }
