@@ -221,6 +221,8 @@ impl Workload {
                 "imagePullPolicy": image["imagePullPolicy"],
                 "command": command,
                 "ports": ports,
+                // A ResourceQuota refuses a container without them.
+                "resources": {"requests": {"cpu": "1m", "memory": "8Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}},
                 "terminationMessagePolicy": "FallbackToLogsOnError",
                 "securityContext": {
                     "runAsNonRoot": true,
