@@ -52,7 +52,7 @@ spec:
       app.kubernetes.io/component: server
       berth.io/no-redundancy: holds-vote
 ---
-# On every node: the agent, which answers the plugin, and beside it what gets the node's certificate and installs the plugin.
+# On every node: the agent, which answers the plugin, and beside it the containers that get the node's certificate and install the plugin.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -1410,7 +1410,7 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  # A new pod's rules, without the operator. A node can read a pod whose name it knows, but cannot list pods.
+  # A new pod's labels and annotations, without the operator. A node can read a pod whose name it knows, but cannot list pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]
@@ -1445,6 +1445,13 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list, watch]
+  # A first install reads the other network's ranges and settings.
+  - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get]}
+  # `check` names the webhooks that would keep Berth from starting.
+  - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list]}
+  # Their Services, and that of the traces' collector.
+  - {apiGroups: [""], resources: [services], verbs: [get]}
   - apiGroups: [""]
     resources: [services]
     verbs: [list, watch]
@@ -1620,7 +1627,7 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-cluster, berth-network]
+    resourceNames: [berth-cluster, berth-decision, berth-network]
     verbs: [get]
   - apiGroups: [""]
     resources: [configmaps]
@@ -1824,22 +1831,11 @@ spec:
               value: /var/lib/berth-agent/tls/node.key
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
-            - name: BERTH_CONFLIST
-              value: /etc/berth/network/10-berth.conflist
-            - name: BERTH_AGENT_OVERLAY
-              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
-            - name: BERTH_AGENT_SECONDARY_ONLY
-              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
-            - name: BERTH_AGENT_BESIDE_CIDRS
-              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
             - name: BERTH_CLUSTER
               value: "default"
-            - name: BERTH_CNI_BIN_DIR
-              value: /host/bin
-            - name: BERTH_CNI_CONF_DIR
-              value: /host/conf
             - name: BERTH_LOG_FORMAT
               value: json
+          resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
           securityContext:
             runAsUser: 0
             allowPrivilegeEscalation: false
@@ -1853,6 +1849,7 @@ spec:
           image: "localhost/berth:0.8.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
+          resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
           securityContext: {runAsUser: 0, privileged: true}
           env:
             - name: BERTH_RECORDED_DATA_PATH
@@ -1885,6 +1882,8 @@ spec:
               value: $(KUBERNETES_SERVICE_HOST)
             - name: BERTH_AGENT_OVERLAY_NETWORKS
               value: "pods"
+            - name: BERTH_AGENT_VXLAN_PORT
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_VXLAN_PORT, optional: true}}
             - name: BERTH_AGENT_OVERLAY
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
             - name: BERTH_AGENT_POD_CIDRS
@@ -1933,23 +1932,41 @@ spec:
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
-          resources:
-            requests: {cpu: 5m, memory: 16Mi}
-            limits: {memory: 128Mi}
+          resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
           securityContext:
             runAsUser: 0
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            # Some installers, such as kubespray, give the CNI folders to another user than root.
-            capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}
+            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: socket, mountPath: /run/berth}
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+        # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
+        - name: install
+          image: "localhost/berth:0.8.0"
+          imagePullPolicy: IfNotPresent
+          command: [berth-operator, install]
+          env:
+            - name: BERTH_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: BERTH_CONFLIST
+              value: /etc/berth/network/10-berth.conflist
+            - name: BERTH_AGENT_OVERLAY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_OVERLAY, optional: true}}
+            - name: BERTH_AGENT_SECONDARY_ONLY
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_SECONDARY_ONLY, optional: true}}
+            - name: BERTH_AGENT_BESIDE_CIDRS
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
+            - name: BERTH_CLUSTER
+              value: "default"
+            - name: BERTH_LOG_FORMAT
+              value: json
+          resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
+          securityContext: {runAsUser: 0, privileged: true}
+          volumeMounts:
             - {name: network, mountPath: /etc/berth/network, readOnly: true}
-            - {name: bin, mountPath: /host/bin}
-            - {name: conf, mountPath: /host/conf}
       volumes:
         - {name: run, hostPath: {path: /run}}
         - {name: netns, hostPath: {path: /var/run/netns, type: DirectoryOrCreate}}
@@ -1958,8 +1975,6 @@ spec:
         - {name: cni-state, hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}}
         - {name: etc, hostPath: {path: /etc}}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
-        - {name: bin, hostPath: {path: /opt/cni/bin, type: DirectoryOrCreate}}
-        - {name: conf, hostPath: {path: /etc/cni/net.d, type: DirectoryOrCreate}}
         # The operator makes it. In an upgrade the agent need not wait for that: the node has its configuration.
         - {name: network, configMap: {name: berth-node, optional: true, items: [{key: conflist, path: 10-berth.conflist}]}}
         # The operator makes it.

@@ -1,7 +1,8 @@
-# Only `subnets` is required, or on Alibaba Cloud `cloud.vSwitches`. See ../docs/kubernetes.md for the manual.
+# Only the image is required, and on Alibaba Cloud `cloud.vSwitches`. See ../docs/kubernetes.md for the manual.
 
 # The subnets that pods get their addresses from. Each becomes a VSwitch object. If you remove one
 # from this list, its object remains until you run `kubectl delete vswitch NAME`.
+# Empty: a first install chooses a range, a tunnel port and network.beside by itself. An upgrade cannot empty the list.
 #   subnets:
 #     - cidr: 10.144.0.0/16
 #       name: pods                 # the default; must be unique
@@ -69,7 +70,7 @@ network:
   #   peerAnnotations: true
   # Name of the CNI network.
   name: pods
-  # File name of the CNI configuration. It must sort before every other plugin's file in /etc/cni/net.d.
+  # File name of the CNI configuration. It must sort before every other plugin's file.
   file: 10-berth.conflist
   # If `mode` is set: extra settings for its CNI plugin, such as {uplink: eth1}; ../docs/reference/node-network.md lists those of berth-cni.
   # If `mode` is empty: a main plugin of your choice, such as {type: macvlan, master: eth1}. The default type is bridge.
@@ -78,8 +79,9 @@ network:
   #   routes: [{dst: 10.0.0.0/8}]
   # CNI plugins to chain after the main one, such as {type: bandwidth, capabilities: {bandwidth: true}}.
   chained: []
-  binDir: /opt/cni/bin
-  confDir: /etc/cni/net.d
+  # Folders to install in, besides those that containerd names. Another runtime gets /opt/cni/bin and /etc/cni/net.d unless these are set.
+  binDir: ""
+  confDir: ""
 
 # For clusters without kube-proxy: the API server's address, as in the kubelets' kubeconfig. Empty: use the `kubernetes` Service.
 apiServer:

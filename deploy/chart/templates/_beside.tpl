@@ -1,7 +1,7 @@
 {{/* network.beside as JSON, cleaned and checked. The result is empty if the values lack it, and null if they end it. */}}
 {{- define "berth.beside" }}
 {{- $values := .Values.network.beside | default dict }}
-{{- $beside := dict "serve" ($values.serve | default "" | trim | lower | default "chosen") "confDir" .Values.network.confDir }}
+{{- $beside := dict "serve" ($values.serve | default "" | trim | lower | default "chosen") "confDir" (.Values.network.confDir | default "/etc/cni/net.d") }}
 {{- if not (has $beside.serve (list "none" "chosen" "all")) }}
   {{- fail (printf "network.beside.serve cannot be %q; set it to none, chosen or all" $values.serve) }}
 {{- end }}
@@ -28,7 +28,10 @@
   {{- end }}
   {{- toJson $beside }}
 {{- else if or $values.serve $beside.namespaces $beside.optInNamespaces }}
-  {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values" }}
+  {{- if not (include "berth.isAutomatic" .) }}
+    {{- fail "network.beside.cidrs is empty; set it to the other network's pod ranges, for example with --set network.beside.cidrs=10.244.0.0/16, or upgrade with --reset-then-reuse-values" }}
+  {{- end }}
+  {{- toJson $beside }}
 {{- end }}
 {{- end }}
 
@@ -91,7 +94,7 @@
 {{/* The agents get only the ranges, so that a new choice of pods restarts none of them. */}}
 {{- define "berth.besideVariable" }}
 {{- $beside := include "berth.beside" . }}
-{{- if not $beside }}
+{{- if or (not $beside) (contains `"cidrs":[]` $beside) }}
 - name: BERTH_AGENT_BESIDE_CIDRS
   valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_BESIDE_CIDRS, optional: true}}
 {{- else if ne $beside "null" }}

@@ -14,15 +14,15 @@ annotations:
 {{ include "berth.image" . }}
 env:
   {{- include "berth.bpfDirVariable" . | nindent 2 }}
-  - {name: BERTH_AGENT_CONFLIST, value: {{ printf "/host/conf/%s" .Values.network.file | quote }}}
-  - {name: BERTH_CNI_BIN_DIR, value: /host/bin}
+  - {name: BERTH_AGENT_CONFLIST, value: {{ printf "%s/%s" (.Values.network.confDir | default "/etc/cni/net.d") .Values.network.file | quote }}}
+  - {name: BERTH_CNI_BIN_DIR, value: {{ .Values.network.binDir | default "/opt/cni/bin" | quote }}}
+  - {name: BERTH_AGENT_NODE_ROOT, value: /host/root}
 securityContext: {privileged: true}
 volumeMounts:
   {{- include "berth.runMounts" . | nindent 2 }}
   - {name: state, mountPath: /var/lib/berth-agent}
   - {name: sys-fs, mountPath: /host/sys/fs}
-  - {name: bin, mountPath: /host/bin}
-  - {name: conf, mountPath: /host/conf}
+  - {name: root, mountPath: /host/root}
 {{- end }}
 
 {{/* An init container for hooks that were only rendered: kubectl may have applied them with the rest. */}}
@@ -105,27 +105,32 @@ spec:
       initContainers:
         {{- if not $isHelm }}
         {{- include "berth.uninstallGuard" . | nindent 8 }}
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           volumeMounts:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         {{- end }}
-        {{- include "berth.prepareContainer" . | nindent 8 }}
+        {{- include "berth.prepareContainer" (list . $namespace) | nindent 8 }}
         # An agent that runs for longer belongs to a new install, and the stages then do nothing.
         - name: agent-end
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, wait, agent-end, --timeout-seconds=120]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           securityContext:
             {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: start
           command: [berth-agent, clean-up, --stage=start, --pod-count-file=/dev/termination-log]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           {{- include "berth.cleanupContainer" . | nindent 10 }}
         - name: wait
           command: [berth-agent, clean-up, --stage=wait]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           {{- include "berth.cleanupContainer" . | nindent 10 }}
       containers:
         - name: finish
           command: [berth-operator, wait, signal]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           lifecycle:
             preStop: {exec: {command: [berth-agent, clean-up, --stage=finish]}}
           {{- include "berth.cleanupContainer" . | nindent 10 }}
@@ -133,6 +138,7 @@ spec:
         - name: last-pod
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, wait, last-pod]
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
           {{- with include "berth.apiServerEnv" . }}
           env:
             {{- . | nindent 12 }}
@@ -146,8 +152,7 @@ spec:
         {{- include "berth.runVolumes" . | nindent 8 }}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
-        - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}
-        - {name: conf, hostPath: {path: {{ .Values.network.confDir }}, type: DirectoryOrCreate}}
+        - {name: root, hostPath: {path: /}}
         - name: token
           projected:
             sources:

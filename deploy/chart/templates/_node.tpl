@@ -1,8 +1,9 @@
-{{/* An init container for pods with berth.runMounts. A runtime refuses those unless the node's mounts are shared. */}}
+{{/* Takes the root and the namespace. An init container for pods with berth.runMounts. A runtime refuses those unless the node's mounts are shared. */}}
 {{- define "berth.prepareContainer" -}}
 - name: prepare
-  {{- include "berth.image" . | nindent 2 }}
+  {{- include "berth.image" (first .) | nindent 2 }}
   command: [berth-operator, prepare-node]
+  {{- include "berth.smallResources" . | nindent 2 }}
   securityContext: {runAsUser: 0, privileged: true}
 {{- end }}
 
@@ -20,4 +21,14 @@ while in the image it may be a link to /run. So only that folder comes from the 
 {{- define "berth.runVolumes" -}}
 - {name: run, hostPath: {path: /run}}
 - {name: netns, hostPath: {path: /var/run/netns, type: DirectoryOrCreate}}
+{{- end }}
+
+{{/* The CNI folders that the values name, besides the runtime's own. */}}
+{{- define "berth.folderVariables" }}
+{{- with .Values.network.binDir }}
+- {name: BERTH_CNI_BIN_DIR, value: {{ quote . }}}
+{{- end }}
+{{- with .Values.network.confDir }}
+- {name: BERTH_CNI_CONF_DIR, value: {{ quote . }}}
+{{- end }}
 {{- end }}

@@ -78,3 +78,25 @@ An empty one matches no node, and stays so. */}}
 {{- define "berth.seLinux" -}}
 seLinuxOptions: {{ .Values.seLinuxOptions | default (dict "type" "spc_t" "level" "s0") | toJson }}
 {{- end }}
+
+{{/*
+Takes a container's resources and its namespace. A ResourceQuota with limits.cpu refuses containers without that limit, so they get one
+there: one core, or their request if that is larger. Elsewhere a limit would only throttle them.
+*/}}
+{{- define "berth.resources" -}}
+{{- $resources := deepCopy (first . | default dict) }}
+{{- $request := dig "requests" "cpu" "0" $resources | toString }}
+{{- range (lookup "v1" "ResourceQuota" (last .) "").items }}
+  {{- if hasKey (.spec.hard | default dict) "limits.cpu" }}
+    {{- $limit := regexMatch "^([0-9]{1,3}m|0([.][0-9]+)?)$" $request | ternary "1" $request }}
+    {{- $resources = mergeOverwrite (dict "limits" (dict "cpu" $limit)) $resources }}
+  {{- end }}
+{{- end -}}
+resources: {{ toJson $resources }}
+{{- end }}
+
+{{/* Takes the root and the namespace of a small container. Its limit of processor time is the agent's, if the values have one. */}}
+{{- define "berth.smallResources" -}}
+{{- $limits := pick (dig "limits" dict ((first .).Values.agent.resources | default dict) | default dict) "cpu" }}
+{{- include "berth.resources" (list (dict "requests" (dict "cpu" "5m" "memory" "16Mi") "limits" (set $limits "memory" "128Mi")) (last .)) }}
+{{- end }}

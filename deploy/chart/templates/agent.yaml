@@ -1,4 +1,4 @@
-# On every node: the agent, which answers the plugin, and beside it what gets the node's certificate and installs the plugin.
+# On every node: the agent, which answers the plugin, and beside it the containers that get the node's certificate and install the plugin.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -17,11 +17,13 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
-  {{- if ne (include "berth.policy" .) "off" }}
-  # A new pod's rules, without the operator. A node can read a pod whose name it knows, but cannot list pods.
+  {{- if or (ne (include "berth.policy" .) "off") (include "berth.effectiveBeside" .) (include "berth.isAutomatic" .) }}
+  # A new pod's labels and annotations, without the operator. A node can read a pod whose name it knows, but cannot list pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]
+  {{- end }}
+  {{- if ne (include "berth.policy" .) "off" }}
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [list]
@@ -92,6 +94,17 @@ spec:
       securityContext:
         {{- include "berth.seLinux" . | nindent 8 }}
       initContainers:
+        {{- if include "berth.isAutomatic" . }}
+        - name: survey
+          {{- include "berth.image" . | nindent 10 }}
+          command: [berth-operator, survey]
+          env:
+            - name: BERTH_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- include "berth.folderVariables" . | trim | nindent 12 }}
+          {{- include "berth.smallResources" (list . .Release.Namespace) | nindent 10 }}
+          securityContext: {runAsUser: 0, privileged: true}
+        {{- end }}
         - name: certificate
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, node, --certificate-only]
@@ -107,20 +120,11 @@ spec:
             - name: BERTH_HOSTS_FILE
               value: /var/lib/berth-agent/hosts
             {{- include "berth.apiServerEnv" . | nindent 12 }}
-            - name: BERTH_CONFLIST
-              value: /etc/berth/network/{{ .Values.network.file }}
-            {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_SECONDARY_ONLY" }}
-            {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
-            {{- end }}
-            {{- include "berth.besideVariable" . | trim | nindent 12 }}
             - name: BERTH_CLUSTER
               value: {{ quote .Values.operator.cluster }}
-            - name: BERTH_CNI_BIN_DIR
-              value: /host/bin
-            - name: BERTH_CNI_CONF_DIR
-              value: /host/conf
             - name: BERTH_LOG_FORMAT
               value: json
+          {{- include "berth.smallResources" (list . .Release.Namespace) | nindent 10 }}
           securityContext:
             runAsUser: 0
             {{- include "berth.confined" . | nindent 12 }}
@@ -128,8 +132,9 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
-        {{- include "berth.prepareContainer" . | nindent 8 }}
+        {{- include "berth.prepareContainer" (list . .Release.Namespace) | nindent 8 }}
           env:
+            {{- include "berth.decisionVariable" . | trim | nindent 12 }}
             {{- include "berth.dataPathVariables" . | nindent 12 }}
       containers:
         - name: agent
@@ -166,9 +171,12 @@ spec:
             - name: BERTH_AGENT_PROBE_ANNOUNCED
               value: "false"
             {{- end }}
-            {{- with .Values.network.vxlanPort }}
+            {{- if .Values.network.vxlanPort }}
             - name: BERTH_AGENT_VXLAN_PORT
-              value: {{ int . | quote }}
+              value: {{ int .Values.network.vxlanPort | quote }}
+            {{- else if not (contains "BERTH_AGENT_VXLAN_PORT" (toJson .Values.agent.extraEnv)) }}
+            - name: BERTH_AGENT_VXLAN_PORT
+              valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_VXLAN_PORT, optional: true}}
             {{- end }}
             {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_POD_CIDRS" "BERTH_AGENT_UPLINK" "BERTH_AGENT_SECONDARY_ONLY" }}
             {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
@@ -200,7 +208,7 @@ spec:
           ports:
             - {name: metrics, containerPort: 7404}
             {{- end }}
-          resources: {{ toJson .Values.agent.resources }}
+          {{- include "berth.resources" (list .Values.agent.resources .Release.Namespace) | nindent 10 }}
           # It enters pods' network namespaces, and loads eBPF programs.
           securityContext:
             runAsUser: 0
@@ -222,23 +230,37 @@ spec:
           {{- include "berth.image" . | nindent 10 }}
           command: [berth-operator, node]
           env: *node
-          resources:
-            requests: {cpu: 5m, memory: 16Mi}
-            limits: {memory: 128Mi}
+          {{- include "berth.smallResources" (list . .Release.Namespace) | nindent 10 }}
           securityContext:
             runAsUser: 0
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            # Some installers, such as kubespray, give the CNI folders to another user than root.
-            capabilities: {drop: [ALL], add: [DAC_OVERRIDE]}
+            {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:
             - {name: socket, mountPath: /run/berth}
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+        # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
+        - name: install
+          {{- include "berth.image" . | nindent 10 }}
+          command: [berth-operator, install]
+          env:
+            - name: BERTH_NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: BERTH_CONFLIST
+              value: /etc/berth/network/{{ .Values.network.file }}
+            {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_SECONDARY_ONLY" }}
+            {{- include "berth.agentVariable" (list $ .) | trim | nindent 12 }}
+            {{- end }}
+            {{- include "berth.besideVariable" . | trim | nindent 12 }}
+            {{- include "berth.folderVariables" . | trim | nindent 12 }}
+            - name: BERTH_CLUSTER
+              value: {{ quote .Values.operator.cluster }}
+            - name: BERTH_LOG_FORMAT
+              value: json
+          {{- include "berth.smallResources" (list . .Release.Namespace) | nindent 10 }}
+          securityContext: {runAsUser: 0, privileged: true}
+          volumeMounts:
             - {name: network, mountPath: /etc/berth/network, readOnly: true}
-            - {name: bin, mountPath: /host/bin}
-            - {name: conf, mountPath: /host/conf}
       volumes:
         {{- include "berth.runVolumes" . | nindent 8 }}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
@@ -246,8 +268,6 @@ spec:
         - {name: cni-state, hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}}
         - {name: etc, hostPath: {path: /etc}}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
-        - {name: bin, hostPath: {path: {{ .Values.network.binDir }}, type: DirectoryOrCreate}}
-        - {name: conf, hostPath: {path: {{ .Values.network.confDir }}, type: DirectoryOrCreate}}
         # The operator makes it. In an upgrade the agent need not wait for that: the node has its configuration.
         - {name: network, configMap: {name: berth-node, optional: true, items: [{key: conflist, path: {{ .Values.network.file }}}]}}
         {{- with .Values.agent.eniConfig }}

@@ -1,8 +1,6 @@
 # What the values say about the network. The operator makes a VSwitch object of each subnet, and of network.json the nodes'
 # configuration in the ConfigMap berth-node. Without a choice here, a new cluster gets the overlay and a running one keeps its network.
-{{- if not (or .Values.subnets (include "berth.isSecondary" .) (include "berth.isVpc" .)) }}
-{{- fail "subnets is empty; set the pods' subnet, for example with --set subnets[0].cidr=10.144.0.0/16; on Alibaba Cloud set cloud.vSwitches; or set network.mode=secondary" }}
-{{- end }}
+{{- include "berth.checkAutomatic" . }}
 {{- include "berth.checkOutside" . }}
 {{- include "berth.checkBeside" . }}
 {{- $names := list }}
@@ -30,6 +28,9 @@ metadata:
 data:
   subnets.json: |
     {{- toPrettyJson $subnets | nindent 4 }}
+  {{- if include "berth.isAutomatic" . }}
+  automatic: "true"
+  {{- end }}
   {{- if include "berth.hasCloud" . }}
   pools.json: |
     {{- include "berth.pools" . | fromJsonArray | toPrettyJson | nindent 4 }}
@@ -50,6 +51,9 @@ data:
   {{- end }}
   network.json: |
     {{- $ipam := dict "type" "berth-cni" "endpoints" (list "unix:///run/berth/agent.sock") "routes" (hasKey .Values.network "routes" | ternary .Values.network.routes (uniq $routes)) }}
+    {{- if and (include "berth.isAutomatic" .) (not (hasKey .Values.network "routes")) }}
+    {{- $_ := unset $ipam "routes" }}
+    {{- end }}
     {{- if ne .Values.operator.cluster "default" }}
     {{- $_ := set $ipam "cluster" .Values.operator.cluster }}
     {{- end }}

@@ -25,13 +25,6 @@ rules:
     resources: [endpointslices]
     resourceNames: [kubernetes]
     verbs: [get]
-  {{- with include "berth.collectorService" . }}
-  # The traces' collector.
-  - apiGroups: [""]
-    resources: [services]
-    resourceNames: [{{ splitList "." . | first | quote }}]
-    verbs: [get]
-  {{- end }}
   # Kubelets report the pods that get no network.
   - apiGroups: [""]
     resources: [events]
@@ -42,10 +35,11 @@ rules:
   # A first install reads the other network's ranges and settings.
   - {apiGroups: [crd.projectcalico.org], resources: [ippools], verbs: [list]}
   - {apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config], verbs: [get]}
-  # `check` names the webhooks that would keep Berth from starting. Their Services lead to their pods.
+  # `check` names the webhooks that would keep Berth from starting.
   - {apiGroups: [admissionregistration.k8s.io], resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations], verbs: [list]}
+  # Their Services, and that of the traces' collector.
   - {apiGroups: [""], resources: [services], verbs: [get]}
-  {{- if include "berth.effectiveBeside" . }}
+  {{- if or (include "berth.effectiveBeside" .) (include "berth.isAutomatic" .) }}
   # These policies stop covering a pod that moves to Berth, so `check` warns if there are any.
   - {apiGroups: [crd.projectcalico.org], resources: [networkpolicies, globalnetworkpolicies], verbs: [list]}
   - {apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies], verbs: [list]}
@@ -191,8 +185,12 @@ rules:
     verbs: [get, update]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [berth-cluster, berth-network]
+    resourceNames: [berth-cluster, berth-decision, berth-network]
     verbs: [get]
+  {{- if include "berth.isAutomatic" . }}
+  # To let waiting agents look at their nodes again, while another network is starting.
+  - {apiGroups: [""], resources: [pods], verbs: [deletecollection]}
+  {{- end }}
   {{- if include "berth.hasCloud" . }}
   # To note whether ENIs are left, for the warning of helm uninstall.
   - apiGroups: [""]
@@ -379,7 +377,7 @@ spec:
             - {name: metrics, containerPort: 7403}
           livenessProbe:
             httpGet: {host: 127.0.0.1, port: 7403, path: /healthz}
-          resources: {{ toJson .Values.operator.resources }}
+          {{- include "berth.resources" (list .Values.operator.resources .Release.Namespace) | nindent 10 }}
           securityContext:
             {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:

@@ -79,6 +79,7 @@ spec:
       {{- if not $isHelm }}
       initContainers:
         {{- include "berth.uninstallGuard" . | nindent 8 }}
+          {{- include "berth.smallResources" (list . $namespace) | nindent 10 }}
       {{- end }}
       containers:
         {{- $commands := dict "remove-finalizers" "remove-finalizers" }}
@@ -90,6 +91,7 @@ spec:
         - name: {{ $name }}
           {{- include "berth.image" $ | nindent 10 }}
           command: [berth-operator, {{ $command }}]
+          {{- include "berth.smallResources" (list $ $namespace) | nindent 10 }}
           {{- with include "berth.apiServerEnv" $ }}
           env:
             {{- . | nindent 12 }}

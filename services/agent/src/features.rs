@@ -82,6 +82,8 @@ pub struct Parts {
     pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,
     /// The wait of an installer that would displace another plugin; none = it does not wait.
     pub install_wait: watch::Sender<Option<preflight::Wait>>,
+    /// The installer's reason why new pods do not reach Berth; empty = they do.
+    pub network_problem: watch::Sender<String>,
     pub state_dir: PathBuf,
     /// `--data-path auto`
     pub is_auto: bool,

@@ -266,6 +266,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
         flows,
         findings: Default::default(),
         install_wait: Default::default(),
+        network_problem: Default::default(),
         state_dir: state_dir.clone(),
         is_auto: arguments.data_path == DataPath::Auto,
         probes_announced: arguments.probe_announced,

@@ -15,7 +15,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let status = StatusRequest {
         node: config.ipam.node.clone(),
         vswitch: config.ipam.vswitch.clone(),
-        displacement: None,
+        ..StatusRequest::default()
     };
     match client.status(status).await {
         Ok(response) if response.ready => Ok(()),

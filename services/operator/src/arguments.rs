@@ -118,7 +118,19 @@ pub enum Command {
     ///
     /// The certificate is written to --tls-cert and --tls-key, which the agent reads. It is requested through Kubernetes and signed by
     /// an operator that runs with --authority-for. Neither has to be up while the existing certificate is valid.
-    Node(Node),
+    Node {
+        #[command(flatten)]
+        node: Node,
+        /// Only request a certificate if the node has no valid one, then exit; for an init container that runs before the agent
+        #[arg(long)]
+        certificate_only: bool,
+    },
+    /// Install berth-cni and the CNI configuration in the folders that the node's container runtime names, and keep them there.
+    /// For a privileged container that sees the node's processes
+    Install(Node),
+    /// Write the node's other pod network, routes and tunnel ports to the container's termination log, for an install without
+    /// subnets. For a privileged init container that sees the node's processes
+    Survey(Node),
     /// Run in the pod of a shim or a read-only client: request and renew its certificate
     ///
     /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses (hosts), and keeps them up to date.

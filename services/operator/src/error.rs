@@ -42,6 +42,11 @@ pub enum Error {
         program: PathBuf,
         source: std::io::Error,
     },
+    /// `install` or `survey` lacks its privileges.
+    #[error(
+        "cannot reach the node's files (run this command in a privileged container with hostPID)"
+    )]
+    Node(#[source] std::io::Error),
     /// `wait agent-end` cannot tell whether an agent runs.
     #[error("cannot lock {} to wait for berth-agent to exit (run this command as the agent's user)", path.display())]
     Lock {

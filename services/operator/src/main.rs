@@ -52,6 +52,13 @@ fn start(arguments: &Arguments) -> Result<(), Error> {
         Some(Command::Credentials(options)) => {
             runtime.block_on(credentials::run(arguments, options))
         }
-        Some(Command::Node(node)) => runtime.block_on(node::run(arguments, node)),
+        Some(Command::Node {
+            node,
+            certificate_only,
+        }) => runtime.block_on(node::run(arguments, node, *certificate_only)),
+        Some(Command::Install(node)) => runtime.block_on(node::install(arguments, node)),
+        Some(Command::Survey(node)) => runtime
+            .block_on(node::survey::run(node))
+            .map_err(Error::Node),
     }
 }

@@ -5,6 +5,7 @@
 
 mod beside;
 pub mod failed_sandboxes;
+pub mod first_install;
 mod other_network;
 mod plan;
 mod policy_mode;
@@ -26,8 +27,9 @@ use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
 use crate::runner::Runner;
 use crate::{certificates, subnets};
-pub use plan::recorded_scheduling;
+use first_install::{FirstInstall, Subnet};
 use plan::{Choice, Data, Values};
+pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
 
 pub const RECORD: &str = "berth-node";
@@ -36,6 +38,8 @@ const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
 /// The first pod waits for the record.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const TASK: &str = "write the network configuration for nodes";
+const UNDECIDED: &str = "InstallUndecided";
+const SUBJECT: &str = "install";
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
 
 /// Keeps the record.
@@ -49,6 +53,7 @@ pub struct Network {
     /// Whether the cluster has a kind of network, recorded or of an older release.
     is_decided: bool,
     service_cidrs_asked: Option<Instant>,
+    first_install: FirstInstall,
     /// What the record says, for the servers.
     policy_mode: watch::Sender<NetworkPolicyMode>,
 }
@@ -84,6 +89,7 @@ impl Network {
             last: None,
             is_decided: false,
             service_cidrs_asked: None,
+            first_install: FirstInstall::default(),
             policy_mode,
         }
     }
@@ -91,7 +97,7 @@ impl Network {
     /// Returns when the kind of network is decided. Needs no lease: in an upgrade, an older operator may still hold it.
     pub async fn begin(&mut self, runner: &Runner) {
         let task = runner.task(TASK).every(BEGIN_EVERY);
-        task.until(async || match self.update().await {
+        task.until(async || match self.update(None).await {
             Err(trouble) if !self.is_decided => Err(trouble),
             // The leader reports values that cannot be used.
             _ => Ok(true),
@@ -101,10 +107,14 @@ impl Network {
 
     /// Follows the chart's values and the Service CIDRs.
     pub async fn keep(&mut self, runner: &Runner) -> Infallible {
-        runner.task(TASK).run(async || self.update().await).await
+        runner
+            .task(TASK)
+            .run(async || self.update(Some(runner)).await)
+            .await
     }
 
-    async fn update(&mut self) -> Result<(), Trouble> {
+    /// Only the leader passes its runner, and decides an install without subnets.
+    async fn update(&mut self, leader: Option<&Runner>) -> Result<(), Trouble> {
         let maps = Api::<ConfigMap>::namespaced(self.kubernetes.clone(), &self.namespace);
         // In this order: another operator may make the record and then the others between the two questions.
         let has_run = self.is_decided || has_run(&maps).await?;
@@ -112,7 +122,7 @@ impl Network {
         self.is_decided = has_run || record.is_some();
         let stored = record.as_ref().and_then(|record| record.data.clone());
         let before = stored.clone().or_else(|| self.last.clone());
-        let before = before.unwrap_or_default();
+        let mut before = before.unwrap_or_default();
         // Also if the chart's values cannot be used below: the agents go by the record then.
         self.publish(plan::recorded_policy(&before));
 
@@ -126,6 +136,22 @@ impl Network {
             recorded => recorded.ok().flatten(),
         };
         let choice = values.choose(recorded, has_run);
+        let mut decided = None;
+        if values.is_automatic {
+            let known = first_install::subnets(&maps).await?;
+            if let (None, Some(runner)) = (&known, leader) {
+                decided = self.decide(&values, &mut before, runner).await?;
+            }
+            match known.as_ref().or(decided.as_ref()) {
+                Some(subnets) => values.set_subnets(subnets),
+                // Agents may be running with an earlier install's record.
+                None if stored.is_some() && leader.is_none() => return Ok(()),
+                None => {}
+            }
+        }
+        if let Some(runner) = leader.filter(|_| !values.is_undecided()) {
+            runner.set_finding(UNDECIDED, SUBJECT, None);
+        }
         values
             .choose_beside(&wanted, &before, &choice)
             .map_err(Trouble::Beside)?;
@@ -139,9 +165,14 @@ impl Network {
         data.extend(values.choose_scheduling(&before, self.is_decided));
         data.extend(values.choose_data_path(&before, self.is_decided));
         data.extend(values.choose_flows(&before, self.is_decided, &choice));
+        data.extend(values.choose_port(&before));
         if stored.as_ref() != Some(&data) {
             write(&maps, record, &data).await?;
             info!(%choice, ?policy, ?service_cidrs, "wrote the nodes' network configuration");
+        }
+        if let Some(subnets) = decided {
+            first_install::store(&maps, &source, &subnets).await?;
+            info!(values = ?first_install::chosen_values(&subnets, &data), "chose the install's values");
         }
         (self.last, self.is_decided) = (Some(data), true);
         self.publish(policy);
@@ -150,6 +181,29 @@ impl Network {
             warn_once(&self.kubernetes, event).await;
         }
         Ok(())
+    }
+
+    /// Puts a decision into the record, and returns its subnets. Otherwise a finding says why there is none.
+    async fn decide(
+        &mut self,
+        values: &Values,
+        record: &mut Data,
+        runner: &Runner,
+    ) -> Result<Option<Vec<Subnet>>, Failure> {
+        match self
+            .first_install
+            .look(&self.kubernetes, &self.namespace, values, record)
+            .await?
+        {
+            Ok(decision) => {
+                plan::record_decision(record, &decision);
+                Ok(Some(decision.subnets))
+            }
+            Err(message) => {
+                runner.set_finding(UNDECIDED, SUBJECT, Some(message));
+                Ok(None)
+            }
+        }
     }
 
     fn publish(&self, policy: Option<PolicyMode>) {

@@ -17,7 +17,7 @@ use crate::network::{Network, PolicyMode};
 use crate::resources::Kind;
 use crate::runner::Runner;
 use crate::scheduling::Scheduling;
-use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets};
+use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets, webhooks};
 
 /// As the servers name the source of facts.
 const SOURCE: &str = "operator";
@@ -117,6 +117,7 @@ async fn compete(
         never = Box::pin(servers::run(arguments, kubernetes, runner)) => match never {},
         never = data_path::delete_leftovers(arguments, kubernetes, runner) => match never {},
         never = optional(network.as_mut().map(|network| network.keep(runner))) => match never {},
+        never = Box::pin(webhooks::report(kubernetes, namespace, runner)), if arguments.chart.network.is_some() => match never {},
         never = relist => match never {},
         () = &mut stopped => Ok(()),
     };
@@ -159,6 +160,7 @@ async fn configure(
     tokio::select! {
         never = objects => never,
         never = subnets::keep(kubernetes, berth, runner, Kind::VSWITCH, file) => never,
+        never = subnets::keep_chosen(kubernetes, namespace, runner), if arguments.chart.network.is_some() => never,
         never = optional(keep_pools) => never,
         never = remaining_enis::keep_note(kubernetes, namespace, berth, runner), if pools.is_some() => never,
     }

@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::failure::{CONFLICT, Failure, within};
+use crate::network::{RECORD, recorded_subnets};
 use crate::resources::{Kind, Resources, is_announced, is_paused};
 use crate::runner::Runner;
 
@@ -87,6 +88,47 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     }
 }
 
+/// Creates the subnets that an install without any has chosen. People may edit their objects, because no values declare them.
+pub async fn keep_chosen(
+    kubernetes: &kube::Client,
+    namespace: &str,
+    runner: &Runner,
+) -> Infallible {
+    let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
+    let objects = Resources::new(kubernetes, Kind::VSWITCH);
+    let create = async || -> Result<(), Failure> {
+        let record = within(maps.get_opt(RECORD))
+            .await?
+            .and_then(|record| record.data);
+        for subnet in record
+            .as_ref()
+            .and_then(recorded_subnets)
+            .unwrap_or_default()
+        {
+            if objects.get(&subnet.name).await?.is_none() {
+                let mut spec = json!(subnet);
+                spec.as_object_mut().and_then(|spec| spec.remove("name"));
+                objects
+                    .apply(&subnet.name, json!({MANAGED_BY: OPERATOR}), spec)
+                    .await?;
+            }
+        }
+        Ok(())
+    };
+    runner
+        .task("create the VSwitch object of the chosen subnet")
+        .run(create)
+        .await
+}
+
+/// Whether the operator has made the object from the values or the install's decision.
+pub fn is_managed(object: &DynamicObject) -> bool {
+    object
+        .labels()
+        .get(MANAGED_BY)
+        .is_some_and(|by| by == OPERATOR)
+}
+
 /// Keeps an object for each entry of the file, which may change.
 pub async fn keep(
     kubernetes: &kube::Client,
@@ -146,12 +188,7 @@ async fn apply(
 
 /// Whether the chart's VSwitch was never stored, or the cluster has nothing to lose yet: no pod, claim or reservation in any subnet.
 async fn is_replaceable(object: &DynamicObject, berth: &Client) -> Result<bool, Trouble> {
-    if object
-        .labels()
-        .get(MANAGED_BY)
-        .is_none_or(|by| by != OPERATOR)
-        || is_paused(object)
-    {
+    if !is_managed(object) || is_paused(object) {
         return Ok(false);
     }
     let list = berth.list_vswitches(Default::default()).await?;

@@ -15,6 +15,12 @@ pub(super) async fn run(
     parts: &'static Parts,
     mut request: StatusRequest,
 ) -> Result<StatusResponse, Box<Refusal>> {
+    if let Some(problem) = request.network_problem {
+        parts
+            .network_problem
+            .send_if_modified(|known| std::mem::replace(known, problem.clone()) != problem);
+        return Ok(StatusResponse::default());
+    }
     let is_opening = call.session.state.borrow().trouble().is_none();
     if is_opening {
         // Just started: it is a matter of milliseconds.

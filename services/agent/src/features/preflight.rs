@@ -1,4 +1,4 @@
-//! Tells the installer whether Berth may displace the node's other plugin, and reports why it may not.
+//! Tells the installer whether Berth may displace the node's other plugin, and reports why new pods do not reach Berth.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,17 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         round.interval = (!round.problems.is_empty()).then_some(FORGOTTEN_AFTER);
         Ok(())
     });
-    vec![report.on(Cause::Signal, parts.install_wait.subscribe())]
+    let not_in_use = Reconciler::new("report why new pods do not reach Berth", |round| {
+        let reason =
+            Some(parts.network_problem.borrow().clone()).filter(|reason| !reason.is_empty());
+        round.problems =
+            Vec::from_iter(reason.map(|reason| Problem::new("NetworkNotInUse", reason)));
+        Ok(())
+    });
+    vec![
+        report.on(Cause::Signal, parts.install_wait.subscribe()),
+        not_in_use.on(Cause::Signal, parts.network_problem.subscribe()),
+    ]
 }
 
 /// Returns the reason to leave the node to the other plugin; none = a pod of Berth's would work. Blocks.

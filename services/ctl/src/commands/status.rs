@@ -74,6 +74,7 @@ async fn overview(
         warnings: warnings.warnings,
         acknowledged: warnings.acknowledged,
         beside: warnings.beside,
+        chosen_values: warnings.chosen_values,
     })
 }
 

@@ -8,7 +8,7 @@ use kube::Api;
 use kube::api::{ListParams, ObjectMeta};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
-use crate::failure::within;
+use crate::failure::{Failure, NOT_FOUND, within};
 
 /// The group, version and resource of each policy kind that Calico or Cilium enforces, and Berth does not.
 const POLICY_KINDS: [[&str; 3]; 6] = [
@@ -27,17 +27,16 @@ const NODES_MAX: u32 = 50;
 pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     let nodes = Api::<Node>::all(kubernetes.clone());
     let sample = ListParams::default().limit(NODES_MAX);
-    let kinds = POLICY_KINDS.map(|[group, version, plural]| {
-        let kind = GroupVersionKind::gvk(group, version, "");
-        name_if_used(kubernetes, ApiResource::from_gvk_with_plural(&kind, plural))
-    });
-    let (nodes, kinds) = tokio::join!(within(nodes.list_metadata(&sample)), join_all(kinds));
+    let (nodes, kinds) = tokio::join!(
+        within(nodes.list_metadata(&sample)),
+        policy_kinds(kubernetes)
+    );
     let mut fact = BesideFact {
         cidrs: beside.cidrs,
         serve: beside.serve.as_str().to_owned(),
         namespaces: beside.namespaces,
         opt_in_namespaces: beside.opt_in_namespaces,
-        policy_kinds: kinds.into_iter().flatten().collect(),
+        policy_kinds: kinds.into_iter().flatten().flatten().collect(),
         ..BesideFact::default()
     };
     for node in nodes.into_iter().flat_map(|list| list.items) {
@@ -46,12 +45,25 @@ pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     fact
 }
 
-/// The kind's name for kubectl, if the kind has an object.
-async fn name_if_used(kubernetes: &kube::Client, kind: ApiResource) -> Option<String> {
-    let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
-    let first = within(objects.list_metadata(&ListParams::default().limit(1))).await;
-    let is_used = first.is_ok_and(|list| !list.items.is_empty());
-    is_used.then(|| format!("{}.{}", kind.plural, kind.group))
+/// For each policy kind, its name for kubectl if it has an object.
+pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String>, Failure>> {
+    let kinds = POLICY_KINDS.map(async |[group, version, plural]| {
+        let kind =
+            ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, ""), plural);
+        let objects = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
+        match within(objects.list_metadata(&ListParams::default().limit(1))).await {
+            Err(failure) if failure.is(NOT_FOUND) => Ok(None),
+            first => Ok((!first?.items.is_empty()).then(|| format!("{plural}.{group}"))),
+        }
+    });
+    join_all(kinds).await
+}
+
+/// Whether the Node's annotations show the other network's encryption.
+pub fn encrypts(node: ObjectMeta) -> bool {
+    let mut fact = BesideFact::default();
+    add_node(&mut fact, node);
+    !fact.encryption.is_empty()
 }
 
 fn add_node(fact: &mut BesideFact, node: ObjectMeta) {

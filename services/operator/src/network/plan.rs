@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
+use super::first_install::{Decision, Subnet};
 use super::{PolicyMode, beside};
 
 /// Of a ConfigMap.
@@ -28,6 +29,10 @@ const DATA_PATH: &str = "BERTH_AGENT_DATA_PATH";
 const FLOWS: &str = "BERTH_AGENT_FLOWS";
 /// Present under another main plugin.
 const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
+/// Present since an install without subnets has chosen the port. The agents' default is 4789.
+const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
+/// In the chart's ConfigMap, the values' subnets. In the decision, and in the record while the values have none, the chosen ones.
+pub const SUBNETS: &str = "subnets.json";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin's type for `network.mode=secondary`: the main plugin is somebody else's.
 const NO_PLUGIN: &str = "none";
@@ -77,6 +82,32 @@ pub struct Values {
     flows: Option<String>,
     #[serde(skip)]
     beside: Option<Beside>,
+    /// The values have no subnets, and leave them to the operator.
+    #[serde(skip)]
+    pub is_automatic: bool,
+    /// The subnets that were chosen for such values; none = not yet.
+    #[serde(skip)]
+    chosen: Option<Vec<Subnet>>,
+    #[serde(skip)]
+    given_cidrs: Vec<String>,
+}
+
+/// The subnets that an install without any has chosen.
+pub fn recorded_subnets(record: &Data) -> Option<Vec<Subnet>> {
+    read_key(record, SUBNETS).ok()
+}
+
+pub fn recorded_port(record: &Data) -> Option<u16> {
+    record.get(VXLAN_PORT)?.parse().ok()
+}
+
+/// A decision replaces what an earlier install has recorded, and values then win over it as usual.
+pub fn record_decision(record: &mut Data, decision: &Decision) {
+    if let Some(network) = &decision.network {
+        let setting = network.beside.as_ref().map(beside::to_json);
+        record.insert(beside::KEY.to_owned(), json!(setting).to_string());
+        record.insert(VXLAN_PORT.to_owned(), network.vxlan_port.to_string());
+    }
 }
 
 /// The Service CIDRs that were found last.
@@ -192,7 +223,8 @@ impl fmt::Display for Choice {
 impl Values {
     /// From the chart's ConfigMap.
     pub fn read(data: &Data) -> Result<Self, String> {
-        let subnets: Vec<Value> = read_key(data, "subnets.json")?;
+        let subnets: Vec<Value> = read_key(data, SUBNETS)?;
+        let setting: Value = read_key(data, beside::KEY).unwrap_or_default();
         let cidrs = subnets
             .iter()
             .flat_map(|subnet| [&subnet["cidr"], &subnet["ipv6Cidr"]]);
@@ -201,8 +233,42 @@ impl Values {
             scheduling: data.get(SCHEDULING).cloned(),
             data_path: data.get("dataPath").cloned(),
             flows: data.get("flows").cloned(),
+            is_automatic: data.contains_key("automatic"),
+            given_cidrs: Beside::parse(&setting).unwrap_or_default().cidrs,
             ..read_key(data, "network.json")?
         })
+    }
+
+    /// The values' own `network.beside.cidrs`.
+    pub fn given_cidrs(&self) -> &[String] {
+        &self.given_cidrs
+    }
+
+    /// Completes the values with the subnets that were chosen for them, and with a default route in each of their families.
+    pub fn set_subnets(&mut self, subnets: &[Subnet]) {
+        let mut routes = Vec::new();
+        let ipv4 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.cidr.clone()));
+        let ipv6 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.ipv6_cidr.clone()));
+        for (cidrs, everything) in [(ipv4, "0.0.0.0/0"), (ipv6, "::/0")] {
+            routes.extend(cidrs.first().map(|_| json!({"dst": everything})));
+            self.pod_cidrs.extend(cidrs);
+        }
+        self.ipam.entry("routes").or_insert(routes.into());
+        self.chosen = Some(subnets.to_vec());
+    }
+
+    /// Whether the nodes must wait for a decision.
+    pub fn is_undecided(&self) -> bool {
+        self.is_automatic && self.chosen.is_none()
+    }
+
+    /// The record's entry. A port that was chosen stays when the values get subnets, and follows the values' own.
+    pub fn choose_port(&self, record: &Data) -> Option<(String, String)> {
+        let recorded = recorded_port(record)?;
+        Some((
+            VXLAN_PORT.to_owned(),
+            self.vxlan_port.unwrap_or(recorded).to_string(),
+        ))
     }
 
     /// Whether they name a kind of network.
@@ -215,7 +281,7 @@ impl Values {
         match (self.choice.clone(), recorded) {
             (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
             (Some(choice), _) | (None, Some(choice)) => choice,
-            (None, None) if has_run => Choice::bridge(),
+            (None, None) if has_run && !self.is_automatic => Choice::bridge(),
             (None, None) => Choice::overlay(),
         }
     }
@@ -268,7 +334,11 @@ impl Values {
         record: &Data,
         choice: &Choice,
     ) -> Result<(), String> {
-        self.beside = beside::read(source.get(beside::KEY).or(record.get(beside::KEY)))?;
+        let recorded = record.get(beside::KEY);
+        self.beside = match source.get(beside::KEY) {
+            Some(given) if self.is_automatic => beside::complete(given, recorded)?,
+            given => beside::read(given.or(recorded))?,
+        };
         let has_chained = self.chained.as_ref().is_some_and(|all| !all.is_empty());
         match &self.beside {
             Some(_) if choice.overlay == Overlay::Off => Err(format!(
@@ -323,7 +393,14 @@ impl Values {
             ),
             (CHOICE, Some(json!(choice).to_string())),
             (SERVICE_CIDRS, Some(service_cidrs.join(","))),
-            ("conflist", (!is_secondary).then_some(conflist)),
+            (
+                "conflist",
+                (!is_secondary && !self.is_undecided()).then_some(conflist),
+            ),
+            (
+                SUBNETS,
+                self.chosen.as_ref().map(|all| json!(all).to_string()),
+            ),
             (
                 "BERTH_AGENT_SECONDARY_ONLY",
                 is_secondary.then(|| "true".to_owned()),

@@ -15,6 +15,11 @@ pub fn plugins(conflist: &Value) -> &[Value] {
     conflist["plugins"].as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The main plugin of a conflist, or the only one of a plain configuration.
+pub fn main_plugin(configuration: &Value) -> &Value {
+    plugins(configuration).first().unwrap_or(configuration)
+}
+
 /// What the installed file has to become: `ours`, followed by the plugins that others have added. None = it is right as it is.
 /// `previous` is what we installed last, by which a plugin that we have dropped is told from somebody else's.
 pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Option<Value> {
@@ -66,8 +71,7 @@ pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
 
 /// Whether the configuration is a cluster's network. Runtimes ship default ones, which reach no other node.
 pub fn is_cluster_network(other: &Value) -> bool {
-    let main = plugins(other).first().unwrap_or(other);
-    main["type"]
+    main_plugin(other)["type"]
         .as_str()
         .is_some_and(|plugin| plugin != "loopback")
         && !RUNTIME_NETWORKS.iter().any(|name| other["name"] == *name)

@@ -2,83 +2,67 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use berth_client::beside::{Beside, Serve};
 use serde_json::Value;
-use tokio::time::Instant;
-use tracing::warn;
 
+use super::conflist;
 use super::install::PLUGIN;
-use super::{conflist, reference};
-use crate::events::{warn_once, warning};
 use crate::files::read_json;
-use crate::{chain, cluster};
 
-/// Kubernetes forgets events after an hour.
-const SAY_EVERY: Duration = Duration::from_secs(300);
 const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
+const CILIUM_ADVICE: &str = "set Cilium's Helm value cni.exclusive=false, and let Berth's network.file sort before Cilium's file";
 
-pub struct Foreign {
-    node: String,
-    kubeconfig: Option<PathBuf>,
-    said: Option<(String, Instant)>,
-}
-
-// === impl Foreign ===
-
-impl Foreign {
-    pub fn new(node: &str, kubeconfig: Option<PathBuf>) -> Self {
-        Self {
-            node: node.to_owned(),
-            kubeconfig,
-            said: None,
-        }
-    }
-
-    /// Says it in the log and as an event of the node: at once, and again while it lasts.
-    pub async fn look(&mut self, ours: &Path) {
-        let Some(note) = note(ours) else {
-            self.said = None;
-            return;
+/// The reason why new pods do not get the configuration that was installed as `file`. `loaded` is the runtime's network, if it says.
+pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
+    let folder = file.parent()?;
+    let all = configurations(folder);
+    if !file.exists() {
+        let advice = if file.with_added_extension("cilium_bak").exists() {
+            CILIUM_ADVICE
+        } else {
+            "look for another network's installer, and stop it or tell it to keep other files"
         };
-        let is_said = |(said, at): &(String, Instant)| *said == note && at.elapsed() < SAY_EVERY;
-        if self.said.as_ref().is_some_and(is_said) {
-            return;
-        }
-        self.said = Some((note.clone(), Instant::now()));
-        let event = warning(reference(&self.node), ("Install", "OtherNetwork"), &note);
-        match cluster::client(self.kubeconfig.as_deref()).await {
-            Ok(kubernetes) => warn_once(&kubernetes, event).await,
-            Err(error) => warn!(unwritten = chain(&error), "{note}"),
-        }
+        return Some(format!(
+            "another program keeps removing {}; {advice}",
+            file.display()
+        ));
     }
-}
-
-/// The reason why pods may not get the installed configuration.
-fn note(file: &Path) -> Option<String> {
     let ours = read_json(file);
-    let all = configurations(file.parent()?);
     let first = all.first()?;
     if first != file && !conflist::leads_to(&read_json(first), &ours, file) {
-        if let Some(advice) = multus_advice(first, &ours) {
-            return Some(format!("no pod on this node gets Berth; {advice}"));
-        }
+        let advice = if conflist::main_plugin(&read_json(first))["type"] == "cilium-cni" {
+            CILIUM_ADVICE
+        } else {
+            "set the Helm value network.file to a name that sorts first, or delete that file if its network is gone"
+        };
         return Some(format!(
-            "pods on this node use the CNI configuration {}, because it sorts before Berth's {}; remove that file, \
-             or set the Helm value network.file to a name that sorts first",
-            name(first),
-            name(file)
+            "pods on this node use the CNI configuration {}, because it sorts before Berth's {}; {}",
+            first.display(),
+            name(file),
+            multus_advice(first, &ours).as_deref().unwrap_or(advice)
+        ));
+    }
+    if loaded.is_some_and(|network| !conflist::leads_to(network, &ours, file)) {
+        return Some(format!(
+            "the container runtime has not loaded {}; see its log, and restart it",
+            file.display()
         ));
     }
     let beside = Beside::parse(&ours["plugins"][0]["beside"]).ok()?;
     let has_other = all
         .iter()
         .any(|other| other != file && conflist::is_cluster_network(&read_json(other)));
+    let other_advice = if loaded.is_some() {
+        "network.beside.serve=all"
+    } else {
+        "network.confDir and network.binDir to the runtime's folders"
+    };
     (beside.serve != Serve::All && !has_other).then(|| {
-        "network.beside is set, but this node's CNI folder has no other network; start that network, or set the Helm values \
-         network.confDir and network.binDir to the runtime's folders (with k3s's own Flannel: \
-         /var/lib/rancher/k3s/agent/etc/cni/net.d and /var/lib/rancher/k3s/data/cni)".to_owned()
+        format!(
+            "network.beside is set, but {} has no other network; start that network, or set the Helm value {other_advice}",
+            folder.display()
+        )
     })
 }
 
@@ -116,13 +100,13 @@ pub fn check_order(ours: &Value, target: &Path) -> Result<(), String> {
 
 fn multus_advice(file: &Path, ours: &Value) -> Option<String> {
     let other = read_json(file);
-    let plugin = conflist::plugins(&other).first().unwrap_or(&other)["type"].as_str()?;
+    let plugin = conflist::main_plugin(&other)["type"].as_str()?;
     (plugin.starts_with("multus") && ours["plugins"][0]["beside"].is_object()).then(|| {
         format!("let the Helm value network.file sort after {}, and set Multus' clusterNetwork to the path of Berth's file", name(file))
     })
 }
 
-fn uses_berth(file: &Path) -> bool {
+pub fn uses_berth(file: &Path) -> bool {
     fs::read_to_string(file).is_ok_and(|text| text.contains(PLUGIN))
 }
 
@@ -148,7 +132,7 @@ mod tests {
 
     use tempfile::TempDir;
 
-    use super::{Foreign, configurations, displaced, note};
+    use super::{displaced, problem};
 
     /// Promise: only another cluster network makes the first install wait, and an upgrade never does.
     #[test]
@@ -195,35 +179,34 @@ mod tests {
             r#"{"plugins": [{"type": "berth-cni", "beside": {}}]}"#,
         )
         .expect("written");
-        assert!(note(&ours).expect("a note").contains("k3s"));
+        assert!(problem(&ours, None).expect("a problem").contains("confDir"));
         fs::write(
             ours.with_file_name("10-flannel.conf"),
             r#"{"type": "flannel"}"#,
         )
         .expect("written");
-        assert_eq!(note(&ours), None);
+        assert_eq!(problem(&ours, None), None);
     }
 
-    /// Promise: a file that comes before ours is noticed whenever it appears, and not any more when it is gone.
-    #[tokio::test]
-    async fn a_file_that_comes_first_is_noticed() {
+    /// Promise: each way in which pods miss Berth's file is named with its cause. A loaded first file is no problem (the control).
+    #[test]
+    fn a_file_that_is_not_in_use_is_noticed() {
         let folder = TempDir::new().expect("a folder");
         let path = |name: &str| folder.path().join(name);
-        let ours = path("10-berth.conflist");
-        let nobody = Some(path("no-kubeconfig"));
-        let mut foreign = Foreign::new("worker-1", nobody);
+        let file = path("10-berth.conflist");
+        let ours = serde_json::json!({"plugins": [{"type": "berth-cni"}]});
         for name in ["10-berth.conflist", "05-readme.txt", "20-other.conflist"] {
-            fs::write(path(name), "{}").expect("written");
+            fs::write(path(name), ours.to_string()).expect("written");
         }
-        foreign.look(&ours).await;
-        assert!(foreign.said.is_none());
-        fs::write(path("05-other.conf"), "{}").expect("written");
-        foreign.look(&ours).await;
-        assert!(foreign.said.is_some());
-        assert_eq!(configurations(folder.path())[0], path("05-other.conf"));
-        fs::remove_file(path("05-other.conf")).expect("removed");
-        foreign.look(&ours).await;
-        assert!(foreign.said.is_none());
+        let said = |loaded| problem(&file, Some(loaded)).unwrap_or_default();
+        assert_eq!(said(&ours), "");
+        assert!(said(&serde_json::Value::Null).contains("has not loaded"));
+        fs::write(path("05-cilium.conf"), r#"{"type": "cilium-cni"}"#).expect("written");
+        assert!(said(&ours).contains("cni.exclusive") && !said(&ours).contains("delete"));
+        fs::write(path("00-other.conf"), "{}").expect("written");
+        assert!(said(&ours).contains("00-other.conf"));
+        fs::rename(&file, path("10-berth.conflist.cilium_bak")).expect("renamed");
+        assert!(said(&ours).contains("keeps removing") && said(&ours).contains("Cilium"));
     }
 
     /// Promise: beside another network, Berth never goes before Multus. Alone, it may (the control).
@@ -235,8 +218,8 @@ mod tests {
         fs::write(path("00-multus.conf"), r#"{"type": "multus-shim"}"#).expect("written");
         fs::write(path("10-berth.conflist"), ours.to_string()).expect("written");
         assert!(
-            note(&path("10-berth.conflist"))
-                .expect("a note")
+            problem(&path("10-berth.conflist"), None)
+                .expect("a problem")
                 .contains("clusterNetwork")
         );
         assert!(super::check_order(&ours, &path("10-berth.conflist")).is_ok());

@@ -1,18 +1,17 @@
 //! Berth's plugin and the network's configuration, put where the node's runtime looks for them. The configuration comes last:
 //! as soon as it is there, pods are started. A plugin that somebody has added to the configuration stays.
 
-use std::convert::Infallible;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::{Client, Options};
-use berth_proto::v1::{Displacement, StatusRequest};
+use berth_proto::v1::{Displacement, StatusRequest, StatusResponse};
 use serde_json::Value;
-use tokio::time::sleep;
-use tracing::{info, warn};
+use tracing::info;
 
-use super::foreign::{Foreign, check_order, configurations, displaced};
+use super::folders::Folders;
+use super::foreign::{check_order, configurations, displaced};
 use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
@@ -21,99 +20,142 @@ pub const PLUGIN: &str = "berth-cni";
 const CLUSTER_FILE: &str = "berth-cni.cluster";
 /// containerd runs it for every pod, and berth-cni can serve as it.
 const LOOPBACK: &str = "loopback";
-/// A changed configuration is in place this much later.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// While pods wait for the first one.
-const TRY_EVERY: Duration = Duration::from_secs(1);
 const STATUS_WITHIN: Duration = Duration::from_secs(5);
 const PROGRAM_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
 
 /// What belongs on a node.
 pub struct Installation {
-    node: Node,
+    pub node: Node,
     /// The plugin that came with this program.
-    plugin: PathBuf,
+    pub plugin: PathBuf,
     /// The Kubernetes cluster's name in Berth.
-    cluster: String,
+    pub cluster: String,
+    /// Whether the folders' paths are the node's own, and not those of a container's volumes.
+    pub is_on_node: bool,
 }
 
-// === impl Installation ===
+/// The reason why an install is incomplete.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The agent is not ready for pods.
+    Agent(String),
+    Fault(String),
+}
+
+impl Obstacle {
+    pub fn reason(&self) -> &str {
+        let (Self::Agent(reason) | Self::Fault(reason)) = self;
+        reason
+    }
+}
+
+impl From<String> for Obstacle {
+    fn from(reason: String) -> Self {
+        Self::Fault(reason)
+    }
+}
 
 impl Installation {
-    pub fn new(node: &Node, cluster: &str) -> Self {
-        let program = std::env::current_exe().unwrap_or_default();
-        Self {
-            node: node.clone(),
-            plugin: program.with_file_name(PLUGIN),
-            cluster: cluster.to_owned(),
-        }
-    }
-
-    /// Keeps it as it should be, and says so when pods get another network.
-    pub async fn keep(&self, mut foreign: Foreign) -> Infallible {
-        let mut said = String::new();
-        loop {
-            let reason = self.install().await.err().unwrap_or_default();
-            if reason != said && !reason.is_empty() {
-                warn!(
-                    reason,
-                    "cannot install the CNI plugin or its configuration on this node yet; trying again"
-                );
-            }
-            let is_installed = reason.is_empty();
-            said = reason;
-            if let Some(ours) = self.target().filter(|_| is_installed) {
-                foreign.look(&ours).await;
-            }
-            sleep(if is_installed { LOOK_EVERY } else { TRY_EVERY }).await;
-        }
-    }
-
-    /// Where the network's configuration goes; none = there is none to install.
-    fn target(&self) -> Option<PathBuf> {
+    /// The place of the network's configuration in a folder; none = there is none to install.
+    pub fn target(&self, conf_dir: &Path) -> Option<PathBuf> {
         let name = self.node.conflist.as_ref()?.file_name()?;
-        (!self.node.secondary_only).then(|| self.node.conf_dir.join(name))
+        (!self.node.secondary_only).then(|| conf_dir.join(name))
     }
 
-    async fn install(&self) -> Result<(), String> {
-        if self.node.conflist.is_none() && !self.node.secondary_only {
-            return Ok(());
-        }
+    /// Installs in the runtime's folders, and then in those that the user has set besides.
+    pub async fn install(&self, folders: &Folders) -> Result<(), Obstacle> {
         let plugin = read(&self.plugin)?;
-        self.install_cluster_name()?;
-        let installed = self.node.bin_dir.join(PLUGIN);
-        let loopback = self.node.bin_dir.join(LOOPBACK);
+        let mut outcome = Ok(());
+        // Some of the runtime's folders may be read-only.
+        for bin_dir in &folders.bin_dirs {
+            outcome = self.install_plugin(&plugin, bin_dir, folders.has_program(LOOPBACK));
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome?;
+        self.configure(&folders.conf_dir, folders).await?;
+        if let Some(bin_dir) = self
+            .node
+            .bin_dir
+            .as_ref()
+            .filter(|own| !folders.bin_dirs.contains(own))
+        {
+            self.install_plugin(
+                &plugin,
+                bin_dir,
+                bin_dir.join(LOOPBACK).symlink_metadata().is_ok(),
+            )?;
+        }
+        if let Some(conf_dir) = self
+            .node
+            .conf_dir
+            .as_ref()
+            .filter(|own| **own != folders.conf_dir)
+        {
+            self.configure(conf_dir, folders).await?;
+        }
+        Ok(())
+    }
+
+    /// The configurations and plugins that have been installed in these folders and in the user's.
+    pub fn files(&self, folders: &Folders) -> Vec<PathBuf> {
+        let conf_dirs = self.node.conf_dir.iter().chain([&folders.conf_dir]);
+        let mut files = Vec::from_iter(conf_dirs.filter_map(|folder| self.target(folder)));
+        files.retain(|file| file.with_added_extension("own").exists());
+        let bin_dirs = folders.bin_dirs.iter().chain(&self.node.bin_dir);
+        files.extend(
+            bin_dirs
+                .map(|folder| folder.join(PLUGIN))
+                .filter(|file| file.exists()),
+        );
+        files
+    }
+
+    fn install_plugin(
+        &self,
+        plugin: &[u8],
+        bin_dir: &Path,
+        has_loopback: bool,
+    ) -> Result<(), String> {
+        self.install_cluster_name(bin_dir)?;
+        let installed = bin_dir.join(PLUGIN);
+        let loopback = bin_dir.join(LOOPBACK);
         // An earlier release's copy may need a C library that the node lacks.
-        if read(&installed).is_ok_and(|old| old != plugin && read(&loopback) == Ok(old)) {
-            put(&loopback, &plugin, PROGRAM_MODE)?;
+        if !is_there(&installed, plugin) {
+            if read(&installed).is_ok_and(|old| is_there(&loopback, &old)) {
+                put(&loopback, plugin, PROGRAM_MODE)?;
+            }
+            put(&installed, plugin, PROGRAM_MODE)?;
         }
-        put(&installed, &plugin, PROGRAM_MODE)?;
-        let (Some(source), Some(target)) = (&self.node.conflist, self.target()) else {
-            return self.remove_earlier_conflists();
-        };
-        // A link counts even if it leads nowhere here: its target may be outside of this container.
-        if loopback.symlink_metadata().is_err() {
-            put(&loopback, &plugin, PROGRAM_MODE)?;
+        if !has_loopback && !self.node.secondary_only {
+            put(&loopback, plugin, PROGRAM_MODE)?;
         }
-        self.install_conflist(source, &target).await?;
-        self.remove_earlier_conflists()
+        Ok(())
+    }
+
+    async fn configure(&self, conf_dir: &Path, folders: &Folders) -> Result<(), Obstacle> {
+        if let (Some(source), Some(target)) = (&self.node.conflist, self.target(conf_dir)) {
+            self.install_conflist(source, &target, folders).await?;
+        }
+        Ok(self.remove_earlier_conflists(conf_dir)?)
     }
 
     /// After a change of the file's name, or to secondary networks only, the runtime might go on choosing the old file.
-    fn remove_earlier_conflists(&self) -> Result<(), String> {
+    fn remove_earlier_conflists(&self, conf_dir: &Path) -> Result<(), String> {
+        let target = self.target(conf_dir);
         let is_earlier = |path: &PathBuf| {
             let copy = fs::read_to_string(path.with_added_extension("own"));
-            Some(path) != self.target().as_ref() && copy.is_ok_and(|copy| copy.contains(PLUGIN))
+            Some(path) != target.as_ref() && copy.is_ok_and(|copy| copy.contains(PLUGIN))
         };
-        let (earlier, others): (Vec<PathBuf>, Vec<PathBuf>) = configurations(&self.node.conf_dir)
-            .into_iter()
-            .partition(is_earlier);
+        let (earlier, others): (Vec<PathBuf>, Vec<PathBuf>) =
+            configurations(conf_dir).into_iter().partition(is_earlier);
         // A runtime without any configuration cannot end a pod.
         for path in earlier.iter().filter(|_| !others.is_empty()) {
             let mut foreign = others
                 .iter()
-                .filter(|other| Some(*other) != self.target().as_ref());
+                .filter(|other| Some(*other) != target.as_ref());
             if !foreign.any(|other| conflist::leads_to(&read_json(other), &read_json(path), path)) {
                 fs::remove_file(path)
                     .and_then(|()| fs::remove_file(path.with_added_extension("own")))
@@ -125,30 +167,48 @@ impl Installation {
     }
 
     /// Most clusters have the default name, and need no file.
-    fn install_cluster_name(&self) -> Result<(), String> {
-        let file = self.node.bin_dir.join(CLUSTER_FILE);
+    fn install_cluster_name(&self, bin_dir: &Path) -> Result<(), String> {
+        let file = bin_dir.join(CLUSTER_FILE);
         match self.cluster == "default" && !file.exists() {
             true => Ok(()),
             false => put(&file, self.cluster.as_bytes(), FILE_MODE),
         }
     }
 
-    async fn install_conflist(&self, source: &Path, target: &Path) -> Result<(), String> {
-        let content = berth_client::input::text_file(source)
-            .map_err(|error| format!("cannot read {}: {error}", source.display()))?
+    async fn install_conflist(
+        &self,
+        source: &Path,
+        target: &Path,
+        folders: &Folders,
+    ) -> Result<(), Obstacle> {
+        let mut content = berth_client::input::text_file(source)
+            .map_err(|error| {
+                format!(
+                    "cannot read {}: {error}; check that berth-operator runs and has written it",
+                    source.display()
+                )
+            })?
             .into_bytes();
-        let ours: Value = serde_json::from_slice(&content)
+        let mut ours: Value = serde_json::from_slice(&content)
             .map_err(|error| format!("{} is not valid JSON: {error}", source.display()))?;
         self.check_beside(&ours)?;
+        if self.is_on_node
+            && let Some(Value::Object(beside)) = ours.pointer_mut("/plugins/0/beside")
+        {
+            let conf_dir = target.parent().unwrap_or(target).to_string_lossy();
+            beside.insert("confDir".to_owned(), conf_dir.into());
+            content = format!("{ours:#}\n").into_bytes();
+        }
         // Our part alone, under an ending that no runtime reads.
         let copy = target.with_added_extension("own");
         let previous = Some(read_json(&copy)).filter(Value::is_object);
-        let updated = || conflist::updated(&read_json(target), previous.as_ref(), &ours);
+        let updated = || conflist::updated(&installed(target), previous.as_ref(), &ours);
         // The way back to the other network must not depend on the agent or the servers.
-        if let Some(changed) = conflist::with_beside(read_json(target), &ours) {
+        if let Some(changed) = conflist::with_beside(installed(target), &ours) {
             put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
         }
         if updated().is_some() {
+            folders.check_programs(&ours, target)?;
             check_order(&ours, target)?;
             self.check_overlay(&ours)?;
             self.check_ready(&ours, target).await?;
@@ -160,7 +220,7 @@ impl Installation {
             }
         }
         put(&copy, &content, FILE_MODE)?;
-        self.install_node_cidrs(&ours)
+        Ok(self.install_node_cidrs(&ours)?)
     }
 
     /// Otherwise the agent would learn of a new Service CIDR only from the next ADD.
@@ -194,23 +254,41 @@ impl Installation {
     }
 
     /// Whether a pod would get an address now. A full subnet is no reason to keep pods waiting that need none of it.
-    async fn check_ready(&self, network: &Value, target: &Path) -> Result<(), String> {
+    async fn check_ready(&self, network: &Value, target: &Path) -> Result<(), Obstacle> {
+        let request = StatusRequest {
+            vswitch: vswitch(network).to_owned(),
+            displacement: displacement(network, target)?,
+            ..StatusRequest::default()
+        };
+        match self.ask_agent(request).await {
+            Ok(status) if status.ready || status.exhausted => Ok(()),
+            Ok(status) => Err(Obstacle::Agent(status.reason)),
+            Err(error) => Err(Obstacle::Agent(format!(
+                "cannot get the status of berth-agent: {error}"
+            ))),
+        }
+    }
+
+    pub async fn ask_agent(
+        &self,
+        mut request: StatusRequest,
+    ) -> Result<StatusResponse, berth_client::Error> {
         let options = Options {
             deadline: STATUS_WITHIN,
             wait_for_server: false,
             ..Options::socket(&self.node.socket.to_string_lossy())
         };
-        let agent = Client::new(options).map_err(|error| error.to_string())?;
-        let status = StatusRequest {
-            node: self.node.name.clone(),
-            vswitch: vswitch(network).to_owned(),
-            displacement: displacement(network, target)?,
-        };
-        match agent.status(status).await {
-            Ok(status) if status.ready || status.exhausted => Ok(()),
-            Ok(status) => Err(status.reason),
-            Err(error) => Err(format!("cannot get the status of berth-agent: {error}")),
-        }
+        request.node.clone_from(&self.node.name);
+        Client::new(options)?.status(request).await
+    }
+}
+
+/// The configuration at Berth's place. A link is none: an uninstall has left it there for Multus.
+fn installed(target: &Path) -> Value {
+    if target.is_symlink() && !target.with_added_extension("own").exists() {
+        Value::Null
+    } else {
+        read_json(target)
     }
 }
 
@@ -220,7 +298,7 @@ fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, 
     let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {
         return Ok(None);
     };
-    let installed = read_json(target);
+    let installed = installed(target);
     let is_ours = installed["plugins"][0]["type"] == PLUGIN;
     if main["beside"].is_object() && !is_ours && conflist::is_cluster_network(&installed) {
         return Err(format!(
@@ -264,197 +342,15 @@ fn put(path: &Path, content: &[u8], mode: u32) -> Result<(), String> {
     if is_there(path, content) {
         return Ok(());
     }
-    replace(path, content, mode).map_err(|trouble| crate::chain(&trouble))?;
+    replace(path, content, mode).map_err(|trouble| {
+        format!(
+            "{}; make that folder writable, or let the runtime read another",
+            crate::chain(&trouble)
+        )
+    })?;
     info!(file = %path.display(), "installed");
     Ok(())
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-
-    use serde_json::json;
-    use tempfile::TempDir;
-
-    use super::{Installation, Node, PLUGIN, read_json};
-
-    fn installation(conflist: &str) -> (TempDir, Installation) {
-        let folder = TempDir::new().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
-        fs::write(path("berth-cni"), "a program").expect("written");
-        fs::write(path("10-berth.conflist"), conflist).expect("written");
-        let node = Node {
-            name: "worker-1".to_owned(),
-            certificate_only: false,
-            socket: path("agent.sock"),
-            conflist: Some(path("10-berth.conflist")),
-            overlay: "off".to_owned(),
-            beside_cidrs: None,
-            secondary_only: false,
-            conf_dir: path("conf"),
-            bin_dir: path("bin"),
-        };
-        let installation = Installation {
-            node,
-            plugin: path("berth-cni"),
-            cluster: "east".to_owned(),
-        };
-        (folder, installation)
-    }
-
-    /// Promise: pods are not started on a node whose agent does not answer; what is installed stays without it, and is put back if somebody
-    /// else's plugin was written over ours.
-    #[tokio::test]
-    async fn the_configuration_comes_last() {
-        let (folder, installation) = installation("{}");
-        let path = |name: &str| folder.path().join(name);
-        let refused = installation.install().await.expect_err("no agent");
-        assert!(refused.contains("status of berth-agent"), "{refused}");
-        assert!(path("bin/berth-cni").exists() && !path("conf").exists());
-
-        fs::create_dir(path("conf")).expect("made");
-        fs::write(path("conf/10-berth.conflist"), "{}").expect("written");
-        fs::write(path("bin/berth-cni"), "another").expect("written");
-        assert_eq!(installation.install().await, Ok(()));
-        let plugin = fs::read_to_string(path("bin/berth-cni"));
-        assert_eq!(plugin.expect("there"), "a program");
-    }
-
-    /// Promise: the way back reaches a node without its agent, while other changes wait (the control). The other network's file stays.
-    #[tokio::test]
-    async fn the_way_back_needs_no_agent() {
-        let conflist = |serve: &str, mtu: u32| json!({"plugins": [{"type": PLUGIN, "mtu": mtu, "beside": {"serve": serve}}]});
-        let (folder, installation) = installation(&conflist("none", 1400).to_string());
-        let target = folder.path().join("conf/10-berth.conflist");
-        fs::create_dir(folder.path().join("conf")).expect("made");
-        let flannel = json!({"plugins": [{"type": "flannel"}]});
-        for (before, after, words) in [
-            (flannel.clone(), flannel, "network.file"),
-            (conflist("all", 1300), conflist("none", 1300), "berth-agent"),
-        ] {
-            fs::write(&target, before.to_string()).expect("written");
-            let refused = installation.install().await.expect_err("no agent");
-            assert!(refused.contains(words), "{refused}");
-            assert_eq!(read_json(&target), after);
-        }
-    }
-
-    /// Promise: an outdated conflist takes no pods from the other network. Without the ranges it goes on to the agent (the control).
-    #[tokio::test]
-    async fn a_conflist_without_beside_waits() {
-        let (_folder, mut installation) = installation("{}");
-        for (cidrs, words) in [(Some("10.244.0.0/16"), "beside"), (None, "berth-agent")] {
-            installation.node.beside_cidrs = cidrs.map(str::to_owned);
-            let refused = installation.install().await.expect_err("it waits");
-            assert!(refused.contains(words), "{refused}");
-        }
-    }
-
-    /// Promise: the agent gets the Service CIDRs without waiting for an ADD.
-    #[tokio::test]
-    async fn node_cidrs_reach_the_agent() {
-        let conflist =
-            r#"{"plugins":[{"type":"berth-cni","node_cidrs":["10.96.0.0/12","fd00:96::/112"]}]}"#;
-        let (folder, installation) = installation(conflist);
-        let path = |name: &str| folder.path().join(name);
-        fs::create_dir(path("conf")).expect("made");
-        fs::write(path("conf/10-berth.conflist"), conflist).expect("written");
-        assert_eq!(installation.install().await, Ok(()));
-        let cidrs = fs::read_to_string(path("node-cidrs")).expect("there");
-        assert_eq!(cidrs, "10.96.0.0/12\nfd00:96::/112");
-    }
-
-    /// Promise: for secondary networks a node gets the plugin and its cluster's name, and nothing that the main plugin owns.
-    #[tokio::test]
-    async fn secondary_networks_get_no_configuration() {
-        let (folder, mut installation) = installation("{}");
-        let path = |name: &str| folder.path().join(name);
-        installation.node.secondary_only = true;
-        assert_eq!(installation.install().await, Ok(()));
-        assert!(path("bin/berth-cni").exists());
-        assert!(!path("conf").exists() && !path("bin/loopback").exists());
-        let cluster = fs::read_to_string(path("bin/berth-cni.cluster"));
-        assert_eq!(cluster.expect("there"), "east");
-    }
-
-    /// Promise: an earlier configuration goes once the node has another one, but not while Multus wraps it.
-    #[tokio::test]
-    async fn an_earlier_configuration_goes() {
-        let (folder, mut installation) = installation("{}");
-        installation.node.secondary_only = true;
-        let path = |name: &str| folder.path().join("conf").join(name);
-        let ours = r#"{"name": "pods", "plugins": [{"type": "berth-cni"}]}"#;
-        fs::create_dir(path("")).expect("made");
-        for (name, content, stays) in [
-            ("10-berth.conflist", ours, true),
-            ("10-berth.conflist.own", ours, true),
-            ("00-multus.conf", r#"{"clusterNetwork": "pods"}"#, true),
-            ("00-multus.conf", r#"{"clusterNetwork": "other"}"#, false),
-        ] {
-            fs::write(path(name), content).expect("written");
-            assert_eq!(installation.install().await, Ok(()));
-            assert_eq!(path("10-berth.conflist").exists(), stays, "{content}");
-            assert!(path(name).exists());
-        }
-    }
-
-    /// Promise: a node without the plugin loopback gets ours, and a node with one keeps it.
-    #[tokio::test]
-    async fn loopback_is_installed_only_where_there_is_none() {
-        let (folder, installation) = installation("{}");
-        let loopback = folder.path().join("bin/loopback");
-        for expected in ["a program", "the node's own"] {
-            installation.install().await.expect_err("no agent");
-            assert_eq!(fs::read_to_string(&loopback).expect("there"), expected);
-            fs::write(&loopback, "the node's own").expect("written");
-        }
-    }
-
-    /// Promise: an upgrade replaces loopback only if that is a copy of the old plugin.
-    #[tokio::test]
-    async fn our_loopback_is_upgraded() {
-        let (folder, installation) = installation("{}");
-        let loopback = folder.path().join("bin/loopback");
-        installation.install().await.expect_err("no agent");
-        for (found, expected) in [("old", "a program"), ("foreign", "foreign")] {
-            fs::write(loopback.with_file_name(PLUGIN), "old").expect("written");
-            fs::write(&loopback, found).expect("written");
-            installation.install().await.expect_err("no agent");
-            assert_eq!(fs::read_to_string(&loopback).expect("there"), expected);
-        }
-    }
-
-    /// Promise: the overlay's configuration waits for an agent that has the overlay.
-    #[tokio::test]
-    async fn the_overlay_waits_for_its_agent() {
-        let conflist = r#"{"plugins": [{"type": "berth-cni", "mode": "overlay"}]}"#;
-        let (_folder, mut installation) = installation(conflist);
-        let refused = installation.install().await.expect_err("it is off");
-        assert!(refused.contains("--overlay"), "{refused}");
-        installation.node.overlay = "vxlan".to_owned();
-        let refused = installation.install().await.expect_err("no agent");
-        assert!(refused.contains("status of berth-agent"), "{refused}");
-    }
-
-    /// Promise: a wider `serve` waits for the checks of a first install, and a narrower one does not (the control).
-    #[tokio::test]
-    async fn serving_more_pods_is_checked() {
-        let conflist =
-            |serve: &str| json!({"plugins": [{"type": PLUGIN, "beside": {"serve": serve}}]});
-        for (old, new, waits) in [
-            ("none", "chosen", true),
-            ("chosen", "all", true),
-            ("all", "chosen", false),
-        ] {
-            let (folder, installation) = installation(&conflist(new).to_string());
-            let path = |name: &str| folder.path().join("conf").join(name);
-            let target = path("10-berth.conflist");
-            fs::create_dir(path("")).expect("made");
-            fs::write(path("10-flannel.conf"), r#"{"type": "flannel"}"#).expect("written");
-            fs::write(&target, conflist(old).to_string()).expect("written");
-            assert_eq!(installation.install().await.is_err(), waits);
-            let question = super::displacement(&conflist(new), &target).expect("allowed");
-            assert_eq!(question.is_some(), waits);
-        }
-    }
-}
+mod tests;

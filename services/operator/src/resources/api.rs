@@ -72,6 +72,12 @@ impl Kind {
         name: "IPAMClaim",
         plural: "ipamclaims",
     };
+    pub(crate) const CALICO_POOL: Self = Self {
+        group: "crd.projectcalico.org",
+        version: "v1",
+        name: "IPPool",
+        plural: "ippools",
+    };
     pub(super) const OURS: [Self; 7] = [
         Self::VSWITCH,
         Self::CLAIM,

@@ -4,7 +4,7 @@ use berth_operator_tests::operator::Operator;
 use berth_testkit::process::reserve_port;
 use serde_json::{Value, json};
 
-use crate::world::{Api, DEPLOY, releases};
+use crate::world::{Api, DEPLOY, newest_release, releases};
 
 const RECORD: &str = "/api/v1/namespaces/berth/configmaps/berth-node";
 /// What `--reuse-values` carries along from a release whose default was the bridge.
@@ -18,13 +18,17 @@ const OLD_DEFAULTS: [&str; 5] = [
 
 /// Starts an operator with the chart's rights, as a rollout does, and returns the agents' `--overlay` and the main plugin.
 async fn outcome(api: &Api) -> (String, Value) {
+    // It asks for the lease only after it has seen to the record.
+    outcome_after(api, "leads").await
+}
+
+async fn outcome_after(api: &Api, logged: &str) -> (String, Value) {
     // No server listens there: the record must not wait for one.
     let endpoint = format!("http://127.0.0.1:{}", reserve_port().expect("a port"));
     let flags = ["--network=berth-network", "--lease-namespace=berth"];
     let kubeconfig = api.kubeconfig_of("berth", "berth-operator");
     let operator = Operator::start_with("one", &kubeconfig, &endpoint, &flags);
-    // It asks for the lease only after it has seen to the record.
-    operator.await_log("leads").await;
+    operator.await_log(logged).await;
     operator.stop().await;
     let data = api.kubernetes.get(RECORD).await.expect("a record")["data"].take();
     let text = |key: &str| data[key].as_str().expect(key).to_owned();
@@ -145,5 +149,44 @@ async fn a_dropped_plugin_is_kept() {
     assert_eq!(
         (&kept["master"], &kept["ipam"]["vswitch"]),
         (&json!("eth1"), &json!("lan"))
+    );
+}
+
+/// Promise: Helm refuses an upgrade that drops the subnets. Argo CD cannot, and the running network then stays as it is.
+#[tokio::test(flavor = "multi_thread")]
+async fn dropped_subnets_change_no_network() {
+    let api = Api::start_with(&newest_release(), &["network.beside.cidrs=10.244.0.0/16"]).await;
+    let before = outcome(&api).await;
+    let chart = format!("{DEPLOY}/chart");
+    let upgrade = [
+        "upgrade",
+        "berth",
+        &chart,
+        "--namespace=berth",
+        "--reset-values",
+    ];
+    let refused = api.run("helm", &upgrade, "").expect_err("it is refused");
+    assert!(refused.contains("an upgrade cannot drop"), "{refused}");
+
+    api.declare("VSwitch", "pods", "cidr: 10.88.0.0/16")
+        .expect("accepted");
+    api.kubectl("label vswitch pods app.kubernetes.io/managed-by=berth-operator");
+    api.kubectl(
+        "run agent --namespace=berth --image=berth --labels=app.kubernetes.io/name=berth,app.kubernetes.io/component=agent \
+         --overrides={\"spec\":{\"serviceAccountName\":\"berth-agent\"}}",
+    );
+    let template = [
+        "template",
+        "berth",
+        &chart,
+        "--namespace=berth",
+        "--show-only=templates/network.yaml",
+    ];
+    let manifest = api.run("helm", &template, "").expect("it renders");
+    api.run("kubectl", &["replace", "--filename=-"], &manifest)
+        .expect("replaced");
+    assert_eq!(
+        outcome_after(&api, "chose the install's values").await,
+        before
     );
 }

@@ -8,7 +8,7 @@ use crate::tree::Tree;
 const VALUES: &str = "\
 # Chart values
 
-Only `subnets` is required, unless `network.mode` is `secondary`. [Installation details](installation.md#other-clusters)
+No value is required, unless your image has another name. [Installation details](installation.md#other-clusters)
 says what to set for which cluster, and [values.yaml](../../chart/values.yaml) has examples. Helm refuses a key that the
 chart does not know.
 ";

@@ -4,6 +4,7 @@
 
 mod beside;
 mod clients;
+mod first_install;
 mod nodes;
 mod observability;
 mod privileges;
@@ -95,12 +96,12 @@ fn an_upgrade_leaves_time_for_a_rollback() {
     assert!(own.contains("HOLD_OFF_S: \"0\"") && own.contains("FOR_AGENTS: \"false\""));
 }
 
-/// Promise: the subnets are all that has to be said, and a slip is refused by its name.
+/// Promise: a slip is refused by its name.
 #[test]
 fn a_slip_is_refused_by_its_name() {
     let cidr = "subnets[0].cidr=10.244.0.0/16";
     for (values, named) in [
-        (vec![], "subnets is empty"),
+        (vec!["network.mode=routed"], "subnets is empty"),
         (
             vec!["network.mode=secondary", "network.policy=enforce"],
             "network.policy has no effect",

@@ -97,8 +97,8 @@ fn granted(manifest: &str) -> Rights {
     all
 }
 
-/// With and without a cloud, and with the hooks that Helm renders only when it sees a cluster.
-fn manifests() -> [String; 2] {
+/// With and without a cloud or subnets, and with the hooks that Helm renders only when it sees a cluster.
+fn manifests() -> [String; 3] {
     let folder = tempfile::tempdir().expect("a folder");
     let chart = folder.path().join("chart");
     let copied = Command::new("cp")
@@ -118,6 +118,7 @@ fn manifests() -> [String; 2] {
             "clients.shims={other/berth-client}",
             "tracing.endpoint=otel-collector.observability",
         ],
+        &[],
     ]
     .map(|values| rendered_from(&chart, &[], values).expect("it renders"))
 }

@@ -38,6 +38,8 @@ pub struct Overview {
     pub acknowledged: Vec<v1::Trouble>,
     /// The clusters in which Berth runs beside another pod network.
     pub beside: Vec<v1::BesideStatus>,
+    /// The Helm values that an install without subnets has chosen, as `--set` takes them.
+    pub chosen_values: Vec<String>,
 }
 
 fn beside(status: &v1::BesideStatus) -> String {
@@ -62,6 +64,17 @@ fn beside(status: &v1::BesideStatus) -> String {
         ("next step", status.next_step.clone()),
         ("in namespaces", namespaces),
     ])
+}
+
+fn chosen(values: &[String]) -> String {
+    if values.is_empty() {
+        return String::new();
+    }
+    let flags = Vec::from_iter(values.iter().map(|value| format!("  --set '{value}'")));
+    format!(
+        "Berth chose these Helm values, and keeps them. To pin them, add to `helm upgrade`:\n{}",
+        flags.join(" \\\n")
+    )
 }
 
 impl Overview {
@@ -167,6 +180,7 @@ impl Document for Overview {
         }
         let mut parts = vec![verdict, self.warnings(), fields, self.subnets()];
         parts.extend(self.beside.iter().map(beside));
+        parts.push(chosen(&self.chosen_values));
         parts.retain(|part| !part.is_empty());
         parts.join("\n\n")
     }

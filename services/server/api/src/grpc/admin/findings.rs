@@ -50,6 +50,11 @@ pub(super) async fn list(
             reports_pending: found.reports_pending,
             not_compared: found.not_compared,
             beside: moving::statuses(&ledger, &facts),
+            chosen_values: facts
+                .pod_networks()
+                .iter()
+                .flat_map(|network| network.fact.chosen_values.clone())
+                .collect(),
             unused_acknowledgements: unused
                 .values()
                 .map(|row| encode_acknowledgement(row))

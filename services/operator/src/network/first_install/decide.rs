@@ -1,0 +1,302 @@
+//! Decides an install without subnets: beside another network or alone, the ranges, and the tunnel's port. Pure.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+use berth_client::beside::Beside;
+use ipnet::IpNet;
+use kube::ResourceExt;
+
+use super::cluster::{Cluster, networks};
+use super::{Subnet, neighbours};
+use crate::node::survey::{PORTS, Survey};
+
+/// The chart's defaults for a subnet.
+pub const NAME: &str = "pods";
+pub const ZONE: &str = "default";
+/// The main plugins beside which Berth is known to work.
+const KNOWN_PLUGINS: [&str; 4] = ["bridge", "calico", "flannel", "ptp"];
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Decision {
+    pub subnets: Vec<Subnet>,
+    /// None = running agents keep theirs.
+    pub network: Option<Network>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Network {
+    /// None = Berth is the cluster's network.
+    pub beside: Option<Beside>,
+    pub vxlan_port: u16,
+}
+
+/// The reason against a decision.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// Not all nodes have answered.
+    Waiting(String),
+    /// The nodes' answers may change.
+    Starting(String),
+    Lasting(String),
+}
+
+impl Doubt {
+    pub fn message(&self) -> String {
+        let (Self::Waiting(reason) | Self::Starting(reason) | Self::Lasting(reason)) = self;
+        format!(
+            "Berth has changed no node's network, because {reason}. To decide yourself, set the Helm value subnets[0].cidr to a free \
+             range and, if the cluster has a network, network.beside.cidrs to its pod ranges"
+        )
+    }
+}
+
+/// `given` are the values' `network.beside.cidrs`, and `last_port` is an earlier install's.
+pub fn decide(
+    cluster: &Cluster,
+    given: &[String],
+    last_port: Option<u16>,
+) -> Result<Decision, Doubt> {
+    if cluster.has_agents {
+        if cluster.own_subnets.is_empty() {
+            return Err(Doubt::Lasting(
+                "its agents run already, and no VSwitch object has their subnets".into(),
+            ));
+        }
+        return Ok(Decision {
+            subnets: cluster.own_subnets.clone(),
+            network: None,
+        });
+    }
+    check_neighbours(cluster)?;
+    let surveys = surveys(cluster)?;
+    let has_network = surveys.iter().any(|survey| !survey.plugin.is_empty());
+    check_started(cluster, has_network)?;
+    let mut theirs = networks(given);
+    if has_network && theirs.is_empty() {
+        theirs = other_ranges(cluster, &surveys)?;
+    }
+    let mut subnets = cluster.own_subnets.clone();
+    if subnets.is_empty() {
+        subnets.push(free_subnet(cluster, &surveys, &theirs)?);
+    }
+    let beside = (!theirs.is_empty()).then(|| Beside {
+        cidrs: theirs.iter().map(IpNet::to_string).collect(),
+        opt_in_namespaces: if cluster.is_protected {
+            Vec::new()
+        } else {
+            vec!["*".into()]
+        },
+        ..Beside::default()
+    });
+    let vxlan_port = free_port(cluster, &surveys, last_port)?;
+    Ok(Decision {
+        subnets,
+        network: Some(Network { beside, vxlan_port }),
+    })
+}
+
+/// Refuses the networks that Berth would harm.
+fn check_neighbours(cluster: &Cluster) -> Result<(), Doubt> {
+    let mut surveys = cluster.surveys.values().flatten();
+    let mut sets = cluster.daemon_sets.iter();
+    if cluster.has_cilium_config
+        || surveys.any(|survey| survey.plugin == "cilium-cni")
+        || sets.any(|set| neighbours::container(set, "cilium-agent").is_some())
+    {
+        return Err(Doubt::Lasting(
+            "the cluster has Cilium, whose policies and Services would not cover Berth's pods, and which renames other CNI \
+             configurations. Berth is untested beside it, and needs Cilium's cni.exclusive=false and its own network.file=00-berth.conflist"
+                .into(),
+        ));
+    }
+    let harm = cluster.daemon_sets.iter().find_map(neighbours::calico_harm);
+    harm.map_or(Ok(()), |reason| Err(Doubt::Lasting(reason)))
+}
+
+fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
+    let missing = cluster.surveys.iter().find(|(_, survey)| survey.is_none());
+    if missing.is_none() && cluster.has_all_pods && !cluster.surveys.is_empty() {
+        return Ok(cluster.surveys.values().flatten().collect());
+    }
+    let node = missing.map_or("some node", |(node, _)| node);
+    Err(Doubt::Waiting(format!(
+        "{node} has not said yet which network it has. If this lasts, see why the pods of the DaemonSet berth-agent do not start"
+    )))
+}
+
+/// Either every node has a working network, or nothing in the cluster is about to bring one.
+fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
+    let advice = "Berth goes on by itself once that network runs, or is removed";
+    if has_network {
+        let mut surveys = cluster.surveys.iter();
+        if let Some((node, _)) =
+            surveys.find(|(_, survey)| !survey.as_ref().is_some_and(|survey| survey.is_running))
+        {
+            return Err(Doubt::Starting(format!(
+                "nodes have another network's CNI configuration, but that network does not run on node {node}. {advice} with its files"
+            )));
+        }
+    } else if let Some(set) = cluster
+        .daemon_sets
+        .iter()
+        .find(|set| neighbours::installs_network(set))
+    {
+        let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
+        return Err(Doubt::Starting(format!(
+            "the DaemonSet {name} seems to be starting a network. {advice}"
+        )));
+    } else if let Some(pool) = cluster.ip_pools.first() {
+        return Err(Doubt::Starting(format!(
+            "Calico has the IPPool {pool}, but serves no node yet. {advice}"
+        )));
+    }
+    Ok(())
+}
+
+/// The network's own word comes first, then Kubernetes'. Every running pod must bear the answer out.
+fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Doubt> {
+    if let Some(survey) = surveys
+        .iter()
+        .find(|survey| !KNOWN_PLUGINS.contains(&survey.plugin.as_str()))
+    {
+        return Err(Doubt::Lasting(format!(
+            "it is untested beside the cluster's network, whose plugin is {:?}",
+            survey.plugin
+        )));
+    }
+    let mut ranges = networks(surveys.iter().flat_map(|survey| &survey.cidrs));
+    ranges.extend(&cluster.ip_pools);
+    if ranges.is_empty() {
+        let mut blocks = networks(surveys.iter().flat_map(|survey| &survey.blocks));
+        if blocks.is_empty() {
+            blocks.clone_from(&cluster.node_blocks);
+        }
+        ranges.extend(blocks.into_iter().map(|block| whole_range(cluster, block)));
+    }
+    let ranges = IpNet::aggregate(&ranges);
+    if ranges.is_empty() {
+        return Err(Doubt::Lasting(
+            "it cannot find the pod ranges of the cluster's network".into(),
+        ));
+    }
+    let known = [&ranges[..], &cluster.vswitches].concat();
+    match cluster
+        .pods
+        .iter()
+        .find(|(address, _)| !overlaps(&known, address))
+    {
+        Some((address, pod)) => Err(Doubt::Lasting(format!(
+            "the pod {pod} has {}, which is outside the other network's ranges {ranges:?}. Re-create that pod if an earlier network has left it",
+            address.addr()
+        ))),
+        None => Ok(ranges),
+    }
+}
+
+/// The range from which later nodes will get their blocks. Unless Kubernetes names it, it is the block's largest surrounding range,
+/// up to the usual size, that nothing else uses.
+fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
+    if let Some(range) = cluster
+        .cluster_cidrs
+        .iter()
+        .find(|range| range.contains(&block))
+    {
+        return *range;
+    }
+    let usual_length = if block.addr().is_ipv6() { 48 } else { 16 };
+    let used = [
+        &cluster.service_cidrs[..],
+        &cluster.hosts,
+        &cluster.vswitches,
+    ]
+    .concat();
+    let wider = |range: &IpNet| {
+        range
+            .supernet()
+            .filter(|wider| wider.prefix_len() >= usual_length && !overlaps(&used, wider))
+    };
+    std::iter::successors(Some(block), wider)
+        .last()
+        .unwrap_or(block)
+}
+
+/// A range in each family of the Services.
+fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Result<Subnet, Doubt> {
+    if cluster.service_cidrs.is_empty() {
+        return Err(Doubt::Lasting(
+            "Kubernetes does not tell the Services' ranges".into(),
+        ));
+    }
+    let mut used = networks(surveys.iter().flat_map(|survey| &survey.routes));
+    used.extend(cluster.pods.keys());
+    used.extend(
+        [
+            theirs,
+            &cluster.service_cidrs,
+            &cluster.hosts,
+            &cluster.vswitches,
+            &cluster.cluster_cidrs,
+            &cluster.node_blocks,
+        ]
+        .concat(),
+    );
+    let free = |is_ipv6: bool| {
+        let is_of_family = |range: &IpNet| range.addr().is_ipv6() == is_ipv6;
+        if !cluster.service_cidrs.iter().any(is_of_family) {
+            return Ok(None);
+        }
+        let range = candidates()
+            .filter(is_of_family)
+            .find(|range| !overlaps(&used, range));
+        let range = range.ok_or_else(|| {
+            Doubt::Lasting("the cluster uses every range that Berth would choose".into())
+        })?;
+        Ok(Some(range.to_string()))
+    };
+    Ok(Subnet {
+        name: NAME.into(),
+        zone: ZONE.into(),
+        cidr: free(false)?,
+        ipv6_cidr: free(true)?,
+    })
+}
+
+/// Private ranges that distributions, Docker and clouds do not use by default.
+fn candidates() -> impl Iterator<Item = IpNet> {
+    let ipv4 =
+        |first: u8, second: u8| IpNet::new_assert(Ipv4Addr::new(first, second, 0, 0).into(), 16);
+    let ipv6 =
+        |second: u16| IpNet::new_assert(Ipv6Addr::new(0xfd00, second, 0, 0, 0, 0, 0, 0).into(), 64);
+    let ten = (144..=223).map(move |second| ipv4(10, second));
+    let others = (24..=29).map(move |second| ipv4(172, second));
+    let shared = (72..=79).map(move |second| ipv4(100, second));
+    ten.chain(others)
+        .chain(shared)
+        .chain((0x144..=0x199).map(ipv6))
+}
+
+/// Calico drops the first port from unknown hosts, also where it has no device. An earlier install's tunnel may still carry pods.
+fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> Result<u16, Doubt> {
+    let has_calico =
+        !cluster.ip_pools.is_empty() || surveys.iter().any(|survey| survey.plugin == "calico");
+    let is_free = |port: &u16| {
+        let is_own =
+            |survey: &Survey| survey.has_tunnel && *port == last_port.unwrap_or(PORTS.start);
+        let is_taken = surveys
+            .iter()
+            .any(|survey| survey.ports.contains(port) && !is_own(survey));
+        !(is_taken || has_calico && *port == PORTS.start)
+    };
+    let port = last_port.into_iter().chain(PORTS).find(is_free);
+    port.ok_or_else(|| {
+        Doubt::Lasting(format!(
+            "the UDP ports {PORTS:?} are in use; also set network.vxlanPort"
+        ))
+    })
+}
+
+fn overlaps(ranges: &[IpNet], other: &IpNet) -> bool {
+    ranges
+        .iter()
+        .any(|range| range.contains(other) || other.contains(range))
+}

@@ -1,0 +1,102 @@
+//! What other programs' DaemonSets say about the cluster's network. Pure.
+
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::core::v1::{Container, PodSpec};
+use kube::ResourceExt;
+
+fn pod(set: &DaemonSet) -> Option<&PodSpec> {
+    set.spec.as_ref()?.template.spec.as_ref()
+}
+
+pub fn container<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a Container> {
+    pod(set)?
+        .containers
+        .iter()
+        .find(|container| container.name == name)
+}
+
+/// Whether the DaemonSet is a network's: it mounts a folder of CNI configurations, or is Calico's or Flannel's.
+pub fn installs_network(set: &DaemonSet) -> bool {
+    let volumes = pod(set)
+        .into_iter()
+        .flat_map(|pod| pod.volumes.iter().flatten());
+    let mut paths = volumes.filter_map(|volume| Some(&volume.host_path.as_ref()?.path));
+    paths.any(|path| path.contains("cni/net.d") || path.contains("cni-network"))
+        || ["calico-node", "kube-flannel"]
+            .iter()
+            .any(|name| set.name_any().starts_with(name))
+}
+
+/// The reason why this Calico would take its node's address from Berth's tunnel, with the remedy.
+pub fn calico_harm(set: &DaemonSet) -> Option<String> {
+    let name = set.name_any();
+    let first = || {
+        pod(set)?
+            .containers
+            .first()
+            .filter(|_| name == "calico-node")
+    };
+    let calico = container(set, "calico-node").or_else(first)?;
+    let variable = |name: &str| {
+        let found = calico
+            .env
+            .iter()
+            .flatten()
+            .find(|variable| variable.name == name);
+        found
+            .and_then(|variable| variable.value.as_deref())
+            .unwrap_or_default()
+    };
+    // In Canal, Calico only enforces policies.
+    if variable("CALICO_NETWORKING_BACKEND") == "none" {
+        return None;
+    }
+    let namespace = set.namespace().unwrap_or_default();
+    let families = [
+        (
+            "IP_AUTODETECTION_METHOD",
+            "V4",
+            ["", "autodetect"].contains(&variable("IP")),
+        ),
+        (
+            "IP6_AUTODETECTION_METHOD",
+            "V6",
+            variable("IP6") == "autodetect",
+        ),
+    ];
+    for (key, family, is_detected) in families {
+        let method = variable(key);
+        let skips_tunnel = method.starts_with("skip-interface=") && method.contains("berth");
+        if !is_detected || skips_tunnel || method.starts_with("interface=") {
+            continue;
+        }
+        let is_of_operator = set
+            .owner_references()
+            .iter()
+            .any(|owner| owner.kind == "Installation");
+        let command = if is_of_operator {
+            format!(
+                r#"kubectl patch installation default --type json --patch '[{{"op":"add","path":"/spec/calicoNetwork/nodeAddressAutodetection{family}","value":{{"skipInterface":"berth"}}}}]'"#
+            )
+        } else {
+            format!(
+                "kubectl --namespace {namespace} set env daemonset/{name} {key}=skip-interface=berth"
+            )
+        };
+        let method = if method.is_empty() {
+            "first-found"
+        } else {
+            method
+        };
+        return Some(format!(
+            "Calico detects its nodes' addresses by {method}, and could take them from Berth's tunnel device. Run `{command}`, or name \
+             the uplink there if your nodes have further devices; Berth then goes on by itself"
+        ));
+    }
+    let status = set.status.as_ref()?;
+    let is_rolled_out = status.observed_generation == set.metadata.generation
+        && status.updated_number_scheduled.unwrap_or(0) == status.desired_number_scheduled;
+    (!is_rolled_out).then(|| {
+        format!("Calico's pods are being replaced. Wait for `kubectl --namespace {namespace} rollout status daemonset/{name}`")
+    })
+}

@@ -1,0 +1,120 @@
+//! The CNI folders of a node, and the list of those in which Berth has files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use berth_client::beside::CONF_DIR;
+use serde_json::Value;
+
+use super::foreign::configurations;
+use super::runtime::Runtime;
+use super::{Node, conflist};
+use crate::certificates::Trouble;
+use crate::files::{self, read_json};
+
+const BIN_DIR: &str = "/opt/cni/bin";
+/// Berth's files on this node, one path a line, for `berth-agent clean-up`. No container with a token can write here.
+const INSTALLED: &str = "/var/lib/cni/berth-files";
+
+/// The folders that the runtime reads.
+pub struct Folders {
+    pub conf_dir: PathBuf,
+    pub bin_dirs: Vec<PathBuf>,
+    pub source: Source,
+}
+
+/// How Berth knows the plugins' folders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    Runtime,
+    User,
+    Assumed,
+}
+
+impl Folders {
+    /// The runtime's answer wins over the user's folders, and those over the usual ones.
+    pub fn choose(node: &Node, runtime: Option<&Runtime>) -> Self {
+        match runtime {
+            Some(runtime) => Self {
+                conf_dir: runtime.conf_dir.clone(),
+                bin_dirs: runtime.bin_dirs.clone(),
+                source: Source::Runtime,
+            },
+            None => Self {
+                conf_dir: node.conf_dir.clone().unwrap_or(CONF_DIR.into()),
+                bin_dirs: vec![node.bin_dir.clone().unwrap_or(BIN_DIR.into())],
+                source: if node.bin_dir.is_some() {
+                    Source::User
+                } else {
+                    Source::Assumed
+                },
+            },
+        }
+    }
+
+    /// A link counts even if it leads nowhere here, because its target may be outside of this container.
+    pub fn has_program(&self, name: &str) -> bool {
+        let mut paths = self.bin_dirs.iter().map(|folder| folder.join(name));
+        paths.any(|path| path.symlink_metadata().is_ok())
+    }
+
+    /// Refuses a configuration with a program that the runtime would not find. No pod could start or end with it.
+    pub fn check_programs(&self, ours: &Value, target: &Path) -> Result<(), String> {
+        let folders = Vec::from_iter(
+            self.bin_dirs
+                .iter()
+                .map(|folder| folder.display().to_string()),
+        )
+        .join(", ");
+        let missing = |plugin: &Value| {
+            plugin["type"]
+                .as_str()
+                .filter(|name| !self.has_program(name))
+                .map(str::to_owned)
+        };
+        if self.source == Source::Runtime
+            && let Some(name) = conflist::plugins(ours).iter().find_map(missing)
+        {
+            return Err(format!(
+                "Berth's CNI configuration needs the plugin {name}, which the runtime would not find in {folders}; install it there, \
+                 or remove it from the Helm values network.plugin and network.chained"
+            ));
+        }
+        if self.source == Source::Assumed && !target.exists() {
+            let mut others = configurations(&self.conf_dir)
+                .into_iter()
+                .map(|file| read_json(&file));
+            let other = others
+                .find(conflist::is_cluster_network)
+                .unwrap_or_default();
+            if let Some(name) = missing(conflist::main_plugin(&other)) {
+                return Err(format!(
+                    "the runtime cannot be asked for its folders, and the other network's plugin {name} is not in {folders}; set the \
+                     Helm value network.binDir to the folder that has it"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Adds these files to the list. Links are resolved, because the clean-up sees the node's root in a folder.
+pub fn record(paths: &[PathBuf]) -> Result<(), Trouble> {
+    let list = Path::new(INSTALLED);
+    let mut lines = BTreeSet::from_iter(files::read(list).lines().map(|line| format!("{line}\n")));
+    let resolve = |path: &PathBuf| {
+        Some(
+            fs::canonicalize(path.parent()?)
+                .ok()?
+                .join(path.file_name()?),
+        )
+    };
+    lines.extend(
+        paths
+            .iter()
+            .filter_map(resolve)
+            .map(|path| format!("{}\n", path.display())),
+    );
+    files::update(list, &String::from_iter(lines))
+}

@@ -1,0 +1,138 @@
+//! The installer's rounds: ask the runtime, tell the agent if new pods do not reach Berth, and install.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use berth_proto::v1::StatusRequest;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::folders::{self, Folders};
+use super::foreign;
+use super::install::{Installation, Obstacle};
+use super::runtime::{self, Runtime};
+use crate::chain;
+
+/// A changed configuration is in place this much later.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// The pause while pods wait for the first configuration.
+const TRY_EVERY: Duration = Duration::from_secs(1);
+/// A runtime needs a moment to load a new file, and a new node's other network to start.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
+
+pub struct Installer {
+    installation: Installation,
+    socket: Option<String>,
+    /// The last answer, which also holds while the runtime restarts.
+    runtime: Option<Runtime>,
+    obstacle: Option<Obstacle>,
+    problem_since: Option<Instant>,
+    /// Whether the agent may still have an earlier problem.
+    must_clear: bool,
+}
+
+impl Installer {
+    /// `socket` is the runtime's, if that can be asked.
+    pub fn new(installation: Installation, socket: Option<String>) -> Self {
+        Self {
+            installation,
+            socket,
+            runtime: None,
+            obstacle: None,
+            problem_since: None,
+            must_clear: true,
+        }
+    }
+
+    pub async fn run(mut self) -> Infallible {
+        let node = &self.installation.node;
+        if node.conflist.is_none() && !node.secondary_only {
+            return std::future::pending().await;
+        }
+        loop {
+            self.ask().await;
+            let folders = Folders::choose(&self.installation.node, self.runtime.as_ref());
+            // This comes before the install, which would hide that another program removes Berth's file.
+            self.report(self.problem(&folders)).await;
+            self.install(&folders).await;
+            sleep(if self.obstacle.is_none() {
+                LOOK_EVERY
+            } else {
+                TRY_EVERY
+            })
+            .await;
+        }
+    }
+
+    async fn ask(&mut self) {
+        let Some(socket) = &self.socket else {
+            return;
+        };
+        match runtime::ask(socket).await {
+            Ok(now) => {
+                let is_known =
+                    |old: &Runtime| old.conf_dir == now.conf_dir && old.bin_dirs == now.bin_dirs;
+                if !self.runtime.as_ref().is_some_and(is_known) {
+                    info!(conf_dir = ?now.conf_dir, bin_dirs = ?now.bin_dirs, "the container runtime reads these folders");
+                }
+                self.runtime = Some(now);
+            }
+            Err(error) => {
+                tracing::debug!(reason = chain(&*error), "cannot ask the container runtime")
+            }
+        }
+    }
+
+    async fn install(&mut self, folders: &Folders) {
+        let mut obstacle = self.installation.install(folders).await.err();
+        if self.installation.is_on_node
+            && let Err(trouble) = folders::record(&self.installation.files(folders))
+        {
+            obstacle = obstacle.or(Some(chain(&trouble).into()));
+        }
+        if let Some(new) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+            warn!(
+                reason = new.reason(),
+                "cannot install the CNI plugin or its configuration on this node yet; trying again"
+            );
+        }
+        self.obstacle = obstacle;
+    }
+
+    /// The reason why new pods do not reach Berth. A wait for the agent is none, because the agent reports its own reasons.
+    fn problem(&self, folders: &Folders) -> Option<String> {
+        let fault = match &self.obstacle {
+            Some(Obstacle::Fault(reason)) => Some(reason.clone()),
+            _ => None,
+        };
+        let target = self.installation.target(&folders.conf_dir);
+        let Some(file) = target.filter(|file| file.with_added_extension("own").exists()) else {
+            return fault;
+        };
+        let loaded = self.runtime.as_ref().map(|runtime| &runtime.network);
+        foreign::problem(&file, loaded).map(|problem| fault.unwrap_or(problem))
+    }
+
+    /// A problem is repeated in each round, so that a restarted agent learns it too.
+    async fn report(&mut self, problem: Option<String>) {
+        self.problem_since = problem
+            .as_ref()
+            .map(|_| self.problem_since.unwrap_or_else(Instant::now));
+        let has_lasted = self
+            .problem_since
+            .is_some_and(|since| since.elapsed() >= REPORT_AFTER);
+        if !has_lasted && !self.must_clear {
+            return;
+        }
+        let problem = problem.filter(|_| has_lasted);
+        if let Some(reason) = problem.as_ref().filter(|_| !self.must_clear) {
+            warn!(reason, "new pods on this node do not reach Berth");
+        }
+        let request = StatusRequest {
+            network_problem: Some(problem.unwrap_or_default()),
+            ..StatusRequest::default()
+        };
+        let is_delivered = self.installation.ask_agent(request).await.is_ok();
+        self.must_clear = has_lasted || !is_delivered;
+    }
+}

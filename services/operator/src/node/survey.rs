@@ -1,0 +1,204 @@
+//! `berth-operator survey`: what a node knows about the cluster's network, for an install without subnets.
+//!
+//! The answer is the container's termination message. So the operator reads it from the pod's status, and the node needs no token.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::ops::Range;
+use std::path::Path;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::folders::{Folders, Source};
+use super::foreign::{configurations, uses_berth};
+use super::{Node, conflist, runtime};
+use crate::files::{read, read_json};
+
+/// The ports that Berth's tunnel may take.
+pub const PORTS: Range<u16> = 4789..4800;
+const TERMINATION_LOG: &str = "/dev/termination-log";
+const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
+const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
+/// The kubelet cuts the message at about 2 kB.
+const ROUTES_MAX: usize = 48;
+
+/// One node's answer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct Survey {
+    /// The main plugin of the other network; empty = the node has none.
+    pub plugin: String,
+    /// Whether that plugin can serve a pod.
+    pub is_running: bool,
+    /// The other network's whole ranges, as its daemon has written them.
+    pub cidrs: Vec<String>,
+    /// This node's part of the ranges, as the other network's configuration has it.
+    pub blocks: Vec<String>,
+    /// The private networks that the node has a route to, rounded up to /16 and /48.
+    pub routes: Vec<String>,
+    /// The [`PORTS`] that are in use.
+    pub ports: Vec<u16>,
+    /// Whether an earlier install has left its tunnel.
+    pub has_tunnel: bool,
+}
+
+/// Changes nothing on the node.
+pub async fn run(node: &Node) -> io::Result<()> {
+    let mut log = File::create(TERMINATION_LOG)?;
+    let runtime = match runtime::enter_node()? {
+        Some(socket) => runtime::ask(&socket).await.ok(),
+        None => None,
+    };
+    let folders = Folders::choose(node, runtime.as_ref());
+    let mut survey = other_network(&folders, &read(FLANNEL_FILE.as_ref()));
+    survey.is_running &= runtime.is_none_or(|runtime| !runtime.network.is_null());
+    let table = |name: &str| read(&Path::new("/proc/net").join(name));
+    survey.routes = routes(&table("route"), &table("ipv6_route"));
+    let sockets = table("udp") + &table("udp6");
+    let is_bound = |port: &u16| {
+        let mut local = sockets
+            .lines()
+            .filter_map(|line| line.split_whitespace().nth(1));
+        local.any(|address| address.ends_with(&format!(":{port:04X}")))
+    };
+    survey.ports = PORTS.filter(is_bound).collect();
+    survey.has_tunnel = table("dev").contains("vxlan.berth:");
+    write!(log, "{}", json!(survey))
+}
+
+/// Multus only wraps a network, so it is the answer only if no other file is there.
+fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
+    let files = configurations(&folders.conf_dir);
+    let others = files
+        .iter()
+        .filter(|file| !uses_berth(file))
+        .map(|file| read_json(file));
+    let networks = others.filter(conflist::is_cluster_network);
+    let mains = networks.map(|network| conflist::main_plugin(&network).clone());
+    let name = |main: &Value| main["type"].as_str().unwrap_or_default().to_owned();
+    let Some(main) = mains.min_by_key(|main| name(main).starts_with("multus")) else {
+        return Survey::default();
+    };
+    let settings = flannel_file.lines().filter_map(|line| line.split_once('='));
+    let ranges = settings.filter(|(key, _)| FLANNEL_KEYS.contains(key));
+    let cidrs = Vec::from_iter(
+        ranges
+            .flat_map(|(_, list)| list.split(','))
+            .map(|cidr| cidr.trim().to_owned()),
+    );
+    let sets = main["ipam"]["ranges"].as_array().into_iter().flatten();
+    let ranges = sets
+        .filter_map(Value::as_array)
+        .flatten()
+        .chain([&main["ipam"]]);
+    let blocks = ranges.filter_map(|range| range["subnet"].as_str());
+    let plugin = name(&main);
+    let has_program = folders.has_program(&plugin) || folders.source != Source::Runtime;
+    Survey {
+        // Flannel's plugin cannot work without its daemon's file.
+        is_running: has_program && (plugin != "flannel" || !cidrs.is_empty()),
+        plugin,
+        cidrs,
+        blocks: blocks.map(str::to_owned).collect(),
+        ..Survey::default()
+    }
+}
+
+/// Leaves out default routes and a VPN's halves of them, which say nothing about a range.
+fn routes(ipv4: &str, ipv6: &str) -> Vec<String> {
+    let column = |line: &str, at| u128::from_str_radix(line.split_whitespace().nth(at)?, 16).ok();
+    let of_ipv4 = |line| {
+        let address = Ipv4Addr::from((column(line, 1)? as u32).to_ne_bytes());
+        let length = column(line, 7)?.count_ones().min(16) as u8;
+        let is_private = [10, 100, 172].contains(&address.octets()[0]);
+        IpNet::new(address.into(), length)
+            .ok()
+            .filter(|_| is_private)
+    };
+    let of_ipv6 = |line| {
+        let address = Ipv6Addr::from(column(line, 0)?);
+        let length = column(line, 1)?.min(48) as u8;
+        IpNet::new(address.into(), length)
+            .ok()
+            .filter(|_| address.is_unique_local())
+    };
+    let all = ipv4
+        .lines()
+        .filter_map(of_ipv4)
+        .chain(ipv6.lines().filter_map(of_ipv6));
+    let all = all
+        .filter(|route| route.prefix_len() >= 8)
+        .map(|route| route.trunc());
+    let merged = IpNet::aggregate(&all.collect());
+    merged
+        .iter()
+        .take(ROUTES_MAX)
+        .map(IpNet::to_string)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use tempfile::TempDir;
+
+    use super::{Folders, Source, other_network, routes};
+
+    /// Promise: Berth's own file and a runtime's default are no other network, and Flannel runs only with its daemon's file.
+    #[test]
+    fn the_other_network_is_found() {
+        let folder = TempDir::new().expect("a folder");
+        let folders = Folders {
+            conf_dir: folder.path().into(),
+            bin_dirs: Vec::new(),
+            source: Source::User,
+        };
+        for (name, content, plugin) in [
+            (
+                "10-berth.conflist",
+                r#"{"plugins": [{"type": "berth-cni"}]}"#,
+                "",
+            ),
+            (
+                "87-podman.conf",
+                r#"{"name": "podman", "type": "bridge"}"#,
+                "",
+            ),
+            (
+                "00-multus.conf",
+                r#"{"type": "multus-shim"}"#,
+                "multus-shim",
+            ),
+            (
+                "10-flannel.conflist",
+                r#"{"plugins": [{"type": "flannel"}]}"#,
+                "flannel",
+            ),
+        ] {
+            fs::write(folder.path().join(name), content).expect("written");
+            assert_eq!(other_network(&folders, "").plugin, plugin);
+        }
+        assert!(!other_network(&folders, "").is_running);
+        let survey = other_network(
+            &folders,
+            "FLANNEL_NETWORK=10.42.0.0/16\nFLANNEL_SUBNET=10.42.1.1/24\n",
+        );
+        assert!(survey.is_running && survey.cidrs == ["10.42.0.0/16"]);
+    }
+
+    /// Promise: a route through a router counts as a used range, and a default route does not (the control).
+    #[test]
+    fn routes_are_rounded() {
+        let route = |to: [u8; 4], mask: [u8; 4]| {
+            let [to, mask] = [to, mask].map(u32::from_ne_bytes);
+            format!("eth0\t{to:08X}\t01010101\t3\t0\t0\t0\t{mask:08X}\t0\t0\t0\n")
+        };
+        let ipv4 = route([10, 144, 7, 0], [255, 255, 255, 0]) + &route([0; 4], [0; 4]);
+        let ipv6 = format!("fd000090{:024} 40 0 00", 0);
+        assert_eq!(routes(&ipv4, &ipv6), ["10.144.0.0/16", "fd00:90::/48"]);
+    }
+}
