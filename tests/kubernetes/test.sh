@@ -1,11 +1,11 @@
 #!/bin/bash
-# Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart with subnets as its only values carries packets on every path.
+# Promise: on nodes that have no CNI plugin and share neither link nor zone, the chart without values carries packets on every path.
 #
 # test.sh FOLDER [HELM-ARGUMENT...]: part of the stage `cluster` of `cargo xtask test`, with the programs in this folder.
 # It removes its cluster at the end, unless BERTH_KEEP_RUNS=1. With BERTH_LONG=1 it also stops kube-proxy, and switches to V1 and V2.
 set -euo pipefail
 programs=$(realpath "${1:?usage: test.sh FOLDER [HELM-ARGUMENT...]}")
-values=(--set 'subnets[0].cidr=10.88.0.0/16' --set 'subnets[0].ipv6Cidr=fd00:88::/64' "${@:2}")
+values=("${@:2}")
 export NAME=${NAME:-test-$$} NODES=2 STRICT=1 LEAN=1 STACK=dual CNI_BIN=none TOPOLOGY=${TOPOLOGY:-routed} PATIENCE=120
 if ! unshare --net ip link add probe type vxlan id 1 dstport 4789 2>/dev/null; then
   echo "NOTE: this kernel has no VXLAN, so the nodes share a link and use direct routes"
@@ -101,8 +101,10 @@ step "three nodes in three zones, dual stack, topology $TOPOLOGY"
 start_cluster "$programs"
 for node in $(all_nodes); do kubectl label node "$node" "topology.kubernetes.io/zone=zone-$node" >/dev/null; done
 strip_node n2
+move_cni_folders "${K3S_FOLDERS[@]}" n1
 kubectl create namespace berth >/dev/null
 set_pod_security privileged
+kubectl --namespace berth create quota limits --hard requests.cpu=8,requests.memory=8Gi,limits.cpu=40,limits.memory=40Gi >/dev/null
 
 step "helm install"
 helm install berth "$HARNESS/../../deploy/chart" --namespace berth "${values[@]}" >/dev/null

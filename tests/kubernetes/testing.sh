@@ -86,8 +86,19 @@ bpf_of() { # NODE
 }
 has_bpf() { [ -n "$(bpf_of "$1")" ]; }
 lacks_bpf() { is_on "$1" && ! has_bpf "$1"; }
+K3S_FOLDERS=(/var/lib/rancher/k3s/data/cni /var/lib/rancher/k3s/agent/etc/cni/net.d)
+# Restarts the node's containerd with these folders. A node's /usr is the machine's, so it gets a tmpfs there.
+move_cni_folders() { # BIN-FOLDER CONF-FOLDER NODE
+  # shellcheck disable=SC2016 # the node's shell expands it
+  on "$3" bash -ec 'case $1 in /usr/*) mount -t tmpfs none "$1" ;; esac
+    mkdir -p "$1" "$2"; find /opt/cni/bin -mindepth 1 -exec mv {} "$1" \;
+    sed -i "s,/opt/cni/bin,$1,; s,/etc/cni/net.d,$2," /etc/containerd/config.toml
+    pid=$(cat /run/containerd.pid); kill "$pid"; tail --pid "$pid" --follow /dev/null' - "$1" "$2"
+  retry 60 on "$3" ctr version
+}
 leftovers_of() { # NODE
-  on "$1" sh -c 'ip -brief link; ip rule; ip -6 rule; ip route show table all; nft list tables; ls /etc/cni/net.d /opt/cni/bin' |
+  on "$1" sh -c "ip -brief link; ip rule; ip -6 rule; ip route show table all; nft list tables
+    ls /etc/cni/net.d /opt/cni/bin /usr/lib/cni ${K3S_FOLDERS[*]} 2>/dev/null" |
     grep -E 'berth|(lookup|proto) 9[5-8]' || true
 }
 is_clean() { is_on "$1" && [ -z "$(leftovers_of "$1")" ]; }

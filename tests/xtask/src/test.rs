@@ -65,6 +65,8 @@ pub enum Name {
     Ipvs,
     /// With --long: the guide for kind and k3d, on nodes that imitate theirs, with containerd 2 and CoreDNS
     TryIt,
+    /// With --long: the README's install alone, beside Flannel in three distributions' folders, and beside Calico
+    FirstInstall,
     /// With --long: one node grows to three servers, and the first is switched off
     Growth,
     /// With --long: the manual's remedies for a failed install
@@ -260,6 +262,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         }
         Name::FreshMachine => return Ok(Some(Command::new(tests.join("fresh-machine")))),
         Name::TryIt => script("try-it.sh"),
+        Name::FirstInstall => script("first-install.sh"),
         Name::Growth => script("growth.sh"),
         Name::Remedies => script("remedies.sh"),
         Name::Reinstall => script("reinstall.sh"),
