@@ -24,6 +24,7 @@ left out by --portable, and run by --remaining:
   the chart and the operator on API servers and kubelets (need root, helm, etcd and Kubernetes' programs)
   the console in a browser, forecasts and alert rules (need root, Node.js 20 and promtool)
   the cloud's official SDK and the example shim (need python3-venv and the network)
+  the README's examples and the Go client (need root, grpcurl, Go and protoc)
   backups in S3, certificate commands, shell scripts and eBPF objects (need SeaweedFS, openssl, shellcheck and clang 14)";
 
 /// Lists each program's tests. Programs without any are dropped, because one that is given no names runs all its tests.
