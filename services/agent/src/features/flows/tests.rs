@@ -156,17 +156,17 @@ fn the_ring_keeps_its_size() {
 /// Promise: the flows that releases 0.6.0 and 0.7.0 recorded stay readable.
 #[test]
 fn the_flows_of_releases_are_read() {
-    read_recorded_flows("586e021f");
-    read_recorded_flows("e67d75a1");
+    read_recorded_flows("586e021f", false);
+    read_recorded_flows("e67d75a1", true);
 }
 
 /// `tests/golden/record.sh` made these calls.
-fn read_recorded_flows(commit: &str) {
+fn read_recorded_flows(commit: &str, knows_open: bool) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/golden/{commit}/flows"));
     let records = Vec::from_iter(windows(&folder, 0..=u64::MAX).flat_map(|one| one.records));
     let call_to = |port: u32| records.iter().find(|one| one.port == port).expect("a call");
 
-    assert!(windows(&folder, 0..=u64::MAX).all(|one| !one.knows_open));
+    assert!(windows(&folder, 0..=u64::MAX).all(|window| window.knows_open == knows_open));
 
     let masqueraded = call_to(443);
     assert_eq!(masqueraded.source[..], [10, 88, 0, 2]);
