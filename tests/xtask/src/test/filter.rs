@@ -3,6 +3,7 @@
 //! A test's name consists of its program's name and of identifiers in that program's sources. So a program is left out if a word of
 //! the filter is in neither. A wrong guess only builds too much.
 
+use std::cell::LazyCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -94,7 +95,7 @@ impl Target {
     }
 
     fn may_match(&self, filter: &[String]) -> bool {
-        let text = rust_text(&self.sources);
+        let text = LazyCell::new(|| rust_text(&self.sources));
         filter.iter().any(|part| {
             let whole_name = format!("{}:", self.program);
             let (is_in_program, test) = match part.split_once(": ") {
