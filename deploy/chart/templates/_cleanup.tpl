@@ -16,13 +16,13 @@ env:
   {{- include "berth.bpfDirVariable" . | nindent 2 }}
   - {name: BERTH_AGENT_CONFLIST, value: {{ printf "%s/%s" (.Values.network.confDir | default "/etc/cni/net.d") .Values.network.file | quote }}}
   - {name: BERTH_CNI_BIN_DIR, value: {{ .Values.network.binDir | default "/opt/cni/bin" | quote }}}
-  - {name: BERTH_AGENT_NODE_ROOT, value: /host/root}
+  - {name: BERTH_AGENT_INSTALLED_FILES, value: "true"}
 securityContext: {privileged: true}
 volumeMounts:
   {{- include "berth.runMounts" . | nindent 2 }}
   - {name: state, mountPath: /var/lib/berth-agent}
   - {name: sys-fs, mountPath: /host/sys/fs}
-  - {name: root, mountPath: /host/root}
+  - {name: cni-state, mountPath: /var/lib/cni}
 {{- end }}
 
 {{/* An init container for hooks that were only rendered: kubectl may have applied them with the rest. */}}
@@ -152,7 +152,7 @@ spec:
         {{- include "berth.runVolumes" . | nindent 8 }}
         - {name: state, hostPath: {path: /var/lib/berth-agent, type: DirectoryOrCreate}}
         - {name: sys-fs, hostPath: {path: /sys/fs}}
-        - {name: root, hostPath: {path: /}}
+        - {name: cni-state, hostPath: {path: /var/lib/cni, type: DirectoryOrCreate}}
         - name: token
           projected:
             sources:

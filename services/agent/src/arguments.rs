@@ -243,9 +243,10 @@ pub struct CleanUp {
         requires = "conflist"
     )]
     pub cni_bin_dir: Option<PathBuf>,
-    /// The node's root, as this container sees it. The other paths are below it, and all files that the chart has installed go too
-    #[arg(long, env = "BERTH_AGENT_NODE_ROOT", value_name = "FOLDER")]
-    pub node_root: Option<PathBuf>,
+    /// Also removes every file that the chart has installed. All these paths are then the parent process', which for a container
+    /// with hostPID is the runtime's shim
+    #[arg(long, env = "BERTH_AGENT_INSTALLED_FILES")]
+    pub installed_files: bool,
     /// Runs one stage, as the chart does on all nodes. It does nothing if an agent has started again [default: start, then finish]
     #[arg(long, value_enum, ignore_case = true)]
     pub stage: Option<Stage>,

@@ -77,7 +77,7 @@ pub fn run(arguments: &Arguments, options: &CleanUp) -> Result<String, Error> {
         state_dir,
         options,
         recorded,
-        files: Installed::find(options),
+        files: Installed::find(options)?,
     };
     match options.stage {
         None => cleaner

@@ -1,9 +1,11 @@
-//! The files that the installer has written. Without `--conflist` or `--node-root` none is removed.
+//! The files that the installer has written. Without `--conflist` or `--installed-files` none is removed.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
 use std::io::ErrorKind;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::symlink;
+use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
 use berth_client::output::note;
@@ -26,6 +28,8 @@ pub struct Installed {
     pub conflists: BTreeSet<PathBuf>,
     plugins: BTreeSet<PathBuf>,
     list: Option<PathBuf>,
+    /// The folder that the paths lead through.
+    _root: Option<File>,
 }
 
 /// Another file in the folder of Berth's conflist.
@@ -35,12 +39,25 @@ struct Configuration {
 }
 
 impl Installed {
-    pub fn find(options: &CleanUp) -> Self {
-        let on_node = |path: &Path| match &options.node_root {
-            Some(root) => root.join(path.strip_prefix("/").unwrap_or(path)),
-            None => path.to_owned(),
+    pub fn find(options: &CleanUp) -> Result<Self, FileError> {
+        if !options.installed_files {
+            return Ok(Self::below("/".as_ref(), None, options));
+        }
+        // A volume of the whole root would keep the node's other mounts busy. A hook's first parent is runc, which ends at once.
+        let open = || File::open(format!("/proc/{}/root", parent_id()));
+        let root = open().or_else(|_| open()).map_err(at("/proc".as_ref()))?;
+        let path = PathBuf::from(format!("/proc/self/fd/{}", root.as_raw_fd()));
+        Ok(Self {
+            _root: Some(root),
+            ..Self::below(&path, Some(LIST.into()), options)
+        })
+    }
+
+    fn below(root: &Path, list: Option<PathBuf>, options: &CleanUp) -> Self {
+        let on_node = |path: &Path| {
+            path.strip_prefix("/")
+                .map_or(path.to_owned(), |inner| root.join(inner))
         };
-        let list = options.node_root.as_ref().map(|_| on_node(LIST.as_ref()));
         let listed = String::from_iter(list.iter().flat_map(fs::read_to_string));
         let mut paths = Vec::from_iter(listed.lines().map(PathBuf::from));
         paths.extend(options.conflist.clone());
@@ -58,6 +75,7 @@ impl Installed {
             conflists,
             plugins,
             list,
+            _root: None,
         }
     }
 
@@ -200,11 +218,13 @@ mod tests {
         let options = CleanUp {
             conflist: None,
             cni_bin_dir: None,
-            node_root: Some(root.path().into()),
+            installed_files: true,
             stage: None,
             pod_count_file: None,
         };
-        Installed::find(&options).remove_all().expect("removed");
+        Installed::below(root.path(), ours.last().cloned(), &options)
+            .remove_all()
+            .expect("removed");
         assert!(flannel.exists() && !ours.iter().any(|path| path.exists()));
     }
 
