@@ -80,23 +80,35 @@ seLinuxOptions: {{ .Values.seLinuxOptions | default (dict "type" "spc_t" "level"
 {{- end }}
 
 {{/*
-Takes a container's resources and its namespace. A ResourceQuota with limits.cpu refuses containers without that limit, so they get one
-there: one core, or their request if that is larger. Elsewhere a limit would only throttle them.
+Takes a container's resources, its namespace, and a limit of processor time. A ResourceQuota with limits.cpu refuses containers without
+one, unless a LimitRange has a default. Only then do they get this one, or their request if that is a core or more.
 */}}
 {{- define "berth.resources" -}}
 {{- $resources := deepCopy (first . | default dict) }}
-{{- $request := dig "requests" "cpu" "0" $resources | toString }}
-{{- range (lookup "v1" "ResourceQuota" (last .) "").items }}
-  {{- if hasKey (.spec.hard | default dict) "limits.cpu" }}
-    {{- $limit := regexMatch "^([0-9]{1,3}m|0([.][0-9]+)?)$" $request | ternary "1" $request }}
-    {{- $resources = mergeOverwrite (dict "limits" (dict "cpu" $limit)) $resources }}
+{{- $isNeeded := false }}
+{{- range (lookup "v1" "ResourceQuota" (index . 1) "").items }}
+  {{- $isNeeded = or $isNeeded (hasKey (.spec.hard | default dict) "limits.cpu") }}
+{{- end }}
+{{- if $isNeeded }}
+  {{- range (lookup "v1" "LimitRange" (index . 1) "").items }}
+    {{- range .spec.limits }}
+      {{- $isNeeded = and $isNeeded (not (.default).cpu) }}
+    {{- end }}
   {{- end }}
+{{- end }}
+{{- if $isNeeded }}
+  {{- $request := dig "requests" "cpu" "0" $resources | toString }}
+  {{- $limit := regexMatch "^([0-9]{1,3}m|0([.][0-9]+)?)$" $request | ternary (last .) $request }}
+  {{- $resources = mergeOverwrite (dict "limits" (dict "cpu" $limit)) $resources }}
 {{- end -}}
 resources: {{ toJson $resources }}
 {{- end }}
 
-{{/* Takes the root and the namespace of a small container. Its limit of processor time is the agent's, if the values have one. */}}
+{{/* Takes the root and the namespace of a small container. If the values limit the agent's processor time, its own is limited too. */}}
 {{- define "berth.smallResources" -}}
-{{- $limits := pick (dig "limits" dict ((first .).Values.agent.resources | default dict) | default dict) "cpu" }}
-{{- include "berth.resources" (list (dict "requests" (dict "cpu" "5m" "memory" "16Mi") "limits" (set $limits "memory" "128Mi")) (last .)) }}
+{{- $limits := dict "memory" "128Mi" }}
+{{- if (((first .).Values.agent.resources).limits).cpu }}
+  {{- $_ := set $limits "cpu" "200m" }}
+{{- end }}
+{{- include "berth.resources" (list (dict "requests" (dict "cpu" "5m" "memory" "16Mi") "limits" $limits) (last .) "200m") }}
 {{- end }}

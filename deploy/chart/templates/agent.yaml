@@ -208,7 +208,7 @@ spec:
           ports:
             - {name: metrics, containerPort: 7404}
             {{- end }}
-          {{- include "berth.resources" (list .Values.agent.resources .Release.Namespace) | nindent 10 }}
+          {{- include "berth.resources" (list .Values.agent.resources .Release.Namespace "1") | nindent 10 }}
           # It enters pods' network namespaces, and loads eBPF programs.
           securityContext:
             runAsUser: 0

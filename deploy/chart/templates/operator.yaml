@@ -377,7 +377,7 @@ spec:
             - {name: metrics, containerPort: 7403}
           livenessProbe:
             httpGet: {host: 127.0.0.1, port: 7403, path: /healthz}
-          {{- include "berth.resources" (list .Values.operator.resources .Release.Namespace) | nindent 10 }}
+          {{- include "berth.resources" (list .Values.operator.resources .Release.Namespace "1") | nindent 10 }}
           securityContext:
             {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:

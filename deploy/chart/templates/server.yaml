@@ -206,7 +206,7 @@ spec:
           readinessProbe:
             httpGet: {host: 127.0.0.1, port: 7402, path: "/readyz?settled"}
             periodSeconds: 3
-          {{- include "berth.resources" (list .Values.server.resources .Release.Namespace) | nindent 10 }}
+          {{- include "berth.resources" (list .Values.server.resources .Release.Namespace "1") | nindent 10 }}
           securityContext:
             {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:
