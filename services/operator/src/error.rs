@@ -44,7 +44,7 @@ pub enum Error {
     },
     /// `install` or `survey` lacks its privileges.
     #[error(
-        "cannot reach the node's files (run this command in a privileged container with hostPID)"
+        "cannot reach the node's files or its container runtime (run this command in a privileged container with hostPID)"
     )]
     Node(#[source] std::io::Error),
     /// `wait agent-end` cannot tell whether an agent runs.

@@ -27,7 +27,7 @@ use crate::events::{warn_once, warning};
 use crate::failure::{Failure, within};
 use crate::runner::Runner;
 use crate::{certificates, subnets};
-use first_install::{FirstInstall, Subnet};
+use first_install::FirstInstall;
 use plan::{Choice, Data, Values};
 pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
@@ -138,12 +138,18 @@ impl Network {
         let choice = values.choose(recorded, has_run);
         let mut decided = None;
         if values.is_automatic {
-            let known = first_install::subnets(&maps).await?;
+            let known = first_install::read(&maps).await?;
             if let (None, Some(runner)) = (&known, leader) {
-                decided = self.decide(&values, &mut before, runner).await?;
+                decided = self.decide(&values, &before, runner).await?;
             }
             match known.as_ref().or(decided.as_ref()) {
-                Some(subnets) => values.set_subnets(subnets),
+                Some(decision) => {
+                    values.complete(decision);
+                    // A new decision replaces an earlier install's record, and an old one stands in for a lost record.
+                    if decided.is_some() || before.is_empty() {
+                        before.extend(decision.clone());
+                    }
+                }
                 // Agents may be running with an earlier install's record.
                 None if stored.is_some() && leader.is_none() => return Ok(()),
                 None => {}
@@ -170,9 +176,9 @@ impl Network {
             write(&maps, record, &data).await?;
             info!(%choice, ?policy, ?service_cidrs, "wrote the nodes' network configuration");
         }
-        if let Some(subnets) = decided {
-            first_install::store(&maps, &source, &subnets).await?;
-            info!(values = ?first_install::chosen_values(&subnets, &data), "chose the install's values");
+        if let Some(decision) = decided {
+            first_install::store(&maps, &source, decision).await?;
+            info!(values = ?first_install::chosen_values(&data), "chose the install's values");
         }
         (self.last, self.is_decided) = (Some(data), true);
         self.publish(policy);
@@ -183,22 +189,19 @@ impl Network {
         Ok(())
     }
 
-    /// Puts a decision into the record, and returns its subnets. Otherwise a finding says why there is none.
+    /// Returns a decision under the record's keys. Otherwise a finding says why there is none.
     async fn decide(
         &mut self,
         values: &Values,
-        record: &mut Data,
+        record: &Data,
         runner: &Runner,
-    ) -> Result<Option<Vec<Subnet>>, Failure> {
+    ) -> Result<Option<Data>, Failure> {
         match self
             .first_install
             .look(&self.kubernetes, &self.namespace, values, record)
             .await?
         {
-            Ok(decision) => {
-                plan::record_decision(record, &decision);
-                Ok(Some(decision.subnets))
-            }
+            Ok(decision) => Ok(Some(plan::entries(&decision))),
             Err(message) => {
                 runner.set_finding(UNDECIDED, SUBJECT, Some(message));
                 Ok(None)

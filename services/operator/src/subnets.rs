@@ -88,7 +88,7 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     }
 }
 
-/// Creates the subnets that an install without any has chosen. People may edit their objects, because no values declare them.
+/// Creates the subnets that an install without any has chosen. An object that exists may be an earlier install's, and keeps its fields.
 pub async fn keep_chosen(
     kubernetes: &kube::Client,
     namespace: &str,

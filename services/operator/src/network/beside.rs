@@ -37,17 +37,16 @@ pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
 }
 
 /// Reads values that leave the rest to the install's decision. Without another network there is nothing for them to choose.
-pub fn complete(given: &str, recorded: Option<&String>) -> Result<Option<Beside>, String> {
+pub fn complete(given: &str, chosen: Option<&String>) -> Result<Option<Beside>, String> {
     let Ok(mut beside) = Beside::parse(&serde_json::from_str(given).unwrap_or_default()) else {
         return read(Some(&given.to_owned()));
     };
-    let recorded = read(recorded)?.unwrap_or_default();
+    let chosen = read(chosen)?.unwrap_or_default();
     if beside.cidrs.is_empty() {
-        beside.cidrs = recorded.cidrs;
+        beside.cidrs = chosen.cidrs;
     }
-    if beside.namespaces.is_empty() && beside.opt_in_namespaces.is_empty() {
-        beside.namespaces = recorded.namespaces;
-        beside.opt_in_namespaces = recorded.opt_in_namespaces;
+    if beside.opt_in_namespaces.is_empty() {
+        beside.opt_in_namespaces = chosen.opt_in_namespaces;
     }
     if beside.cidrs.is_empty() {
         return Ok(None);

@@ -15,19 +15,22 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{DeleteParams, ListParams, PostParams};
 use kube::{Api, Resource};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::time::Instant;
+use tracing::warn;
 
 use super::beside;
-use super::plan::{self, Data, SUBNETS, Values};
+use super::plan::{self, Data, Values};
 use crate::failure::{Failure, within};
 use cluster::Cluster;
 pub use decide::Decision;
+use decide::Doubt;
 
 pub const DECISION: &str = "berth-decision";
 const AGENTS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=agent";
-/// A look reads all nodes and pods, and may ask all nodes again.
-const RETRY_EVERY: Duration = Duration::from_secs(20);
+/// A look reads all nodes and pods, so its pauses grow to this.
+const LOOK_EVERY: Duration = Duration::from_secs(20);
+/// A new survey replaces every agent's pod, so its pauses grow to this.
+const SURVEY_EVERY: Duration = Duration::from_secs(300);
 
 /// The keys of a subnet that Berth chooses.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
@@ -44,9 +47,14 @@ pub struct Subnet {
 /// The attempts to decide.
 #[derive(Default)]
 pub struct FirstInstall {
-    /// The last reason against a decision, and the time of the next look.
-    undecided: Option<(String, Instant)>,
-    logged: String,
+    undecided: Option<Undecided>,
+}
+
+struct Undecided {
+    message: String,
+    since: Instant,
+    looked_at: Instant,
+    surveyed_at: Instant,
 }
 
 impl FirstInstall {
@@ -58,12 +66,10 @@ impl FirstInstall {
         values: &Values,
         record: &Data,
     ) -> Result<Result<Decision, String>, Failure> {
-        if let Some((message, _)) = self
-            .undecided
-            .as_ref()
-            .filter(|(_, next)| Instant::now() < *next)
+        if let Some(last) = &self.undecided
+            && last.looked_at.elapsed() < LOOK_EVERY.min(last.since.elapsed() / 8)
         {
-            return Ok(Err(message.clone()));
+            return Ok(Err(last.message.clone()));
         }
         let cluster = Cluster::read(kubernetes, namespace).await?;
         let doubt =
@@ -71,52 +77,60 @@ impl FirstInstall {
                 Ok(decision) => return Ok(Ok(decision)),
                 Err(doubt) => doubt,
             };
-        let message = doubt.message();
-        if self.logged != message {
-            tracing::warn!("{message}");
-            self.logged.clone_from(&message);
+        let now = Instant::now();
+        let state = self.undecided.get_or_insert(Undecided {
+            message: String::new(),
+            since: now,
+            looked_at: now,
+            surveyed_at: now,
+        });
+        state.looked_at = now;
+        if state.message != doubt.message() {
+            state.message = doubt.message();
+            warn!("{}", state.message);
         }
-        let is_waiting = matches!(doubt, decide::Doubt::Waiting(_));
-        // The first surveys stand for a while, so that a new pod is not deleted at once.
-        if matches!(doubt, decide::Doubt::Starting(_)) && self.undecided.is_some() {
+        let pause = (state.since.elapsed() / 4).clamp(LOOK_EVERY, SURVEY_EVERY);
+        if matches!(doubt, Doubt::Unsure(_)) && state.surveyed_at.elapsed() >= pause {
             let pods = Api::<Pod>::namespaced(kubernetes.clone(), namespace);
             let waiting = ListParams::default()
                 .labels(AGENTS)
                 .fields("status.phase=Pending");
+            state.surveyed_at = now;
             within(pods.delete_collection(&DeleteParams::default(), &waiting)).await?;
         }
-        self.undecided = (!is_waiting).then(|| (message.clone(), Instant::now() + RETRY_EVERY));
-        Ok(Err(message))
+        Ok(Err(state.message.clone()))
     }
 }
 
-/// The subnets of the decision; none = there is none.
-pub async fn subnets(maps: &Api<ConfigMap>) -> Result<Option<Vec<Subnet>>, Failure> {
-    let data = within(maps.get_opt(DECISION))
+/// The decision, under the record's keys; none = there is none.
+pub async fn read(maps: &Api<ConfigMap>) -> Result<Option<Data>, Failure> {
+    Ok(within(maps.get_opt(DECISION))
         .await?
-        .and_then(|map| map.data);
-    Ok(data.and_then(|data| plan::recorded_subnets(&data)))
+        .and_then(|map| map.data))
 }
 
-/// Lets the agents start. Call it once the record has the rest of the decision.
+/// Lets the agents start. Call it once the record follows the decision.
 pub async fn store(
     maps: &Api<ConfigMap>,
     source: &ConfigMap,
-    subnets: &[Subnet],
+    decision: Data,
 ) -> Result<(), Failure> {
-    let mut decision = ConfigMap {
-        data: Some([(SUBNETS.to_owned(), json!(subnets).to_string())].into()),
+    let mut map = ConfigMap {
+        data: Some(decision),
         ..ConfigMap::default()
     };
-    decision.metadata.name = Some(DECISION.to_owned());
-    decision.metadata.owner_references = Some(Vec::from_iter(source.owner_ref(&())));
-    within(maps.create(&PostParams::default(), &decision))
+    map.metadata.name = Some(DECISION.to_owned());
+    map.metadata.owner_references = Some(Vec::from_iter(source.owner_ref(&())));
+    within(maps.create(&PostParams::default(), &map))
         .await
         .map(drop)
 }
 
 /// The Helm values that give the same install, as `--set` takes them.
-pub fn chosen_values(subnets: &[Subnet], record: &Data) -> Vec<String> {
+pub fn chosen_values(record: &Data) -> Vec<String> {
+    let Some(subnets) = plan::recorded_subnets(record) else {
+        return Vec::new();
+    };
     let mut values = Vec::new();
     for (index, subnet) in subnets.iter().enumerate() {
         let keys = [

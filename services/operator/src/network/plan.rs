@@ -32,7 +32,7 @@ const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
 /// Present since an install without subnets has chosen the port. The agents' default is 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
 /// In the chart's ConfigMap, the values' subnets. In the decision, and in the record while the values have none, the chosen ones.
-pub const SUBNETS: &str = "subnets.json";
+const SUBNETS: &str = "subnets.json";
 const OUR_PLUGIN: &str = "berth-cni";
 /// The plugin's type for `network.mode=secondary`: the main plugin is somebody else's.
 const NO_PLUGIN: &str = "none";
@@ -90,6 +90,9 @@ pub struct Values {
     chosen: Option<Vec<Subnet>>,
     #[serde(skip)]
     given_cidrs: Vec<String>,
+    /// The `beside.json` that was chosen, for the keys that the values leave out.
+    #[serde(skip)]
+    chosen_beside: Option<String>,
 }
 
 /// The subnets that an install without any has chosen.
@@ -101,13 +104,15 @@ pub fn recorded_port(record: &Data) -> Option<u16> {
     record.get(VXLAN_PORT)?.parse().ok()
 }
 
-/// A decision replaces what an earlier install has recorded, and values then win over it as usual.
-pub fn record_decision(record: &mut Data, decision: &Decision) {
+/// A decision under the record's keys.
+pub fn entries(decision: &Decision) -> Data {
+    let mut entries = Data::from([(SUBNETS.to_owned(), json!(decision.subnets).to_string())]);
     if let Some(network) = &decision.network {
         let setting = network.beside.as_ref().map(beside::to_json);
-        record.insert(beside::KEY.to_owned(), json!(setting).to_string());
-        record.insert(VXLAN_PORT.to_owned(), network.vxlan_port.to_string());
+        entries.insert(beside::KEY.to_owned(), json!(setting).to_string());
+        entries.insert(VXLAN_PORT.to_owned(), network.vxlan_port.to_string());
     }
+    entries
 }
 
 /// The Service CIDRs that were found last.
@@ -244,8 +249,10 @@ impl Values {
         &self.given_cidrs
     }
 
-    /// Completes the values with the subnets that were chosen for them, and with a default route in each of their families.
-    pub fn set_subnets(&mut self, subnets: &[Subnet]) {
+    /// Completes the values with what was chosen for them, and with a default route in each family of the subnets.
+    pub fn complete(&mut self, decision: &Data) {
+        let subnets = recorded_subnets(decision).unwrap_or_default();
+        self.chosen_beside = decision.get(beside::KEY).cloned();
         let mut routes = Vec::new();
         let ipv4 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.cidr.clone()));
         let ipv6 = Vec::from_iter(subnets.iter().filter_map(|subnet| subnet.ipv6_cidr.clone()));
@@ -254,7 +261,7 @@ impl Values {
             self.pod_cidrs.extend(cidrs);
         }
         self.ipam.entry("routes").or_insert(routes.into());
-        self.chosen = Some(subnets.to_vec());
+        self.chosen = Some(subnets);
     }
 
     /// Whether the nodes must wait for a decision.
@@ -336,7 +343,9 @@ impl Values {
     ) -> Result<(), String> {
         let recorded = record.get(beside::KEY);
         self.beside = match source.get(beside::KEY) {
-            Some(given) if self.is_automatic => beside::complete(given, recorded)?,
+            Some(given) if self.is_automatic => {
+                beside::complete(given, self.chosen_beside.as_ref().or(recorded))?
+            }
             given => beside::read(given.or(recorded))?,
         };
         let has_chained = self.chained.as_ref().is_some_and(|all| !all.is_empty());

@@ -13,7 +13,7 @@ use tokio::net::lookup_host;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::plan::{self, Choice, Data};
+use super::plan::{Choice, Data};
 use super::{RECORD, beside, first_install, other_network, service_cidrs};
 use crate::failure::within;
 use crate::follower::Told;
@@ -69,9 +69,6 @@ async fn look(
         Some(setting) => Some(other_network::look(kubernetes, setting).await),
         None => None,
     };
-    let subnets = plan::recorded_subnets(record);
-    let chosen_values =
-        subnets.map_or_else(Vec::new, |all| first_install::chosen_values(&all, record));
     // The chart runs the operator in its node's network namespace.
     let read = |file| std::fs::read_to_string(file).unwrap_or_default();
     let mut link_networks = Vec::from_iter(read("/proc/net/route").lines().filter_map(ipv4_link));
@@ -83,7 +80,7 @@ async fn look(
         api_servers: api_servers(kubernetes).await,
         link_networks,
         beside,
-        chosen_values,
+        chosen_values: first_install::chosen_values(record),
     })
 }
 

@@ -99,7 +99,7 @@ impl Folders {
     }
 }
 
-/// Adds these files to the list. Links are resolved, because the clean-up sees the node's root in a folder.
+/// Adds these files to the list. Links are resolved, because the clean-up reaches the node's root from a container.
 pub fn record(paths: &[PathBuf]) -> Result<(), Trouble> {
     let list = Path::new(INSTALLED);
     let mut lines = BTreeSet::from_iter(files::read(list).lines().map(|line| format!("{line}\n")));

@@ -9,7 +9,7 @@ use tracing::{info, warn};
 
 use super::folders::{self, Folders};
 use super::foreign;
-use super::install::{Installation, Obstacle};
+use super::install::{Installation, Obstacle, PLUGIN};
 use super::runtime::{self, Runtime};
 use crate::chain;
 
@@ -69,7 +69,8 @@ impl Installer {
             return;
         };
         match runtime::ask(socket).await {
-            Ok(now) => {
+            Ok(None) => {}
+            Ok(Some(now)) => {
                 let is_known =
                     |old: &Runtime| old.conf_dir == now.conf_dir && old.bin_dirs == now.bin_dirs;
                 if !self.runtime.as_ref().is_some_and(is_known) {
@@ -106,7 +107,9 @@ impl Installer {
             _ => None,
         };
         let target = self.installation.target(&folders.conf_dir);
-        let Some(file) = target.filter(|file| file.with_added_extension("own").exists()) else {
+        let Some(file) = target.filter(|file| {
+            file.with_added_extension("own").exists() && folders.has_program(PLUGIN)
+        }) else {
             return fault;
         };
         let loaded = self.runtime.as_ref().map(|runtime| &runtime.network);

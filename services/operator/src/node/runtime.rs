@@ -66,7 +66,8 @@ fn socket(shim_command: &str) -> Option<String> {
     Some(format!("unix://{}", address.trim_start_matches("unix://")))
 }
 
-pub async fn ask(socket: &str) -> Result<Runtime, Box<dyn Error>> {
+/// None = the runtime answers, but names no folders.
+pub async fn ask(socket: &str) -> Result<Option<Runtime>, Box<dyn Error>> {
     let call = async {
         let mut client = Grpc::new(Endpoint::from_shared(socket.to_owned())?.connect().await?);
         client.ready().await?;
@@ -77,8 +78,7 @@ pub async fn ask(socket: &str) -> Result<Runtime, Box<dyn Error>> {
         Ok::<StatusResponse, Box<dyn Error>>(answer.into_inner())
     };
     let status = timeout(ANSWER_WITHIN, call).await??;
-    let runtime = status.info.get("cniconfig").and_then(|text| parse(text));
-    Ok(runtime.ok_or("its status names no CNI folders")?)
+    Ok(status.info.get("cniconfig").and_then(|text| parse(text)))
 }
 
 fn parse(cniconfig: &str) -> Option<Runtime> {

@@ -31,7 +31,9 @@ const ROUTES_MAX: usize = 48;
 pub struct Survey {
     /// The main plugin of the other network; empty = the node has none.
     pub plugin: String,
-    /// Whether that plugin can serve a pod.
+    /// Whether the node has any CNI configuration, also Berth's own or a runtime's default.
+    pub has_configuration: bool,
+    /// Whether the other plugin can serve a pod.
     pub is_running: bool,
     /// The other network's whole ranges, as its daemon has written them.
     pub cidrs: Vec<String>,
@@ -49,12 +51,16 @@ pub struct Survey {
 pub async fn run(node: &Node) -> io::Result<()> {
     let mut log = File::create(TERMINATION_LOG)?;
     let runtime = match runtime::enter_node()? {
-        Some(socket) => runtime::ask(&socket).await.ok(),
+        // The usual folders could hide a running network, so the kubelet must try again.
+        Some(socket) => runtime::ask(&socket)
+            .await
+            .map_err(|error| io::Error::other(crate::chain(&*error)))?,
         None => None,
     };
     let folders = Folders::choose(node, runtime.as_ref());
     let mut survey = other_network(&folders, &read(FLANNEL_FILE.as_ref()));
     survey.is_running &= runtime.is_none_or(|runtime| !runtime.network.is_null());
+    survey.has_configuration = !configurations(&folders.conf_dir).is_empty();
     let table = |name: &str| read(&Path::new("/proc/net").join(name));
     survey.routes = routes(&table("route"), &table("ipv6_route"));
     let sockets = table("udp") + &table("udp6");
@@ -79,7 +85,12 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     let networks = others.filter(conflist::is_cluster_network);
     let mains = networks.map(|network| conflist::main_plugin(&network).clone());
     let name = |main: &Value| main["type"].as_str().unwrap_or_default().to_owned();
-    let Some(main) = mains.min_by_key(|main| name(main).starts_with("multus")) else {
+    let is_multus = |main: &Value| name(main).starts_with("multus");
+    let has_berth = files.iter().any(|file| uses_berth(file));
+    let Some(main) = mains
+        .min_by_key(is_multus)
+        .filter(|main| !(is_multus(main) && has_berth))
+    else {
         return Survey::default();
     };
     let settings = flannel_file.lines().filter_map(|line| line.split_once('='));
@@ -168,11 +179,7 @@ mod tests {
                 r#"{"name": "podman", "type": "bridge"}"#,
                 "",
             ),
-            (
-                "00-multus.conf",
-                r#"{"type": "multus-shim"}"#,
-                "multus-shim",
-            ),
+            ("00-multus.conf", r#"{"type": "multus-shim"}"#, ""),
             (
                 "10-flannel.conflist",
                 r#"{"plugins": [{"type": "flannel"}]}"#,

@@ -186,7 +186,12 @@ impl Cluster {
             self.cluster_cidrs
                 .extend(networks(lists.flat_map(|list| list.split(','))));
         }
-        if spec.host_network != Some(true) {
+        // A virtual node's pods have another network.
+        if spec.host_network != Some(true)
+            && spec
+                .node_name
+                .is_some_and(|node| self.surveys.contains_key(&node))
+        {
             let addresses = pod
                 .status
                 .and_then(|status| status.pod_ips)

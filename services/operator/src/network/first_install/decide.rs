@@ -35,18 +35,20 @@ pub struct Network {
 pub enum Doubt {
     /// Not all nodes have answered.
     Waiting(String),
-    /// The nodes' answers may change.
-    Starting(String),
-    Lasting(String),
+    /// Calico needs a setting, which the text names. Values of Berth's would not help.
+    Calico(String),
+    Unsure(String),
 }
 
 impl Doubt {
     pub fn message(&self) -> String {
-        let (Self::Waiting(reason) | Self::Starting(reason) | Self::Lasting(reason)) = self;
-        format!(
-            "Berth has changed no node's network, because {reason}. To decide yourself, set the Helm value subnets[0].cidr to a free \
-             range and, if the cluster has a network, network.beside.cidrs to its pod ranges"
-        )
+        let (Self::Waiting(reason) | Self::Calico(reason) | Self::Unsure(reason)) = self;
+        let mut message = format!("Berth has changed no node's network, because {reason}");
+        if !matches!(self, Self::Calico(_)) {
+            message += ". To decide yourself, set the Helm value subnets[0].cidr to a free range. If the cluster has a network, also set \
+                network.beside.cidrs to its pod ranges, and network.beside.optInNamespaces to the namespaces that may ask for Berth";
+        }
+        message
     }
 }
 
@@ -58,7 +60,7 @@ pub fn decide(
 ) -> Result<Decision, Doubt> {
     if cluster.has_agents {
         if cluster.own_subnets.is_empty() {
-            return Err(Doubt::Lasting(
+            return Err(Doubt::Unsure(
                 "its agents run already, and no VSwitch object has their subnets".into(),
             ));
         }
@@ -103,14 +105,14 @@ fn check_neighbours(cluster: &Cluster) -> Result<(), Doubt> {
         || surveys.any(|survey| survey.plugin == "cilium-cni")
         || sets.any(|set| neighbours::container(set, "cilium-agent").is_some())
     {
-        return Err(Doubt::Lasting(
+        return Err(Doubt::Unsure(
             "the cluster has Cilium, whose policies and Services would not cover Berth's pods, and which renames other CNI \
              configurations. Berth is untested beside it, and needs Cilium's cni.exclusive=false and its own network.file=00-berth.conflist"
                 .into(),
         ));
     }
     let harm = cluster.daemon_sets.iter().find_map(neighbours::calico_harm);
-    harm.map_or(Ok(()), |reason| Err(Doubt::Lasting(reason)))
+    harm.map_or(Ok(()), |reason| Err(Doubt::Calico(reason)))
 }
 
 fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
@@ -132,7 +134,7 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
         if let Some((node, _)) =
             surveys.find(|(_, survey)| !survey.as_ref().is_some_and(|survey| survey.is_running))
         {
-            return Err(Doubt::Starting(format!(
+            return Err(Doubt::Unsure(format!(
                 "nodes have another network's CNI configuration, but that network does not run on node {node}. {advice} with its files"
             )));
         }
@@ -142,15 +144,32 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
         .find(|set| neighbours::installs_network(set))
     {
         let name = format!("{}/{}", set.namespace().unwrap_or_default(), set.name_any());
-        return Err(Doubt::Starting(format!(
+        return Err(Doubt::Unsure(format!(
             "the DaemonSet {name} seems to be starting a network. {advice}"
         )));
     } else if let Some(pool) = cluster.ip_pools.first() {
-        return Err(Doubt::Starting(format!(
+        return Err(Doubt::Unsure(format!(
             "Calico has the IPPool {pool}, but serves no node yet. {advice}"
+        )));
+    } else if let Some(pod) = unexplained_pod(cluster) {
+        return Err(Doubt::Unsure(format!(
+            "the pod {pod} runs on a network whose CNI configuration Berth cannot find. Delete such pods if that network is gone"
         )));
     }
     Ok(())
+}
+
+/// A running pod with an address, although no node has a configuration.
+fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
+    let is_explained = cluster
+        .surveys
+        .values()
+        .flatten()
+        .any(|survey| survey.has_configuration);
+    let mut pods = cluster.pods.iter();
+    let (_, pod) =
+        pods.find(|(address, _)| !is_explained && !overlaps(&cluster.vswitches, address))?;
+    Some(pod)
 }
 
 /// The network's own word comes first, then Kubernetes'. Every running pod must bear the answer out.
@@ -159,7 +178,7 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
         .iter()
         .find(|survey| !KNOWN_PLUGINS.contains(&survey.plugin.as_str()))
     {
-        return Err(Doubt::Lasting(format!(
+        return Err(Doubt::Unsure(format!(
             "it is untested beside the cluster's network, whose plugin is {:?}",
             survey.plugin
         )));
@@ -175,7 +194,7 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
     }
     let ranges = IpNet::aggregate(&ranges);
     if ranges.is_empty() {
-        return Err(Doubt::Lasting(
+        return Err(Doubt::Unsure(
             "it cannot find the pod ranges of the cluster's network".into(),
         ));
     }
@@ -185,7 +204,7 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
         .iter()
         .find(|(address, _)| !overlaps(&known, address))
     {
-        Some((address, pod)) => Err(Doubt::Lasting(format!(
+        Some((address, pod)) => Err(Doubt::Unsure(format!(
             "the pod {pod} has {}, which is outside the other network's ranges {ranges:?}. Re-create that pod if an earlier network has left it",
             address.addr()
         ))),
@@ -223,7 +242,7 @@ fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
 /// A range in each family of the Services.
 fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Result<Subnet, Doubt> {
     if cluster.service_cidrs.is_empty() {
-        return Err(Doubt::Lasting(
+        return Err(Doubt::Unsure(
             "Kubernetes does not tell the Services' ranges".into(),
         ));
     }
@@ -249,7 +268,7 @@ fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Resu
             .filter(is_of_family)
             .find(|range| !overlaps(&used, range));
         let range = range.ok_or_else(|| {
-            Doubt::Lasting("the cluster uses every range that Berth would choose".into())
+            Doubt::Unsure("the cluster uses every range that Berth would choose".into())
         })?;
         Ok(Some(range.to_string()))
     };
@@ -289,7 +308,7 @@ fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> 
     };
     let port = last_port.into_iter().chain(PORTS).find(is_free);
     port.ok_or_else(|| {
-        Doubt::Lasting(format!(
+        Doubt::Unsure(format!(
             "the UDP ports {PORTS:?} are in use; also set network.vxlanPort"
         ))
     })

@@ -3,6 +3,7 @@
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use kube::ResourceExt;
+use serde_json::json;
 
 fn pod(set: &DaemonSet) -> Option<&PodSpec> {
     set.spec.as_ref()?.template.spec.as_ref()
@@ -70,27 +71,46 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
         if !is_detected || skips_tunnel || method.starts_with("interface=") {
             continue;
         }
-        let is_of_operator = set
-            .owner_references()
-            .iter()
-            .any(|owner| owner.kind == "Installation");
-        let command = if is_of_operator {
-            format!(
-                r#"kubectl patch installation default --type json --patch '[{{"op":"add","path":"/spec/calicoNetwork/nodeAddressAutodetection{family}","value":{{"skipInterface":"berth"}}}}]'"#
-            )
-        } else {
-            format!(
-                "kubectl --namespace {namespace} set env daemonset/{name} {key}=skip-interface=berth"
-            )
-        };
         let method = if method.is_empty() {
             "first-found"
         } else {
             method
         };
+        // Any other method was chosen for nodes with several links, where skipping the tunnel could give Calico another address.
+        let (flag, field, value, note) = match method.strip_prefix("skip-interface=") {
+            Some(list) => (
+                "skip-interface",
+                "skipInterface",
+                format!("{list},berth"),
+                "",
+            ),
+            None if method == "first-found" => {
+                ("skip-interface", "skipInterface", "berth".into(), "")
+            }
+            None => (
+                "interface",
+                "interface",
+                "UPLINK".into(),
+                " with the name of the link that Calico uses now",
+            ),
+        };
+        let command = if set
+            .owner_references()
+            .iter()
+            .any(|owner| owner.kind == "Installation")
+        {
+            let path = format!("/spec/calicoNetwork/nodeAddressAutodetection{family}");
+            let patch = json!([{"op": "add", "path": path, "value": {field: value}}]);
+            format!("kubectl patch installation default --type json --patch '{patch}'")
+        } else {
+            format!(
+                "kubectl --namespace {namespace} set env daemonset/{name} {key}={flag}={}",
+                quoted(&value)
+            )
+        };
         return Some(format!(
-            "Calico detects its nodes' addresses by {method}, and could take them from Berth's tunnel device. Run `{command}`, or name \
-             the uplink there if your nodes have further devices; Berth then goes on by itself"
+            "Calico detects its nodes' addresses by {method}, and could take them from Berth's tunnel device. Run `{command}`{note}; \
+             Berth then goes on by itself"
         ));
     }
     let status = set.status.as_ref()?;
@@ -99,4 +119,15 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
     (!is_rolled_out).then(|| {
         format!("Calico's pods are being replaced. Wait for `kubectl --namespace {namespace} rollout status daemonset/{name}`")
     })
+}
+
+/// A list of patterns as one word of a shell.
+fn quoted(list: &str) -> String {
+    if list
+        .chars()
+        .all(|letter| letter.is_ascii_alphanumeric() || letter == ',')
+    {
+        return list.to_owned();
+    }
+    format!("'{}'", list.replace('\'', r"'\''"))
 }

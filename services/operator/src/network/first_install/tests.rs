@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::cluster::{Cluster, networks};
 use super::decide::{Doubt, decide};
 use super::{Subnet, chosen_values};
-use crate::network::plan::{self, Data};
+use crate::network::plan;
 use crate::node::survey::Survey;
 
 /// Two nodes with this main plugin.
@@ -51,11 +51,7 @@ fn daemon_set(name: &str, env: Value) -> DaemonSet {
 /// The decision as `status` shows it, or the doubt.
 fn outcome(cluster: &Cluster) -> String {
     match decide(cluster, &[], None) {
-        Ok(decision) => {
-            let mut record = Data::new();
-            plan::record_decision(&mut record, &decision);
-            chosen_values(&decision.subnets, &record).join(" ")
-        }
+        Ok(decision) => chosen_values(&plan::entries(&decision)).join(" "),
         Err(doubt) => format!("{doubt:?}"),
     }
 }
@@ -118,17 +114,18 @@ fn ranges_are_found_and_verified() {
 fn a_starting_network_is_unsure() {
     let mut half = flannel();
     *survey(&mut half) = Survey::default();
-    assert!(matches!(decide(&half, &[], None), Err(Doubt::Starting(_))));
+    assert!(matches!(decide(&half, &[], None), Err(Doubt::Unsure(_))));
     let mut empty = cluster("");
     empty.daemon_sets.push(daemon_set("kube-proxy", json!([])));
     assert_says(&empty, "subnets[0]");
     empty
+        .pods
+        .insert(networks(["10.42.0.5"])[0], "kube-system/dns".into());
+    assert_says(&empty, "the pod kube-system/dns runs");
+    empty
         .daemon_sets
         .push(daemon_set("kube-flannel-ds", json!([])));
-    assert_says(
-        &empty,
-        "Starting(\"the DaemonSet kube-system/kube-flannel-ds",
-    );
+    assert_says(&empty, "Unsure(\"the DaemonSet kube-system/kube-flannel-ds");
     empty.surveys.insert("n3".into(), None);
     assert_says(&empty, "Waiting(\"n3");
 }
@@ -149,12 +146,17 @@ fn harm_is_refused() {
         (
             "IP_AUTODETECTION_METHOD",
             "skip-interface=docker",
-            "by skip-interface=docker",
+            "METHOD=skip-interface=docker,berth",
         ),
         (
             "IP_AUTODETECTION_METHOD",
             "skip-interface=berth",
             "vxlanPort=4790",
+        ),
+        (
+            "IP_AUTODETECTION_METHOD",
+            "cidr=10.0.0.0/8",
+            "METHOD=interface=UPLINK",
         ),
         (
             "CALICO_NETWORKING_BACKEND",
