@@ -82,6 +82,11 @@ pub enum Error {
         /// What came between.
         reason: String,
     },
+    /// Another operator may reach the servers.
+    #[error(
+        "the servers have a leader that this node cannot reach (open TCP 7400 between the nodes); exiting so that another operator can take over"
+    )]
+    CutOff,
     /// What is told must be true, and nobody can say whether it still is.
     #[error("exiting after failing to list or watch {kind} for {} s (check that this pod can reach the Kubernetes API server)", for_so_long.as_secs())]
     Blind {

@@ -116,6 +116,12 @@ impl Candidate {
         }
     }
 
+    /// Releases the lease, and lets a standby look twice, so that this pod's next process is not faster.
+    pub async fn give_way(&mut self) {
+        self.release().await;
+        sleep(self.pause() * 2).await;
+    }
+
     async fn give_back(&mut self) -> Result<(), Failure> {
         let found = within(self.leases.get_opt(&self.options.name)).await?;
         let Some(lease) = found else {

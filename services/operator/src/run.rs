@@ -106,7 +106,7 @@ async fn compete(
             never = optional(certificates.as_ref().map(|all| all.run(runner))) => match never {},
             never = scheduling.publish_resources(berth, objects) => match never {},
             never = clear_addresses(kubernetes, &arguments.cluster, berth, runner) => match never {},
-            never = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => match never {},
+            cut_off = Box::pin(servers::manage(arguments, kubernetes, berth, runner, restores)) => Err(cut_off),
             never = Box::pin(configure(arguments, kubernetes, berth, runner, synced)) => match never {},
         }
     };
@@ -132,6 +132,10 @@ async fn compete(
         Err(blind @ Error::Blind { .. }) => {
             candidate.release().await;
             Err(blind)
+        }
+        Err(Error::CutOff) => {
+            candidate.give_way().await;
+            Err(Error::CutOff)
         }
         Err(error) => Err(error),
     }

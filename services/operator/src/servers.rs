@@ -5,6 +5,7 @@ mod apis;
 mod budget;
 mod copy;
 mod hosts;
+mod isolation;
 mod membership;
 mod mirror;
 mod nodes;
@@ -31,10 +32,12 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::runtime::watcher::Config;
 use tokio::sync::watch;
 
+use crate::Error;
 use crate::arguments::Arguments;
 use crate::cache::Cache;
 use crate::runner::Runner;
 use apis::Apis;
+use isolation::Isolation;
 
 /// A starting pod changes several times a second.
 const GATHER: Duration = Duration::from_millis(500);
@@ -70,21 +73,26 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
 }
 
 /// Runs the tasks that ask the servers. `restores` changes when Kubernetes' own data have gone back.
+/// Returns when another operator should take over.
 pub async fn manage(
     arguments: &Arguments,
     kubernetes: &kube::Client,
     berth: &Client,
     runner: &Runner,
     restores: watch::Receiver<()>,
-) -> Infallible {
+) -> Error {
     if arguments.chart.servers.is_none() {
         return pending().await;
     }
     let apis = &Apis::new(arguments, kubernetes);
     let rebuilder = rebuild::Rebuilder::new(apis, berth, arguments.chart.auto_rebuild);
+    let membership = membership::Membership::new(apis, berth, runner, rebuilder, restores);
+    let mut isolation = membership.isolation.subscribe();
+    let copy = copy::keep(apis, berth, runner, isolation.clone());
     tokio::select! {
-        never = membership::Membership::new(apis, berth, runner, rebuilder, restores).run(runner) => never,
-        never = copy::keep(apis, berth, runner) => never,
+        never = membership.run(runner) => match never {},
+        never = copy => match never {},
+        _ = isolation.wait_for(|now| *now == Isolation::Replaceable) => Error::CutOff,
     }
 }
 

@@ -14,9 +14,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::ResourceExt;
 use prost::Message;
 use serde_json::json;
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::apis::{Apis, save, value};
+use super::isolation::Isolation;
 use crate::chain;
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError, is_outage};
@@ -36,6 +38,7 @@ const NODES: &str = "nodes";
 const IS_BEHIND: &str = "the servers' ledger lacks changes that Kubernetes' copy of the claims and settings has, so the operator \
     neither updates that copy nor rebuilds from it. To go back to the copy, run `kubectl berth restore --force --copy only`; to keep the \
     ledger, delete the ConfigMap berth-copy";
+const IS_CUT_OFF: &str = "the operator could not reach the servers while they had a leader; open TCP 7400 from its node to theirs";
 const IS_TOO_LARGE: &str = "the claims and settings no longer fit into Kubernetes' copy, so the operator cannot rebuild the cluster by \
     itself. Delete unused claims, or set the Helm value backup.s3.url";
 
@@ -108,7 +111,12 @@ struct Keeper<'a> {
     unstored_since: Option<Instant>,
 }
 
-pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
+pub async fn keep(
+    apis: &Apis,
+    berth: &Client,
+    runner: &Runner,
+    isolation: watch::Receiver<Isolation>,
+) -> Infallible {
     let mut keeper = Keeper {
         apis,
         berth,
@@ -131,6 +139,10 @@ pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
                 Ok(())
             }
             Err(error) => {
+                let is_cut_off = *isolation.borrow() != Isolation::None;
+                if is_cut_off {
+                    mark_stale(apis).await?;
+                }
                 // Without a leader the ledger stands still.
                 if is_outage(&*error) {
                     worked_at = Instant::now();
@@ -143,6 +155,16 @@ pub async fn keep(apis: &Apis, berth: &Client, runner: &Runner) -> Infallible {
         }
     })
     .await
+}
+
+/// Keeps the operator from rebuilding with a copy that the ledger has left behind. The next stored copy ends that.
+async fn mark_stale(apis: &Apis) -> Result<(), Failure> {
+    let mut manifest = Manifest::read(apis).await?;
+    if manifest.problem().is_empty() {
+        manifest.set_problem(IS_CUT_OFF);
+        save(&apis.maps, COPY, manifest.0).await?;
+    }
+    Ok(())
 }
 
 impl Keeper<'_> {

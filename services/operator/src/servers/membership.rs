@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::apis::{Apis, delete};
+use super::isolation::Isolation;
 use super::plan::{ClusterState, Server, first_server, in_a_voters_way, intruder};
 use super::rebuild::{Rebuilder, poll};
 use super::record::{Members, Record};
@@ -41,6 +42,7 @@ pub struct Membership<'a> {
     timers: Timers,
     /// Starts the next round at once.
     again: watch::Sender<()>,
+    pub isolation: watch::Sender<Isolation>,
 }
 
 impl<'a> Membership<'a> {
@@ -60,6 +62,7 @@ impl<'a> Membership<'a> {
             restores,
             timers: Timers::default(),
             again: watch::Sender::default(),
+            isolation: watch::Sender::default(),
         }
     }
 
@@ -99,6 +102,8 @@ impl<'a> Membership<'a> {
                 .any(|one| one.id == list.leader_id && !one.name.is_empty())
         };
         let list = answer.ok().and_then(Result::ok).filter(is_whole);
+        self.isolation
+            .send_replace(Isolation::of(&snapshot, list.is_some(), &mut self.timers));
         self.rebuilder
             .update_lock(&snapshot, list.as_ref(), &mut self.timers)
             .await?;
