@@ -2,6 +2,7 @@
 
 use crate::world::{World, region, until_added};
 use berth_client::Client;
+use berth_cloud_sim::Chances;
 use berth_proto::v1;
 use berth_proto::v1::facts_report::Report;
 use berth_testkit::polling::PATIENCE;
@@ -322,59 +323,101 @@ async fn with_security_groups_of_its_own() {
     );
 }
 
+/// Nodes 1 and 2, each in its own zone.
+async fn two_zones(mode: &str) -> World {
+    let mut setup = region(2, TYPE);
+    setup.instances[1].vswitch = "vsw-j".into();
+    let world = World::start(setup).await;
+    world.vswitch("pods", "10.1.0.0/20", "", "vsw-i").await;
+    let far = v1::CreateVSwitchRequest {
+        name: "far".into(),
+        zone: "cn-hangzhou-j".into(),
+        ipv4_cidr: "10.2.0.0/20".into(),
+        cooling_ms: 1_000,
+        network_kind: "vpc".into(),
+        cloud_id: "vsw-j".into(),
+        ..v1::CreateVSwitchRequest::default()
+    };
+    world.client.create_vswitch(far).await.expect("created");
+    let pool = World::pool(&["pods", "far"], mode);
+    world.client.set_node_pool(pool).await.expect("set");
+    world.node(1, TYPE).await;
+    let there = v1::RegisterNodeRequest {
+        name: "worker-2".into(),
+        zone: "cn-hangzhou-j".into(),
+        identity: "i-2".into(),
+        instance_type: TYPE.into(),
+        pool: "web".into(),
+        ..v1::RegisterNodeRequest::default()
+    };
+    world.client.register_node(there).await.expect("registered");
+    world
+}
+
+/// The fact of a static pod that accepts a new address in another zone.
+fn may_change_zone(life: &Life) -> Report {
+    let says = [
+        ("berth.io/static-address", "never"),
+        ("berth.io/other-zone", "new-address"),
+    ];
+    let Report::Pod(fact) = life.fact() else {
+        unreachable!("it is one")
+    };
+    Report::Pod(v1::PodFact {
+        annotations: says.map(|(key, value)| (key.into(), value.into())).into(),
+        ..fact
+    })
+}
+
+/// Promise: a pod that gets a new address in another zone does not wait for the old one to leave its ENI, and that address stays
+/// reserved until it has.
+#[tokio::test(flavor = "multi_thread")]
+async fn from_a_zone_that_is_down() {
+    let story = async |mode| {
+        let world = two_zones(mode).await;
+        let old = Life::first("db-0", 1);
+        let source = berth_client::FactsSource::new("default", "test");
+        let session = source.start(world.client.clone(), [may_change_zone(&old)]);
+        session.settled(PATIENCE).await.expect("taken");
+        let first = shown(&old.begin(&world.client).await);
+        let conflicts = Chances {
+            conflict: 1_000,
+            ..Chances::default()
+        };
+        let failing = ["UnassignPrivateIpAddresses", "DetachNetworkInterface"];
+        let failing = failing.map(|action| (action.to_owned(), conflicts.clone()));
+        world
+            .cloud
+            .with(|cloud| cloud.setup().faults.chances.extend(failing));
+        let new = old.next(2);
+        session.report(may_change_zone(&new));
+        let given = shown(&new.begin(&world.client).await);
+        assert!(given[0].starts_with("10.2."), "{mode}: {given:?}");
+        let jobs = world.jobs().await;
+        assert!(
+            jobs.iter().any(|job| job.addresses == first),
+            "{mode}: {jobs:?}"
+        );
+        world.faults(None);
+        world.agree().await;
+    };
+    tokio::join!(story("shared"), story("exclusive"));
+}
+
 /// Promise: a static pod that may have another address in another zone gets one there, with an ENI or on one, and back again; nothing of it is left
 /// over in the cloud.
 #[tokio::test(flavor = "multi_thread")]
 async fn in_another_zone() {
     for mode in ["shared", "exclusive"] {
-        let mut setup = region(2, TYPE);
-        setup.instances[1].vswitch = "vsw-j".into();
-        let world = World::start(setup).await;
-        world.vswitch("pods", "10.1.0.0/20", "", "vsw-i").await;
-        let far = v1::CreateVSwitchRequest {
-            name: "far".into(),
-            zone: "cn-hangzhou-j".into(),
-            ipv4_cidr: "10.2.0.0/20".into(),
-            cooling_ms: 1_000,
-            network_kind: "vpc".into(),
-            cloud_id: "vsw-j".into(),
-            ..v1::CreateVSwitchRequest::default()
-        };
-        world.client.create_vswitch(far).await.expect("created");
-        let pool = World::pool(&["pods", "far"], mode);
-        world.client.set_node_pool(pool).await.expect("set");
-        world.node(1, TYPE).await;
-        let there = v1::RegisterNodeRequest {
-            name: "worker-2".into(),
-            zone: "cn-hangzhou-j".into(),
-            identity: "i-2".into(),
-            instance_type: TYPE.into(),
-            pool: "web".into(),
-            ..v1::RegisterNodeRequest::default()
-        };
-        world.client.register_node(there).await.expect("registered");
-
-        let fact = |life: &Life| {
-            let says = [
-                ("berth.io/static-address", "never"),
-                ("berth.io/other-zone", "new-address"),
-            ];
-            let Report::Pod(fact) = life.fact() else {
-                unreachable!("it is one")
-            };
-            Report::Pod(v1::PodFact {
-                annotations: says.map(|(key, value)| (key.into(), value.into())).into(),
-                ..fact
-            })
-        };
+        let world = two_zones(mode).await;
         let mut life = Life::first("db-0", 1);
         let source = berth_client::FactsSource::new("default", "test");
-        let session = source.start(world.client.clone(), [fact(&life)]);
+        let session = source.start(world.client.clone(), [may_change_zone(&life)]);
         session.settled(PATIENCE).await.expect("taken");
         let mut claims = Vec::new();
         for (node, range) in [(1, "10.1."), (2, "10.2."), (1, "10.1.")] {
             life = life.next(node);
-            session.report(fact(&life));
+            session.report(may_change_zone(&life));
             session.settled(PATIENCE).await.expect("taken");
             let answer = life.begin(&world.client).await;
             assert!(shown(&answer)[0].starts_with(range), "{mode}: {answer:?}");
@@ -382,7 +425,7 @@ async fn in_another_zone() {
             let listed = listed.await.expect("listed").claims;
             assert_eq!(listed[0].addresses, shown(&answer), "{mode}");
             claims.push(listed[0].id);
-            // The second one's node is cut off: the cloud takes its address off before the next one begins.
+            // The second one's node is cut off: the cloud takes its address off while the next one begins.
             if node == 1 {
                 life.end(&world.client).await;
             }

@@ -74,6 +74,9 @@ fn try_decide(
             )?),
         ),
     };
+    if let Some(plan) = elsewhere.as_ref().filter(|plan| plan.moved_claim.is_some()) {
+        return Ok(Decision::Find(plan.clone()));
+    }
     let is_near = elsewhere.is_none();
     let bind = |eni| {
         elsewhere.map_or_else(

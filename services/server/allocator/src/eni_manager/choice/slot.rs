@@ -322,6 +322,7 @@ impl Asked<'_> {
             need,
             requested: Vec::new(),
             claim: claim.clone(),
+            moved_claim: None,
             facts: known.version,
         };
         match room::check(self.add, node, self.allocations, &plan) {
