@@ -28,13 +28,16 @@ impl Cloud {
         }
     }
 
-    /// Removes the detached ENIs that a lost cluster has made, and the addresses that it has added to detached ENIs. Berth lists both in
-    /// `berthctl check --cloud`, and leaves them to a person.
-    pub fn delete_orphans(&mut self, ledger: &Ledger, now: u64) {
+    /// Gives up what may belong to the claims that a backup lacks: Berth lists it in `berthctl check --cloud`, and leaves it to a person.
+    /// Nobody helps after a rebuild from the copy, or with an ENI that has a known claim's address.
+    pub fn give_up_lost_claims(&mut self, ledger: &Ledger, now: u64) {
+        if ledger.recovery().is_some_and(|row| row.copied.is_some()) {
+            return;
+        }
         let is_unknown = |at: &IpAddr| {
             matches!(
                 ledger.address_state(*at),
-                None | Some(AddressState::Free { .. })
+                None | Some(AddressState::Free { .. } | AddressState::Foreign)
             )
         };
         let mut calls = Vec::new();
@@ -44,7 +47,11 @@ impl Cloud {
                 continue;
             };
             if super::truth::is_orphan(ledger, there) {
-                calls.push(Call::DeleteNetworkInterface { eni });
+                let has_claim = there
+                    .addresses()
+                    .iter()
+                    .any(|at| ledger.claim_with(*at).is_some());
+                calls.extend((!has_claim).then_some(Call::DeleteNetworkInterface { eni }));
             } else {
                 let unknown = there.addresses().into_iter().filter(is_unknown);
                 calls.extend(unknown.map(|address| unassign(eni.clone(), address)));

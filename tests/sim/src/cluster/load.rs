@@ -49,7 +49,7 @@ impl Cluster {
             let ledger = self.oracle.ledger();
             cloud.retire_instances(&self.fleet, ledger);
             if self.is_healed && cloud.is_ahead {
-                cloud.delete_orphans(ledger, self.now);
+                cloud.give_up_lost_claims(ledger, self.now);
             }
         }
         let wired = cloud.wired();

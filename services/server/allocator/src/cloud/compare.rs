@@ -8,8 +8,10 @@ mod inventory;
 mod judge;
 mod kind;
 
+pub(crate) use adoption::may_lack_claims;
 pub use adoption::{Adoptions, adoption};
 pub use inventory::Inventory;
+pub(super) use inventory::STOPPED;
 pub(crate) use judge::judge;
 pub use judge::{Harm, Judged, is_nobodys};
 pub use kind::Kind;

@@ -4,7 +4,7 @@ mod classes;
 
 use super::Drift;
 use berth_cloud::budget::Level;
-use berth_domain::id::{EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
+use berth_domain::id::{EniId, EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
 use berth_domain::row::{Cause, Job, NO_NODE, Work};
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +52,8 @@ pub struct CloudErrors {
     /// ENIs that have lost their tags, and are not Berth's to change.
     pub(crate) left_alone: BTreeSet<EniNumber>,
     pub(crate) drift: Drift,
+    /// ENIs that may hold the address of a claim that a recovery has lost. None before the term's first audit.
+    pub(crate) with_unknown_addresses: Option<BTreeSet<EniId>>,
     /// ENIs that Berth cannot put into their pool's security groups, and why.
     pub(crate) outdated: BTreeMap<EniNumber, String>,
     /// Binds whose machines are off, of those that were asked about.

@@ -1,12 +1,14 @@
 //! Decides which ENIs and addresses Berth adopts by itself, and builds the commands for that. Pure.
 //!
-//! A tag does not prove whose an ENI is: a restored copy shares it with its original. An instance whose agent reports to this ledger does.
+//! A tag does not prove whose an ENI is: a restored copy shares it with its original. An instance whose agent reports to this ledger does,
+//! and so does the open gate.
 
 use super::{Audit, has_groups, is_worked_on};
+use berth_cloud::conductor::{TAG_CLUSTER, TAG_JOB};
 use berth_cloud::eni::{Eni as CloudEni, EniKind as CloudKind, EniStatus};
 use berth_domain::Ledger;
 use berth_domain::command::{AdoptEni, Command, Header, Reclaim};
-use berth_domain::id::{EniId, MacAddress, NodeIdentity, SecurityGroup};
+use berth_domain::id::{EniId, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
 use berth_domain::version::OWNERS;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +20,7 @@ use std::sync::Arc;
 pub struct Adoptions {
     /// The ledger takes them in this order.
     pub commands: Vec<Command>,
-    /// Why these ENIs on nodes that have reported cannot be adopted.
+    /// Why these ENIs cannot be adopted.
     pub refused: BTreeMap<String, String>,
     /// Another audit soon may adopt more.
     pub is_pending: bool,
@@ -103,10 +105,7 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     if ledger.version() < OWNERS {
         return found;
     }
-    let rows: BTreeMap<&str, &Arc<Eni>> = ledger
-        .enis()
-        .filter_map(|row| Some((row.id.as_ref()?.as_str(), row)))
-        .collect();
+    let rows = rows_by_id(ledger);
     let is_wanted = |eni: &&CloudEni| match rows.get(eni.id.as_str()) {
         Some(row) => is_behind(ledger, audit, row, eni),
         None => audit.orphans.contains_key(&eni.id),
@@ -125,11 +124,17 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     }
     let mut trial = ledger.clone();
     for eni in enis {
-        let is_kept = rows
-            .get(eni.id.as_str())
-            .is_some_and(|row| row.state == EniState::Kept && eni.attachment.is_none());
+        let is_kept = match rows.get(eni.id.as_str()) {
+            Some(row) => row.state == EniState::Kept && eni.attachment.is_none(),
+            None => is_left_behind(ledger, audit, eni),
+        };
         if !is_kept && !node_of(ledger, eni).is_some_and(|node| ledger.has_reported(node.id)) {
             continue;
+        }
+        let mut eni = eni.clone();
+        if is_kept {
+            // If it is on a stopped instance, the next audit detaches it.
+            eni.status = EniStatus::Available;
         }
         let is_in_a_job = |at| {
             matches!(
@@ -138,11 +143,13 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
             )
         };
         found.is_pending |= eni.addresses().any(is_in_a_job);
-        let tried = adoption(ledger, eni).and_then(|mut command| {
-            // The other addresses of a detached ENI may be the claims of a drill's original.
-            command
-                .addresses
-                .retain(|at| !is_kept || *at == eni.primary || ledger.claim_with(*at).is_some());
+        let tried = adoption(ledger, &eni).and_then(|mut command| {
+            // The other addresses of a detached ENI may be lost claims, or those of a drill's original.
+            if is_kept && (may_lack_claims(ledger) || !ledger.has_taken_over()) {
+                command
+                    .addresses
+                    .retain(|at| *at == eni.primary || ledger.claim_with(*at).is_some());
+            }
             // A job that has chosen an address of this ENI may stay in doubt for a quarter of an hour. A later audit adds that address.
             command.addresses.retain(|at| {
                 *at == eni.primary || !is_in_a_job(*at) || ledger.claim_with(*at).is_some()
@@ -156,6 +163,73 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     found.commands.extend(leftovers(&trial, audit));
     found.is_pending |= !found.commands.is_empty();
     found
+}
+
+/// Whether the last recovery may have lost claims. Only the operator's copy has them all.
+pub(crate) fn may_lack_claims(ledger: &Ledger) -> bool {
+    ledger.recovery().is_some_and(|row| row.copied.is_none())
+}
+
+/// Whether a job of this very ledger may have made the ENI, and not one from before its last recovery.
+pub(super) fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
+    let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
+    let began = ledger.recovery().map_or(Revision(0), |row| row.began);
+    let jobs = JobId::of(began, 0).0..JobId::of(Revision(ledger.revision().0 + 1), 0).0;
+    jobs.contains(&job.unwrap_or(0))
+}
+
+/// Whether a recovered ledger adopts this ENI, which has no row, as a detached one. No pod runs on a stopped instance.
+fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
+    let uid = format!(".{:016x}", ledger.cluster_row().uid);
+    let has_uid = eni
+        .tags
+        .get(TAG_CLUSTER)
+        .is_some_and(|tag| tag.ends_with(&uid));
+    let is_unused = match &eni.attachment {
+        None => eni.status == EniStatus::Available,
+        Some(on) => {
+            eni.status == EniStatus::InUse
+                && node_of(ledger, eni).is_none()
+                && audit.inventory.is_stopped(&on.instance)
+        }
+    };
+    let has_claim = eni.addresses().any(|at| ledger.claim_with(at).is_some());
+    // An unused orphan of this history is deleted without a row.
+    let is_wanted = has_claim || !may_lack_claims(ledger) && !is_of_this_history(ledger, eni);
+    ledger.recovery().is_some()
+        && ledger.has_taken_over()
+        && (has_uid || audit.orphans.contains_key(&eni.id))
+        && is_unused
+        && is_wanted
+}
+
+/// The ENIs with a secondary address that may belong to a claim that the recovery has lost.
+pub(super) fn with_unknown_addresses(ledger: &Ledger, audit: &Audit) -> BTreeSet<EniId> {
+    if !may_lack_claims(ledger) {
+        return BTreeSet::new();
+    }
+    let rows = rows_by_id(ledger);
+    let has_unknown = |eni: &&CloudEni| {
+        let known = rows
+            .get(eni.id.as_str())
+            .map_or_else(Vec::new, |row| ledger.addresses_on(row));
+        eni.addresses().any(|at| {
+            at != eni.primary
+                && !known.contains(&at)
+                && !audit.moved.contains(&at)
+                && ledger.claim_with(at).is_none()
+        })
+    };
+    let enis = audit.enis.iter().chain(&audit.unowned).filter(has_unknown);
+    enis.filter_map(|eni| EniId::new(eni.id.as_str()).ok())
+        .collect()
+}
+
+fn rows_by_id(ledger: &Ledger) -> BTreeMap<&str, &Arc<Eni>> {
+    ledger
+        .enis()
+        .filter_map(|row| Some((row.id.as_ref()?.as_str(), row)))
+        .collect()
 }
 
 impl Adoptions {

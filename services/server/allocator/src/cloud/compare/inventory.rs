@@ -1,13 +1,16 @@
 //! Compares what ENIs depend on: vSwitches, security groups and instances. Pure.
 
 use super::{Audit, Difference, Kind, of_resource};
-use berth_cloud::id::VpcId;
+use berth_cloud::id::{InstanceId, VpcId};
 use berth_cloud::vswitch::{CloudVSwitch, Instance, SecurityGroup as CloudGroup};
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{Node, VSwitch};
 use std::collections::BTreeMap;
+
+/// An instance's status, as the cloud writes it.
+pub(in crate::cloud) const STOPPED: &str = "Stopped";
 
 /// The cloud's last answers, by its ids. None = it does not show that resource; no entry = it has not answered.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +23,10 @@ pub struct Inventory {
 }
 
 impl Inventory {
+    pub(crate) fn is_stopped(&self, id: &InstanceId) -> bool {
+        matches!(self.instances.get(id.as_str()), Some(Some(instance)) if instance.status == STOPPED)
+    }
+
     /// False while no node's instance is known.
     fn has_no_node_in(&self, vpc: &VpcId) -> bool {
         let instances = self.instances.values().flatten();

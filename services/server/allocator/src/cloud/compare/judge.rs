@@ -1,15 +1,14 @@
 //! Decides what Berth does about the differences. Pure.
 
-use super::adoption::{Adoptions, adoptions};
+use super::adoption::{Adoptions, adoptions, is_of_this_history, with_unknown_addresses};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
 use crate::eni_model::named_groups;
 use crate::term::{Drift, Flaw};
-use berth_cloud::conductor::TAG_JOB;
 use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
-use berth_domain::id::{EniNumber, JobId, Revision, SecurityGroup, VSwitchId};
+use berth_domain::id::{EniId, EniNumber, SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Eni, EniState, NO_NODE, Node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -23,6 +22,8 @@ const HARMS_MAX: usize = 250;
 pub struct Judged {
     pub drift: Drift,
     pub adoptions: Adoptions,
+    /// ENIs that may hold the address of a claim that the recovery has lost.
+    pub with_unknown_addresses: BTreeSet<EniId>,
     /// Orphans that no pod uses, with where on a machine of ours they are. None while the cluster is being restored: nodes
     /// have not said yet what lives on them.
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
@@ -106,6 +107,7 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
         }
     }
     judged.adoptions = adoptions(ledger, audit);
+    judged.with_unknown_addresses = with_unknown_addresses(ledger, audit);
     judged.unused = unused(ledger, audit);
     judged.unused.retain(|(id, _)| {
         let adopts_it = |command: &Command| matches!(command, Command::RecoverEni(eni) if eni.id.as_str() == id.as_str());
@@ -201,15 +203,6 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
     let unused = orphans
         .filter(|eni| !ledger.is_recovering() && eni.addresses().all(|at| is_nobodys(ledger, at)));
     unused.filter_map(|eni| removable(ledger, eni)).collect()
-}
-
-/// Whether a job of this very ledger may have made the ENI. One from the time that a recovery has lost may serve a drill's original, or keep
-/// the addresses of lost claims.
-fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
-    let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
-    let began = ledger.recovery().map_or(Revision(0), |row| row.began);
-    let jobs = JobId::of(began, 0).0..JobId::of(Revision(ledger.revision().0 + 1), 0).0;
-    jobs.contains(&job.unwrap_or(0))
 }
 
 /// One that is on a machine goes only if that one is a node of ours that has reported: of others the ledger does not know who lives there. What Berth cannot have

@@ -59,8 +59,9 @@ impl Kind {
         match self {
             Self::Orphan => {
                 "on a node, Berth adopts this ENI once the node's agent has reported. An unused one that this ledger created is deleted after ten \
-                 minutes (berthd --orphan-after-s). Any other stays: unless this is a drill and the original still runs, use `berthctl eni \
-                 adopt ENI` or `berthctl eni delete ENI`"
+                 minutes (berthd --orphan-after-s). After a take-over, Berth adopts a detached one if it has a claim's address, or if the \
+                 cluster was rebuilt from the operator's copy. Any other stays, and may hold lost claims' addresses: unless this is a drill and \
+                 the original still runs, use `berthctl eni adopt ENI` or `berthctl eni delete ENI`"
             }
             Self::Vanished => {
                 "delete the pods on this ENI, which have no network; their replacements get other ENIs, and Berth forgets this one when \
@@ -81,7 +82,8 @@ impl Kind {
             }
             Self::Extra => {
                 "unassign the address from the ENI in the cloud console, or take it over with `berthctl eni adopt ENI`; until then, Berth does \
-                 not give it to pods there"
+                 not give it to pods there. After a restore, it may be a lost claim's, and keeps a detached ENI from being deleted: create \
+                 that claim again with `berthctl claim create --address`"
             }
             Self::Groups => {
                 "set the ENI's security groups in the cloud console, or, if it follows its pool, the pool's with `berthctl pool set --security-group`, or delete \

@@ -1,7 +1,6 @@
 //! The one gate before all calls that change the cloud, and the evidence on which a recovered ledger opens it.
 
 use super::inventory::{IDS_PER_CALL, Others};
-use super::machines::STOPPED;
 use super::{CloudRequest, CloudState, Effect};
 use berth_cloud::Call;
 use berth_cloud::conductor::{Conductor, TAG_CLUSTER};
@@ -111,8 +110,7 @@ impl CloudState {
     /// counts as running, because a released instance carries no ENI.
     pub(super) fn gate_blockers(&self) -> Option<Vec<InstanceId>> {
         self.audits.last().filter(|_| self.gate.is_closed())?;
-        let known = &self.inventories.known.instances;
-        let may_run = |id: &&InstanceId| !matches!(known.get(id.as_str()), Some(Some(instance)) if instance.status == STOPPED);
+        let may_run = |id: &&InstanceId| !self.inventories.known.is_stopped(id);
         Some(
             self.unreported_carriers()
                 .into_iter()

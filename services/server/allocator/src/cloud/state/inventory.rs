@@ -112,7 +112,14 @@ impl CloudState {
             .pool_of
             .keys()
             .filter_map(|node| self.instances.get(node));
-        let instances: Vec<_> = instances.cloned().collect();
+        // After a take-over, the audit adopts the ENIs of stopped instances.
+        let own = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
+        let carriers = own
+            .chain(&self.audits.unowned)
+            .filter(|_| self.cluster_row.took_over_in.is_some())
+            .filter_map(|eni| Some(&eni.attachment.as_ref()?.instance));
+        let instances: BTreeSet<_> = instances.chain(carriers).cloned().collect();
+        let instances = Vec::from_iter(instances);
         let instances = instances
             .chunks(IDS_PER_CALL)
             .map(|some| Call::DescribeInstances {

@@ -2,6 +2,7 @@
 //! off, the holder is gone, whatever the node last reported.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
+use crate::cloud::compare::STOPPED;
 use crate::term::{CloudErrors, Holder};
 use berth_cloud::budget::Lane;
 use berth_cloud::conductor::SETTLE_MS;
@@ -18,8 +19,6 @@ const EVERY_MS: u64 = 3_000;
 const WAITS_MS: u64 = 10_000;
 /// In one call (ECS API, `InstanceIds`).
 const INSTANCES_PER_CALL: usize = 100;
-/// As the cloud writes it.
-pub(super) const STOPPED: &str = "Stopped";
 
 #[derive(Debug, Default)]
 pub(super) struct Machines {

@@ -147,6 +147,7 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         let drift = self.audits.accept(judged, &troubles.drift);
+        troubles.with_unknown_addresses = Some(judged.with_unknown_addresses.clone());
         for address in &judged.needed {
             if let Some(eni) = drift.missing.get(address) {
                 self.repairs.want(*eni, Repair::Address(*address));

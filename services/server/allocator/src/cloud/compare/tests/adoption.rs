@@ -1,12 +1,20 @@
 use super::*;
-use berth_cloud::id::SecurityGroupId;
+use crate::eni_manager::supply::detached::{self, Demand};
+use berth_cloud::id::{InstanceTypeName, SecurityGroupId};
+use berth_cloud::vswitch::Instance;
 use berth_domain::capacity::NodeMode;
-use berth_domain::row::{IdleSettings, RecoveryKind, VSwitchChoice};
+use berth_domain::event::EventGroup;
+use berth_domain::row::{IdleSettings, NO_NODE, Policy, RecoveryKind, VSwitchChoice};
+use berth_domain::version::{ClusterVersion, INTEGRITY, OWNERS};
 
 /// A restored ledger, in which an administrator has confirmed the pool's node `worker-2`.
 fn restored() -> World {
+    restored_at(OWNERS, |_, _| {})
+}
+
+/// The same at any version. `amend` gets the ledger just after its recovery, with that event group.
+fn restored_at(to: ClusterVersion, amend: impl Fn(&mut Ledger, &EventGroup)) -> World {
     let mut world = World::new();
-    let to = berth_domain::version::OWNERS;
     world.done(Command::SetClusterVersion(SetClusterVersion { to }));
     let mut create = vswitch();
     create.name = VSwitchName::new("more").expect("a name");
@@ -40,12 +48,18 @@ fn restored() -> World {
         panic!("no node");
     };
     world.node = node;
-    world.done(Command::Recover(Recover {
+    let recover = Command::Recover(Recover {
         cluster: ClusterId::new("anew").expect("a name"),
         kind: RecoveryKind::Restored,
         revision_jump: 1 << 40,
         unknown_nodes: false,
-    }));
+    });
+    let header = Header {
+        ledger_time_ms: 0,
+        wall_time_ms: 0,
+    };
+    let applied = world.ledger.apply(&header, vec![proposal(recover)]);
+    amend(&mut world.ledger, applied.groups.last().expect("recovered"));
     for node in [first, node] {
         world.done(Command::ConfirmNode(ConfirmNode {
             node,
@@ -128,4 +142,127 @@ fn only_an_agents_word_lets_berth_adopt() {
     let full = judge(&world.ledger, &audit).adoptions;
     assert_eq!(full.commands, []);
     assert_eq!(Vec::from_iter(full.refused.keys()), ["eni-16"]);
+}
+
+/// Four ENIs without a row. Numbers 10 and 20 are detached, 30 is on a stopped instance, and 40 on a running one. Each has one secondary
+/// address; number 10 also has that of a claim, which is returned.
+fn left_behind(world: &mut World) -> (Audit, ClaimId) {
+    let vswitch = world
+        .ledger
+        .vswitch_containing(ip("10.2.0.12"))
+        .expect("there")
+        .id;
+    world.done(Command::CreateClaim(CreateClaim {
+        name: ClaimName {
+            cluster: ClusterName::new("default").expect("a name"),
+            namespace: Namespace::new("shop").expect("a name"),
+            identity: ClaimIdentity::Pod(PodName::new("db-0").expect("a name")),
+        },
+        vswitch,
+        addresses: vec![ip("10.2.0.12")],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    }));
+    let places = [
+        (10, None),
+        (20, None),
+        (30, Some("i-stopped")),
+        (40, Some("i-running")),
+    ];
+    let mut enis = places.map(|(number, instance)| CloudEni {
+        attachment: instance.map(on),
+        status: instance.map_or(EniStatus::Available, |_| EniStatus::InUse),
+        secondary: vec![[10, 2, 0, number + 1].into()],
+        ..younger(number, CloudEniKind::Secondary, "sg-pool")
+    });
+    enis[0].secondary.push([10, 2, 0, 12].into());
+    let mut audit = Audit {
+        orphans: enis.iter().map(|eni| (eni.id.clone(), 0)).collect(),
+        enis: enis.into(),
+        ..Audit::default()
+    };
+    for (id, status) in [("i-stopped", "Stopped"), ("i-running", "Running")] {
+        let instance = Instance {
+            id: InstanceId::new(id).expect("a name"),
+            instance_type: InstanceTypeName::new("ecs.g7.large").expect("a name"),
+            zone: ZoneId::new("zone-a").expect("a name"),
+            vpc: None,
+            security_groups: Vec::new(),
+            status: status.into(),
+        };
+        audit.inventory.instances.insert(id.into(), Some(instance));
+    }
+    (
+        audit,
+        world.ledger.claim_with(ip("10.2.0.12")).expect("made").id,
+    )
+}
+
+/// Applies the audit's adoptions, and returns the addresses of each detached ENI.
+fn adopt(world: &mut World, audit: &Audit) -> Vec<Vec<IpAddr>> {
+    for command in judge(&world.ledger, audit).adoptions.commands {
+        world.done(command);
+    }
+    let rows = world.ledger.enis_of(NO_NODE);
+    rows.map(|row| world.ledger.addresses_on(row)).collect()
+}
+
+/// How many detached ENIs the planner deletes after an hour, with or without an audit.
+fn deletions(world: &World, audit: Option<&Audit>) -> usize {
+    let mut demand = Demand {
+        ledger_ms: 3_600_000,
+        ..Demand::default()
+    };
+    demand.errors.with_unknown_addresses =
+        audit.map(|audit| judge(&world.ledger, audit).with_unknown_addresses);
+    let plans = detached::plan(&world.ledger, &demand);
+    plans
+        .iter()
+        .filter(|plan| matches!(plan, Plan::DeleteEni { .. }))
+        .count()
+}
+
+/// Promise: after its take-over, a ledger that was rebuilt from the copy adopts the ENIs that no running instance has, with all their
+/// addresses, and deletes those without a claim. The control: before the take-over it adopts none.
+#[test]
+fn a_rebuilt_ledger_adopts_what_is_left() {
+    let mut world = restored_at(INTEGRITY, |ledger, recovery| {
+        ledger.rebase(&World::new().ledger, recovery);
+    });
+    let (audit, _) = left_behind(&mut world);
+    assert_eq!(adopt(&mut world, &audit).len(), 0);
+    world.done(Command::NoteCloud(NoteCloud::TakeOver));
+    let wanted = [
+        &["10.2.0.10", "10.2.0.11", "10.2.0.12"].map(ip)[..],
+        &["10.2.0.20", "10.2.0.21"].map(ip),
+        &["10.2.0.30", "10.2.0.31"].map(ip),
+    ];
+    assert_eq!(adopt(&mut world, &audit), wanted);
+    assert_eq!(deletions(&world, Some(&audit)), 2);
+}
+
+/// Promise: after the restore of a backup, a known claim gets its ENI, but an unknown address is only listed, and its ENI is not deleted.
+/// The control: the ENI goes once that address is gone.
+#[test]
+fn an_unknown_address_is_not_given_up() {
+    let mut world = restored_at(INTEGRITY, |_, _| {});
+    let (mut audit, claim) = left_behind(&mut world);
+    world.done(Command::NoteCloud(NoteCloud::TakeOver));
+    assert_eq!(
+        adopt(&mut world, &audit),
+        [["10.2.0.10", "10.2.0.12"].map(ip)]
+    );
+    let is_listed =
+        |found: &Difference| found.kind == Kind::Extra && found.address == Some(ip("10.2.0.11"));
+    assert!(compare(&world.ledger, &audit).iter().any(is_listed));
+    world.done(Command::DeleteClaim(DeleteClaim {
+        claim,
+        override_holder: false,
+        policy_fired: false,
+    }));
+    world.done(Command::Expire(Expire { limit: 10 }));
+    assert_eq!(deletions(&world, Some(&audit)), 0);
+    audit.enis[0].secondary.remove(0);
+    assert_eq!(deletions(&world, None), 0);
+    assert_eq!(deletions(&world, Some(&audit)), 1);
 }
