@@ -1,5 +1,6 @@
 //! A static address follows its pod from machine to machine.
 
+use crate::periods;
 use crate::world::{World, region, until_added};
 use berth_client::Client;
 use berth_cloud_sim::Chances;
@@ -293,6 +294,27 @@ fn outlives_its_machine(world: &World, id: &str) -> bool {
         let mut enis = cloud.enis();
         enis.any(|eni| eni.id == id && !eni.delete_on_release)
     })
+}
+
+/// Promise: an ordinary pod's own ENI ends with its instance. The control: that of a pod which gets its claim at its ADD stays.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_claims_eni_outlives_its_instance() {
+    let world = World::with_periods(1, TYPE, "exclusive", periods::NO_ROUNDS).await;
+    world.come([(1, "web-0".to_owned())]).await;
+    let own = [("berth.io/static-address".to_owned(), "keep".to_owned())].into();
+    let add = v1::AllocateRequest {
+        annotations: Some(v1::PodAnnotations { own }),
+        ..World::add(1, "db-0")
+    };
+    let given = until_added(world.client.clone(), add).await;
+    let eni = given.addresses[0].eni.as_str();
+    world
+        .until("its ENI is retained", async || {
+            outlives_its_machine(&world, eni)
+        })
+        .await;
+    world.cloud.with(|cloud| cloud.release_instance("i-1"));
+    assert_eq!(Vec::from_iter(world.in_cloud().into_keys()), [eni]);
 }
 
 /// Promise: a claim with security groups of its own has its pod on an ENI with them, on the node's trunk; without a trunk, on a

@@ -39,7 +39,7 @@ pub(super) struct Repairs {
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     /// ENIs whose tag this leader has tried to give the uid.
     pub marked: BTreeSet<EniNumber>,
-    /// ENIs for which this leader has wanted [`Repair::Retain`].
+    /// ENIs for which this leader has wanted [`Repair::Retain`], or that it has created for a claim.
     pub retained: BTreeSet<berth_domain::id::EniId>,
 }
 
@@ -93,14 +93,11 @@ impl CloudState {
         }
     }
 
-    /// Lets the shared ENI of a static pod outlive its instance, without waiting for the audit. A pod's own ENI is created that way.
+    /// Lets the ENI of a static pod outlive its instance, without waiting for the audit.
     pub(super) fn retain_eni_of(&mut self, pod: &Allocation) {
         if let Some(id) = &pod.eni
             && !self.repairs.retained.contains(id)
-            && let Some(eni) = self
-                .enis
-                .values()
-                .find(|row| row.id == pod.eni && !pod.addresses.contains(&row.primary))
+            && let Some(eni) = self.enis.values().find(|row| row.id == pod.eni)
         {
             self.repairs.retained.insert(id.clone());
             self.repairs.want(eni.number, Repair::Retain);

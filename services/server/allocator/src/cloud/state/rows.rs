@@ -7,7 +7,9 @@ use berth_cloud::eni::Tags;
 use berth_cloud::id::{CloudVSwitchId, EniId, InstanceId};
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::*;
-use berth_domain::row::{Cause, Change, Eni, EniKind, Job, NO_NODE, Node, NodePool, Step, VSwitch};
+use berth_domain::row::{
+    Cause, Change, Eni, EniKind, Job, NO_NODE, Node, NodePool, Step, VSwitch, Work,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -99,7 +101,7 @@ impl CloudState {
                 .is_some_and(|eni| self.has_own_class(eni)),
             tags: self.tags_of(job),
             trunk: self.trunk(job),
-            outlives: self.outlives(job),
+            outlives: job.node == NO_NODE || job.claim.is_some(),
             is_inherited: self.gate.inherits(job.eni),
         }
     }
@@ -122,15 +124,6 @@ impl CloudState {
             !pool.vswitches.contains(&eni.vswitch)
                 || !eni.follows_pool() && pool.groups_of(node) != eni.security_groups
         })
-    }
-
-    /// Whether the job's ENI is for one pod: that may be a static one, which has it on another machine when this one is gone.
-    fn outlives(&self, job: &Job) -> bool {
-        let eni = self.enis.get(&job.eni);
-        let pool = self.pool(job.node);
-        job.node == NO_NODE
-            || eni.is_some_and(|eni| eni.kind == EniKind::Member)
-            || pool.is_some_and(|pool| pool.mode == NodeMode::Exclusive)
     }
 
     /// Of the node, where the job's ENI is for one pod on it.
@@ -236,6 +229,9 @@ impl CloudState {
         }
         conducting.reporting = None;
         if let Some(eni) = self.enis.get(&job.eni) {
+            if job.work == Work::CreateEni && job.claim.is_some() {
+                self.repairs.retained.extend(eni.id.clone());
+            }
             conducting
                 .conductor
                 .moved(Arc::clone(job), Arc::clone(eni), moment);
