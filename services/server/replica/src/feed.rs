@@ -85,6 +85,7 @@ impl Batches {
             Change::Allocation { before, after, .. } => {
                 if after
                     .as_ref()
+                    .or(before.as_ref())
                     .is_some_and(|row| row.claim.is_some() && row.eni.is_some())
                 {
                     self.cloud.push((revision, change.clone()));

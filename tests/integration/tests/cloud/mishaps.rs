@@ -68,6 +68,45 @@ async fn after_its_node() {
     world.agree().await;
 }
 
+/// Promise: a hung node's ENI is not detached while it has static addresses, so that their pods start elsewhere. Then it is.
+#[tokio::test(flavor = "multi_thread")]
+async fn after_its_node_hung() {
+    let world = World::usual(2, TYPE, "shared").await;
+    let lives = ["db-0", "db-1"].map(|pod| (pod, Life::first(pod, 1)));
+    let mut first = Vec::new();
+    for (pod, life) in &lives {
+        world
+            .client
+            .create_claim(claim(pod, ""))
+            .await
+            .expect("made");
+        first.push(shown(&life.begin(&world.client).await));
+    }
+    let open = v1::OpenSessionRequest {
+        node: "worker-1".into(),
+        boot_id: "boot-1".into(),
+        ..Default::default()
+    };
+    world.client.open_session(open).await.expect("opened");
+    world
+        .cloud
+        .with(|cloud| cloud.setup().times.detach_ms = 3_600_000);
+    let remove = v1::RemoveNodeRequest {
+        name: "worker-1".into(),
+        confirmed_dead: true,
+        ..Default::default()
+    };
+    world.client.remove_node(remove).await.expect("removed");
+    let is_detaching = || world.changes().contains_key("DetachNetworkInterface");
+    for ((_, life), addresses) in lives.iter().zip(first) {
+        assert!(!is_detaching(), "{life:?}");
+        assert_eq!(shown(&life.next(2).begin(&world.client).await), addresses);
+    }
+    world
+        .until("the ENI is being detached", async || is_detaching())
+        .await;
+}
+
 /// Promise: when a stranger in the cloud takes a static address on its way, its claim says so, to everybody who looks; the pod waits and gets it
 /// back, and no other one.
 #[tokio::test(flavor = "multi_thread")]

@@ -176,6 +176,9 @@ impl CloudActor {
 
     fn on_alarm(&mut self, context: &mut Context<Self>) {
         self.wake.rang();
+        if let Some(state) = &mut self.state {
+            state.review_detaches(&self.term.view.borrow());
+        }
         self.work(context, CloudState::on_wake);
     }
 }

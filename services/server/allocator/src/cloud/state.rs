@@ -4,6 +4,7 @@
 
 mod answers;
 mod audit;
+mod departures;
 mod gate;
 mod groups;
 mod inventory;
@@ -39,6 +40,7 @@ use berth_domain::id::*;
 use berth_domain::ledger::CloudGate;
 use berth_domain::row::{Cause, Cluster, Eni, Node, NodePool, Step};
 use berthd_replica::journal::LedgerClock;
+use departures::Departures;
 use inventory::Inventories;
 use machines::Machines;
 use repairs::Repairs;
@@ -162,6 +164,7 @@ pub struct CloudState {
     groups_due_ms: Option<u64>,
     surveys: Surveys,
     machines: Machines,
+    departures: Departures,
     /// See [`super::Provision::orphan_after_ms`].
     orphan_after_ms: Option<u64>,
     /// Numbers tickets.
@@ -237,6 +240,7 @@ impl CloudState {
             groups_due_ms: None,
             surveys: Surveys::new(from_ms),
             machines: Machines::default(),
+            departures: Departures::default(),
             orphan_after_ms,
             number: 0,
             level_why: String::new(),

@@ -1,5 +1,6 @@
 //! The one gate before all calls that change the cloud, and the evidence on which a recovered ledger opens it.
 
+use super::departures::MAY_HANG;
 use super::inventory::{IDS_PER_CALL, Others};
 use super::{CloudRequest, CloudState, Effect};
 use berth_cloud::Call;
@@ -26,7 +27,11 @@ impl CloudState {
                 }
                 let job = conductor.job();
                 let node = job.from.as_ref().map_or(job.node, |from| from.node);
-                self.gate.may_change(node, Some(job.eni))
+                let is_allowed = self.gate.may_change(node, Some(job.eni));
+                if is_allowed && self.may_lock_addresses(conductor) {
+                    return Some(MAY_HANG);
+                }
+                is_allowed
             }
             CloudRequest::Repair(eni, _) => {
                 self.gate.may_change(self.enis.get(eni)?.node, Some(*eni))

@@ -118,7 +118,11 @@ impl CloudState {
             .chain(&self.audits.unowned)
             .filter(|_| self.cluster_row.took_over_in.is_some())
             .filter_map(|eni| Some(&eni.attachment.as_ref()?.instance));
-        let instances: BTreeSet<_> = instances.chain(carriers).cloned().collect();
+        let silent = self
+            .conducting
+            .values()
+            .filter_map(|running| self.silent_instance(&running.conductor));
+        let instances: BTreeSet<_> = instances.chain(carriers).cloned().chain(silent).collect();
         let instances = Vec::from_iter(instances);
         let instances = instances
             .chunks(IDS_PER_CALL)

@@ -164,6 +164,7 @@ impl CloudState {
                     id, after: None, ..
                 } => {
                     self.pool_of.remove(id);
+                    self.departures.note_removal(*id, changes);
                     troubles.forget(*id);
                 }
                 Change::NodePool { id, after, .. } => {
