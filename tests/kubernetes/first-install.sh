@@ -106,6 +106,14 @@ record() { kubectl --namespace berth get configmap berth-node --output 'jsonpath
 upgrade() { helm upgrade berth "$HARNESS/../../deploy/chart" --namespace berth "$@" >/dev/null; }
 decided=$(record)
 upgrade --reset-values
+if [ "$setup" != none ]; then
+  serves() { on n1 grep -q "\"serve\": \"$1\"" "${folders[1]}/10-berth.conflist"; }
+  for serve in none chosen; do
+    upgrade --reuse-values --set "network.beside.serve=$serve"
+    retry "$PATIENCE" serves "$serve"
+  done
+  retry "$PATIENCE" says "--set 'network.beside.serve=chosen'" status
+fi
 mapfile -t pinned < <(berthctl status --output json | jq --raw-output '.chosen_values[] | "--set=\(.)"')
 upgrade "${pinned[@]}"
 retry "$PATIENCE" eval '! says "Berth chose" status'

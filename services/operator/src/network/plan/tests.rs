@@ -243,3 +243,41 @@ fn beside_lasts_until_it_is_ended() {
         Ok(record(&plain, &[]))
     );
 }
+
+/// Promise: without subnets, nodes get no conflist before the decision. Afterwards single keys of the values complete it.
+#[test]
+fn values_complete_a_decision() {
+    let network = json!({"name": "pods", "ipam": {}}).to_string();
+    let data = |entries: &[(&str, &str)]| -> Data {
+        entries
+            .iter()
+            .map(|&(key, value)| (key.into(), value.into()))
+            .collect()
+    };
+    let source = data(&[
+        ("network.json", &network),
+        ("subnets.json", "[]"),
+        ("automatic", "true"),
+        ("beside.json", r#"{"cidrs": [], "namespaces": ["db"]}"#),
+    ]);
+    let mut values = Values::read(&source).expect("good values");
+    let choice = values.choose(None, true);
+    assert!(!values.record(&choice, None, &[]).contains_key("conflist"));
+    values.complete(&data(&[
+        (
+            "subnets.json",
+            r#"[{"name": "pods", "zone": "default", "cidr": "10.144.0.0/16"}]"#,
+        ),
+        (
+            "beside.json",
+            r#"{"cidrs": ["10.244.0.0/16"], "optInNamespaces": ["*"]}"#,
+        ),
+    ]));
+    values
+        .choose_beside(&source, &Data::new(), &choice)
+        .expect("good values");
+    let plugin = main_plugin(&values.record(&choice, None, &[]));
+    assert_eq!(plugin["ipam"]["routes"], json!([{"dst": "0.0.0.0/0"}]));
+    let lists = ["cidrs", "namespaces", "optInNamespaces"].map(|key| &plugin["beside"][key][0]);
+    assert_eq!(lists, ["10.244.0.0/16", "db", "*"]);
+}
