@@ -17,6 +17,7 @@ cargo() { [ "$1" = xtask ] && shift && "$XTASK" "$@"; }
 start_empty_server() {
     PATH=$BERTH_BIN_DIR:$PATH
     berthd --dev --ballast-mib 0 --disk-low-mib 16 2>berthd.log &
+    until grep -qsw ready berthd.log; do kill -0 $!; sleep 0.1; done
     berthctl vswitch list --timeout 2min >/dev/null
 }
 "#;
