@@ -8048,6 +8048,15 @@ pub mod admin_server {
         }
     }
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetDiskRequest {}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetDiskResponse {
+    /// The server's `state`, its `own` folder and the node's `others`, each with the content of its file summary.json.
+    #[prost(string, tag = "1")]
+    pub json: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyLedgerRequest {
     /// The copy that the caller has.
@@ -8642,6 +8651,103 @@ pub mod recovery_server {
                                 .await,
                         )
                     })
+                }
+                _ => rpc::unimplemented(),
+            }
+        }
+    }
+}
+pub mod disks_client {
+    use crate::rpc;
+    #[derive(Clone, Debug)]
+    pub struct DisksClient<T>(tonic::client::Grpc<T>);
+    impl<T: rpc::Transport> DisksClient<T> {
+        pub fn new(channel: T) -> Self {
+            Self(tonic::client::Grpc::new(channel))
+        }
+        pub fn max_decoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.max_decoding_message_size(bytes))
+        }
+        pub fn max_encoding_message_size(self, bytes: usize) -> Self {
+            Self(self.0.max_encoding_message_size(bytes))
+        }
+        /// What the data directory of this very server holds, and the other volumes of its node.
+        pub async fn get_disk(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetDiskRequest>,
+        ) -> rpc::Reply<super::GetDiskResponse> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Disks/GetDisk",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
+    }
+}
+pub mod disks_server {
+    use crate::rpc;
+    use tonic::codegen::*;
+    #[async_trait]
+    pub trait Disks: Send + Sync + 'static {
+        async fn get_disk(
+            &self,
+            request: tonic::Request<super::GetDiskRequest>,
+        ) -> rpc::Reply<super::GetDiskResponse>;
+    }
+    #[derive(Debug)]
+    pub struct DisksServer<T>(Arc<T>, rpc::Limits);
+    impl<T> DisksServer<T> {
+        pub fn new(service: T) -> Self {
+            Self(Arc::new(service), rpc::Limits::default())
+        }
+        pub fn max_decoding_message_size(mut self, bytes: usize) -> Self {
+            self.1.decoding = Some(bytes);
+            self
+        }
+        pub fn max_encoding_message_size(mut self, bytes: usize) -> Self {
+            self.1.encoding = Some(bytes);
+            self
+        }
+    }
+    impl<T> Clone for DisksServer<T> {
+        fn clone(&self) -> Self {
+            Self(Arc::clone(&self.0), self.1)
+        }
+    }
+    impl<T> tonic::server::NamedService for DisksServer<T> {
+        const NAME: &'static str = "berth.v1.Disks";
+    }
+    impl<T: Disks> Service<http::Request<tonic::body::Body>> for DisksServer<T> {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = rpc::HttpFuture;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, request: http::Request<tonic::body::Body>) -> Self::Future {
+            let Self(service, limits) = self.clone();
+            match request.uri().path() {
+                "/berth.v1.Disks/GetDisk" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .get_disk(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
                 }
                 _ => rpc::unimplemented(),
             }

@@ -298,6 +298,11 @@ calls! { Sessions:
     report_bind = ReportBind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
 }
 
+calls! { Disks:
+    /// What one server's disk holds; see [`Client::each`].
+    get_disk = GetDisk(GetDiskRequest) -> GetDiskResponse, REPEATABLE;
+}
+
 calls! { Recovery:
     /// The last recovery.
     get_recovery = GetRecovery(GetRecoveryRequest) -> GetRecoveryResponse, REPEATABLE;

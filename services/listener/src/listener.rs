@@ -6,6 +6,7 @@ use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -94,6 +95,15 @@ impl Listener {
             address: listener.local_addr()?,
             listener,
             port,
+        })
+    }
+
+    /// A second handle of the port, which stays bound until both are dropped.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        let socket = self.listener.as_fd().try_clone_to_owned()?;
+        Ok(Self {
+            listener: TcpListener::from_std(socket.into())?,
+            ..*self
         })
     }
 

@@ -47,6 +47,8 @@ pub struct Config {
     pub bootstrap_file: Option<PathBuf>,
     /// The folder with Kubernetes' copy of the claims and settings.
     pub copy_directory: Option<PathBuf>,
+    /// The folder with all volumes that the operator has made on this node.
+    pub volumes_directory: Option<PathBuf>,
     /// The fewest voters that automatic promotions may lead to.
     pub min_voters: u64,
     /// Where it listens, and what it says of that to others.
@@ -137,6 +139,11 @@ const FACTS_STALE_AFTER_S: std::ops::RangeInclusive<u64> = 1..=3_600;
 // === impl Config ===
 
 impl Config {
+    /// Whether the operator decides which data this server runs on.
+    pub fn is_managed(&self) -> bool {
+        self.bootstrap_file.is_some()
+    }
+
     /// Checks what was said and fills in the rest.
     pub fn new(options: Options, flags: &Flags) -> Result<Self, Error> {
         let client_tls = tls::client(&options)?;
@@ -168,6 +175,7 @@ impl Config {
             start_if_empty: start::if_empty(&options, flags)?,
             bootstrap_file: flags.bootstrap_file.clone(),
             copy_directory: flags.copy_dir.clone(),
+            volumes_directory: flags.volumes_dir.clone(),
             min_voters: positive("min_voters", options.min_voters, 1)?,
             listeners,
             hosts_file: options.hosts_file.clone(),

@@ -7,6 +7,7 @@ mod backups;
 mod bootstrap;
 mod cloud;
 mod connections;
+mod disk;
 mod first_server;
 mod health;
 mod listeners;
@@ -15,21 +16,31 @@ mod reflection;
 mod revocations;
 mod running;
 mod signals;
+mod standby;
+mod upkeep;
 
 use crate::config::{self, Config, Flags, LogFormat};
 use berth_client::{Certificates, HostsFile};
 use berth_domain::id::Endpoint;
+use berth_inventory::State;
 use berth_listener::{Listener, Port};
 use berth_telemetry as telemetry;
 use berthd_api::peer::Dialer;
-use bootstrap::{Advertised, begin};
+use bootstrap::{Advertised, Begun, begin};
+use disk::LocalDisk;
 use running::Running;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::{Signals, hangups};
+use standby::Standby;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 use tokio::task::LocalSet;
+use tokio::time::sleep;
 use tracing::info;
+
+/// A server in standby starts again after this time, unless it was removed. The cause may have passed, such as a full disk.
+const RESTART_AFTER: Duration = Duration::from_secs(300);
 
 /// Why the server did not come up, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +100,18 @@ pub enum Error {
     /// The replica stopped by itself.
     #[error("the server stopped: {0}")]
     Stopped(String),
+    /// Another volume of the node has the cluster that replaced this one.
+    #[error(
+        "a rebuild has replaced this cluster with the one in the node's folder {0}; to use these data all the same, rename that folder"
+    )]
+    Superseded(String),
+}
+
+impl Error {
+    /// The engine passes its faults on as text.
+    fn is_removal(&self) -> bool {
+        matches!(self, Self::Stopped(text) if *text == berth_raft::driver::event::Stopped::Removed.to_string())
+    }
 }
 
 /// Runs until a signal or a fault. Everything but the replica's and the queries' own threads shares this one.
@@ -154,16 +177,53 @@ async fn serve(config: &Config) -> Result<(), Error> {
         hosts: HostsFile::open(config.hosts_file.as_deref()).map_err(Error::Hosts)?,
     };
     let advertised = bound.advertised(config);
+    let disk = LocalDisk::new(config);
+    disk.summarize_volumes();
+    let standby = Standby {
+        certificates: client_certificates,
+        disk: &disk,
+    };
+    // A replica that joins may wait here for minutes.
+    let begun = tokio::select! {
+        begun = begin(config, &advertised, &dialer, &disk) => begun?,
+        ended = standby.serve(&bound), if config.is_managed() => return ended,
+        () = signals.first() => return Ok(()),
+    };
+    let Err(error) = run_replica(config, bound, begun, dialer, &standby, &mut signals).await else {
+        return Ok(());
+    };
+    let Some(state) = standby::state_after(&error).filter(|_| config.is_managed()) else {
+        return Err(error);
+    };
+    if error.is_removal() {
+        disk.mark_removed();
+    }
+    disk.set_state(state, berth_client::chain(&error));
+    let bound = Bound::new(config).await?;
+    tokio::select! {
+        ended = standby.serve(&bound) => ended,
+        () = sleep(RESTART_AFTER), if !error.is_removal() => Err(error),
+        () = rebuild::wait_for_order(config) => Ok(()),
+        () = signals.first() => Ok(()),
+    }
+}
+
+/// Takes the ports over from the standby, and serves until a signal, an order to rebuild or a fault.
+async fn run_replica(
+    config: &Config,
+    bound: Bound,
+    begun: Begun,
+    dialer: Dialer,
+    standby: &Standby<'_>,
+    signals: &mut Signals,
+) -> Result<(), Error> {
+    let client_certificates = standby.certificates.clone();
+    let advertised = bound.advertised(config);
     let (client, peer, metrics) = (
         bound.client.address,
         bound.peer.address,
         bound.metrics.address,
     );
-    // A replica that joins may wait here for minutes.
-    let begun = tokio::select! {
-        begun = begin(config, &advertised, &dialer) => begun?,
-        () = signals.first() => return Ok(()),
-    };
     let member = begun.local_member.member;
     let (cluster, tls) = (
         begun.local_member.cluster_id.clone(),
@@ -176,11 +236,13 @@ async fn serve(config: &Config) -> Result<(), Error> {
     } else {
         "http"
     };
-    running.open(bound, client_certificates);
+    standby.disk.set_state(State::Running, String::new());
+    running.look_after(standby.disk, config);
+    running.open(bound, client_certificates, standby.disk.clone());
     info!(%client, %peer, %metrics, %member, cluster, tls, version = env!("CARGO_PKG_VERSION"), "listening");
     info!("the console is at {scheme}://{metrics}/");
     let served = async {
-        if !running.until_known(&mut signals).await? {
+        if !running.until_known(signals).await? {
             return Ok(());
         }
         // Tools wait for this line and read its fields.
@@ -226,6 +288,20 @@ impl Bound {
             peer: bind("listen_peer", listeners.peer, Port::Peers).await?,
             metrics: bind("listen_metrics", listeners.metrics, Port::Http).await?,
             metrics_secure: listeners.metrics_secure,
+        })
+    }
+
+    fn try_clone(&self) -> Result<Self, Error> {
+        let clone = |listener: &Listener| {
+            listener
+                .try_clone()
+                .map_err(|source| system("socket", source))
+        };
+        Ok(Self {
+            client: clone(&self.client)?,
+            peer: clone(&self.peer)?,
+            metrics: clone(&self.metrics)?,
+            metrics_secure: self.metrics_secure,
         })
     }
 

@@ -13,6 +13,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("berth-address", &[]),
     ("berth-domain", &["berth-address"]),
     ("berth-planning", &["berth-domain", "berth-proto"]),
+    ("berth-inventory", &["berth-proto"]),
     ("berth-policy", &["berth-proto"]),
     (
         "berth-datapath",
@@ -55,6 +56,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-cloud",
             "berth-console",
             "berth-context",
+            "berth-inventory",
             "berth-planning",
             "berth-proto",
             "berth-telemetry",
@@ -76,6 +78,7 @@ const ARROWS: &[(&str, &[&str])] = &[
         &[
             "berth-address",
             "berth-client",
+            "berth-inventory",
             "berth-listener",
             "berth-proto",
             "berth-telemetry",
@@ -90,6 +93,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "berth-cloud",
             "berth-console",
             "berth-domain",
+            "berth-inventory",
             "berth-planning",
             "berth-policy",
             "berth-proto",

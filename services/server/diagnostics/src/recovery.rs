@@ -45,7 +45,7 @@ fn rebuilt(ledger: &Ledger) -> Option<Finding> {
         .recovery()
         .filter(|row| row.ordered_by.as_str() == berth_client::rebuild::OPERATOR)?;
     let message = format!(
-        "on {} the servers' nodes were gone, so the cluster was {}. Repeat any change from the last seconds before the loss; to keep \
+        "on {} the servers' data were gone, so the cluster was {}. Repeat any change from the last seconds before the loss; to keep \
          the history next time, set the Helm value backup.s3.url",
         date(recovery.began_wall_ms),
         recovery.reason

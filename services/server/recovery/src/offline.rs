@@ -19,6 +19,8 @@ mod begin;
 
 mod plan;
 
+mod summary;
+
 mod error;
 
 pub(crate) use begin::NewCluster;
@@ -30,3 +32,4 @@ pub use force::survivor;
 pub(crate) use plan::Plan;
 pub use rebuild::Rebuild;
 pub(crate) use restore::restore;
+pub use summary::summary_of;

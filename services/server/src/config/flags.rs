@@ -38,7 +38,8 @@ pub struct Flags {
     #[arg(long, value_name = "STATE", env = "BERTH_INITIAL_CLUSTER_STATE")]
     pub initial_cluster_state: Option<ClusterState>,
     /// With --initial-cluster-state=new: wait until this file says "new", and create the cluster with this server alone, or
-    /// "existing", and join it. berth-operator uses this to choose the first server
+    /// "existing", and join it. berth-operator uses this to choose the first server. With it, a server without usable data
+    /// stays up
     #[arg(
         long,
         value_name = "FILE",
@@ -54,6 +55,14 @@ pub struct Flags {
         requires = "bootstrap_file"
     )]
     pub copy_dir: Option<PathBuf>,
+    /// The folder with all volumes that the operator has made on this node. The server reports them, and deletes retired ones
+    #[arg(
+        long,
+        value_name = "DIRECTORY",
+        env = "BERTH_VOLUMES_DIR",
+        requires = "bootstrap_file"
+    )]
+    pub volumes_dir: Option<PathBuf>,
     /// Print the effective configuration as TOML, and exit
     #[arg(long)]
     pub print_config: bool,

@@ -51,6 +51,7 @@ fn the_example_names_every_option_and_parses() {
         "initial_cluster_state",
         "bootstrap_file",
         "copy_dir",
+        "volumes_dir",
         "print_config",
         "help",
         "version",

@@ -1,9 +1,11 @@
 //! Opens the data directory: creates a cluster, joins one, or restarts. The server serves nothing before that.
 
-use super::{Error, first_server, rebuild};
+use super::disk::LocalDisk;
+use super::{Error, first_server, rebuild, standby};
 use crate::config::{Config, Member, Start};
 use berth_domain::id::{Endpoint, MemberId, NodeName};
 use berth_domain::version::applies;
+use berth_inventory::State;
 use berth_proto::peer::v1::{JoinRequest, PeerMember};
 use berth_raft::log_store::LogStore;
 use berth_raft::start::Start as RaftStart;
@@ -13,6 +15,7 @@ use berthd_api::peer::{Address, Dialer, LeaderList, LocalMember, SavedMembers};
 use berthd_replica::planted::{self, Planted};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -44,6 +47,7 @@ pub struct Advertised {
 const DEV_MEMBER: u64 = 1;
 /// How the names of its clusters begin: another cluster's replica alone would wait for the others for ever.
 const DEV_CLUSTER: &str = "dev-";
+const REOPEN_EVERY: Duration = Duration::from_secs(10);
 const MIB: u64 = 1024 * 1024;
 
 /// Takes the directory as the configuration says. An order to rebuild comes first, also while the server waits to join.
@@ -51,21 +55,45 @@ pub async fn begin(
     config: &Config,
     advertised: &Advertised,
     dialer: &Dialer,
+    disk: &LocalDisk,
 ) -> Result<Begun, Error> {
     loop {
         rebuild::follow_order(config).await;
+        let attempt = async {
+            let error = match open(config, advertised, dialer, disk).await {
+                Ok(begun) => return Ok(Some(begun)),
+                Err(error) => error,
+            };
+            let Some(state) = standby::state_after(&error).filter(|_| config.is_managed()) else {
+                return Err(error);
+            };
+            disk.set_state(state, berth_client::chain(&error));
+            tokio::time::sleep(REOPEN_EVERY).await;
+            Ok(None)
+        };
         tokio::select! {
-            begun = open(config, advertised, dialer) => return begun,
+            begun = attempt => if let Some(begun) = begun? {
+                return Ok(begun);
+            },
             () = rebuild::wait_for_order(config) => {}
         }
     }
 }
 
-async fn open(config: &Config, advertised: &Advertised, dialer: &Dialer) -> Result<Begun, Error> {
+async fn open(
+    config: &Config,
+    advertised: &Advertised,
+    dialer: &Dialer,
+    disk: &LocalDisk,
+) -> Result<Begun, Error> {
     let path = &config.data_directory;
     let options = options(config);
+    if let Some(folder) = disk.successor() {
+        return Err(Error::Superseded(folder));
+    }
     let start = match &config.start_if_empty {
         Some(start) if !has_begun(path, options)? => {
+            disk.set_state(State::Empty, String::new());
             &first_server::resolve(start, config, dialer).await
         }
         _ => &config.start,
@@ -82,7 +110,9 @@ async fn open(config: &Config, advertised: &Advertised, dialer: &Dialer) -> Resu
             cluster_id,
         } => {
             let directory = Directory::open(path, options)?;
-            let other = others_id(&directory, members, &config.name);
+            // The operator gives a member's data to another server when the StatefulSet must shrink.
+            let other =
+                others_id(&directory, members, &config.name).filter(|_| !config.is_managed());
             directory.expect(cluster_id.as_deref(), other)?;
             if !rebuild::is_just_rebuilt(config) {
                 check_cluster(&directory, path, members, config, dialer).await?;
@@ -306,7 +336,12 @@ impl Joining<'_> {
     }
 
     async fn ask(&self, request: &JoinRequest) -> Result<Joined, join::Error> {
-        join::ask(self.endpoints, self.dialer, request).await
+        loop {
+            match join::ask(self.endpoints, self.dialer, request).await {
+                Err(join::Error::Nobody { .. }) if self.config.is_managed() => {}
+                answer => return answer,
+            }
+        }
     }
 
     /// Moves what is there out of the way; whose it was, if that can be read.

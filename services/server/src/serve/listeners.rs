@@ -69,15 +69,7 @@ impl BoundListener {
     ) -> Result<(), Error> {
         let services = Services::new(backend.reads.clone());
         let direct = AllocatorService::new(backend);
-        let limits = Limits {
-            streams: STREAMS_PER_CONNECTION,
-            keepalive_interval: KEEPALIVE_INTERVAL,
-            keepalive_timeout: KEEPALIVE_TIMEOUT,
-            age: self
-                .certificates
-                .as_ref()
-                .map_or(Duration::MAX, |_| CONNECTION_AGE_MAX),
-        };
+        let limits = self.client_limits();
         let routes = reflection::add_to(routes.add_service(health));
         let entry = Entry {
             without_certificate: Caller::local(),
@@ -97,6 +89,25 @@ impl BoundListener {
         Ok(())
     }
 
+    /// Serves clients without a replica, until it is dropped.
+    pub async fn standby(self, routes: Routes) -> Result<(), Error> {
+        let limits = self.client_limits();
+        self.routed(limits, Caller::local(), routes, std::future::pending())
+            .await
+    }
+
+    fn client_limits(&self) -> Limits {
+        Limits {
+            streams: STREAMS_PER_CONNECTION,
+            keepalive_interval: KEEPALIVE_INTERVAL,
+            keepalive_timeout: KEEPALIVE_TIMEOUT,
+            age: self
+                .certificates
+                .as_ref()
+                .map_or(Duration::MAX, |_| CONNECTION_AGE_MAX),
+        }
+    }
+
     /// Serves replicas until `shutdown` is done.
     pub async fn peers(
         self,
@@ -110,10 +121,22 @@ impl BoundListener {
             keepalive_timeout: peer::KEEPALIVE_TIMEOUT,
             age: Duration::MAX,
         };
+        let routes = Routes::new(PeerService::server(local_member, replica));
+        self.routed(limits, Caller::unnamed_member(), routes, shutdown)
+            .await
+    }
+
+    async fn routed(
+        self,
+        limits: Limits,
+        without_certificate: Caller,
+        routes: Routes,
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<(), Error> {
         let entry = Entry {
-            without_certificate: Caller::unnamed_member(),
+            without_certificate,
             calls: self.calls,
-            routes: Routes::new(PeerService::server(local_member, replica)).prepare(),
+            routes: routes.prepare(),
             allocator: None,
             queries: None,
             network: None,

@@ -1,14 +1,16 @@
 //! A running replica: its parts, and their shutdown. A fault in any part ends the replica.
 
 use super::bootstrap::{Advertised, Begun};
+use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
 use super::revocations::Revocations;
 use super::signals::Signals;
-use super::{Bound, Error, health};
+use super::{Bound, Error, health, upkeep};
 use crate::config::Config;
 use crate::metrics::{self, Gauges, Health, LastBackup};
 use berth_client::Certificates;
 use berth_domain::id::{ClusterId, MemberId};
+use berth_proto::v1::disks_server::DisksServer;
 use berth_raft::status::Role;
 use berth_store::directory::Note;
 use berth_telemetry::Registry as MetricRegistry;
@@ -244,8 +246,22 @@ impl Running {
         }
     }
 
-    /// Opens all three doors.
-    pub fn open(&mut self, bound: Bound, client_certificates: Option<Certificates>) {
+    /// Keeps the disk's description current, and the node's volumes few.
+    pub fn look_after(&mut self, disk: &LocalDisk, config: &Config) {
+        let reads = self.engine.backend().reads;
+        let summary = upkeep::keep_summary(disk.clone(), reads.clone(), config.is_managed());
+        let prune = upkeep::prune_volumes(disk.clone(), reads, self.vitals_table.clone());
+        self.helpers
+            .extend([tokio::spawn(summary), tokio::spawn(prune)]);
+    }
+
+    /// Serves all three ports.
+    pub fn open(
+        &mut self,
+        bound: Bound,
+        client_certificates: Option<Certificates>,
+        disk: LocalDisk,
+    ) {
         let metrics = MetricRegistry::new();
         let calls = Calls::register(&metrics);
         let own = [
@@ -279,7 +295,8 @@ impl Running {
             self.allows_flows_export,
         );
         let gateway = Gateway {
-            routes: listeners::services(&self.engine.backend(), admin, &self.policies, findings),
+            routes: listeners::services(&self.engine.backend(), admin, &self.policies, findings)
+                .add_service(DisksServer::new(disk)),
             calls: calls.clone(),
             open_at: client_certificates
                 .is_none()

@@ -13,6 +13,7 @@ mod certificates;
 mod claims;
 mod definition_edits;
 mod definitions;
+mod disks;
 mod example_shim;
 mod facts;
 mod findings;

@@ -192,6 +192,7 @@ pub(crate) const TABLE: &[Row] = &[
         Some(Duration::from_secs(60)),
     ),
     row("/berth.v1.Usage/ReportTerway", NODES, USUAL),
+    row("/berth.v1.Disks/GetDisk", READERS, USUAL),
     row("/berth.v1.Recovery/SaveSnapshot", ADMINS, USUAL),
     row("/berth.v1.Recovery/CopyLedger", OPERATORS, USUAL),
     row("/berth.v1.Recovery/GetRecovery", READERS, USUAL),

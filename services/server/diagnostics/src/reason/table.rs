@@ -504,6 +504,9 @@ reasons! {
         OperatorTaskFailing(Operator: Warning) alert "",
             "a task of the leading operator has failed for a minute",
             "remove the cause that the message names, or see berth-operator's log";
+        OtherLedgerFound(Operator: Error) alert "BerthCheckFails",
+            "a node has the ledger of an earlier installation, or of a rebuild that Kubernetes has forgotten",
+            "[continue with it, or dismiss it](../recovery.md#an-earlier-ledger-is-found)";
         LedgerCopyStale(Operator: Warning) alert "",
             "Kubernetes' copy of the claims and settings is out of date",
             "see [the copy in Kubernetes](../node-pools.md#the-copy-in-kubernetes)";

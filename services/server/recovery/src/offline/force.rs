@@ -5,11 +5,12 @@
 //! told of takes effect as well; its caller was told nothing, which allows both.
 
 use super::begin::{self, NewCluster, RecoveryRequest, recover_ledger};
-use super::{Error, Plan};
+use super::{Error, Plan, summary_of};
 use berth_domain::Ledger;
 use berth_domain::event::{Chain, EventGroup};
 use berth_domain::id::{ClusterId, ClusterName, Revision};
 use berth_domain::row::RecoveryKind;
+use berth_inventory::Summary;
 use berth_raft::log_store::{Loaded, LogStore};
 use berth_raft::state_machine::StateMachine;
 use berth_store::directory::{Directory, Identity, Options};
@@ -47,6 +48,8 @@ pub struct Survivor {
     pub voters: Vec<u64>,
     /// Revisions that its history lacks: it was still fetching them.
     pub missing_history: Vec<(u64, u64)>,
+    /// The data as the choice of a source compares them.
+    pub summary: Summary,
 }
 
 /// A directory that was read.
@@ -246,6 +249,11 @@ impl Survivor {
             revision: ledger.revision().0,
             chain: hex(&ledger.chain().0),
             voters: loaded.membership.voters.clone(),
+            summary: Summary {
+                index: loaded.hard_state.commit,
+                has_whole_history: missing_history.is_empty(),
+                ..summary_of(ledger, identity.member_id, &loaded.membership)
+            },
             missing_history,
         }
     }

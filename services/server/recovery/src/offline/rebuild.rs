@@ -1,12 +1,13 @@
 //! An automatic rebuild: chooses the source that loses least, and runs a forced recovery or a restore in the server's own directory.
 
 use super::archived::{LocalFile, wait};
-use super::force::{self, ForceOptions, Survivor};
-use super::{RecoveryRequest, begin, restore};
+use super::force::{self, ForceOptions};
+use super::{RecoveryRequest, begin, restore, summary_of};
 use crate::archive::{Archive, Location};
 use berth_client::rebuild::{OPERATOR, Order};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterId, Principal, Reason};
+use berth_inventory::{Candidate, Lineage, Summary, choose};
 use berth_store::directory::{Directory, Found, Options};
 use berthd_replica::backup::{self, Backup, moment};
 use std::error::Error;
@@ -26,12 +27,6 @@ pub struct Rebuild {
     pub backups: Option<Location>,
 }
 
-/// The server's own data, if they are of the copy's installation.
-struct OwnData {
-    survivor: Survivor,
-    wall_time_ms: u64,
-}
-
 impl Rebuild {
     /// Whether the directory holds the new cluster.
     pub fn is_done(&self) -> bool {
@@ -47,22 +42,16 @@ impl Rebuild {
             );
         }
         let own = self.own_data(&copy.ledger)?;
-        let complete = own
-            .as_ref()
-            .filter(|own| own.survivor.missing_history.is_empty());
-        let backup = self.best_backup(
-            &copy.ledger,
-            complete.map_or(0, |own| own.survivor.revision),
-        )?;
+        let backup = self.better_backup(&copy.ledger, own.as_ref())?;
         let loss = match (&backup, &own) {
             (Some((_, backup)), _) => format!(
                 "a backup; the history after {} is lost",
                 moment(backup.ledger.wall_time_ms())
             ),
-            (None, Some(own)) if complete.is_some() => {
+            (None, Some(own)) if own.has_whole_history => {
                 format!(
                     "a surviving server; any history after {} is lost",
-                    moment(own.wall_time_ms)
+                    moment(own.changed_wall_ms)
                 )
             }
             (None, Some(_)) => "a server that was still joining; older history is lost".to_owned(),
@@ -90,7 +79,7 @@ impl Rebuild {
                 let options = ForceOptions {
                     into,
                     order: &order,
-                    confirmed: &own.survivor.cluster_id,
+                    confirmed: &own.cluster_id,
                     without_history: true,
                 };
                 force::force(&self.aside(""), Options::default(), &options)?
@@ -100,7 +89,8 @@ impl Rebuild {
         Ok(reason)
     }
 
-    fn own_data(&self, copy: &Ledger) -> Result<Option<OwnData>, Box<dyn Error>> {
+    /// The server's own data, if they are of the copy's installation.
+    fn own_data(&self, copy: &Ledger) -> Result<Option<Summary>, Box<dyn Error>> {
         let mut path = self.data_directory.clone();
         if self.aside("").exists() || self.aside(".partial").exists() {
             self.set_aside()?;
@@ -118,37 +108,49 @@ impl Rebuild {
             |error| warn!(%error, "the rebuild cannot use this server's data, and sets them aside"),
         );
         let old = old.ok().filter(|old| old.ledger.is_related_to(copy));
-        Ok(old.map(|old| OwnData {
-            wall_time_ms: old.ledger.wall_time_ms(),
-            survivor: old.survivor,
-        }))
+        Ok(old.map(|old| old.survivor.summary))
     }
 
-    /// The sound backup that reaches furthest beyond a revision. A store that does not answer is an error, and not an empty one.
-    fn best_backup(
+    /// The sound backup that loses less than the server's own data. A store that does not answer is an error, and not an empty one.
+    fn better_backup(
         &self,
         copy: &Ledger,
-        beyond_revision: u64,
+        own: Option<&Summary>,
     ) -> Result<Option<(LocalFile, Backup)>, Box<dyn Error>> {
         let Some(location) = &self.backups else {
             return Ok(None);
         };
-        let mut names = wait(Archive::open(location)?.list())?;
-        names.retain(|name| name.revision > beyond_revision);
-        names.sort_by_key(|name| name.revision);
-        for name in names.iter().rev() {
+        let folder = location.to_string();
+        let names = wait(Archive::open(location)?.list())?;
+        let mut candidates = Vec::from_iter(names.into_iter().map(|name| {
+            let path = format!("{}/{name}", folder.trim_end_matches('/'));
+            Candidate::backup(path, &name.cluster, name.revision, name.saved_s * 1_000)
+        }));
+        candidates.extend(own.map(|own| Candidate::data("this server".to_owned(), own)));
+        let formers = copy.recovery().into_iter().flat_map(|row| row.formers());
+        let lineage = Lineage {
+            summary: summary_of(copy, 0, &Default::default()),
+            former_ids: formers.map(ToString::to_string).collect(),
+        };
+        loop {
+            let plan = choose(&candidates, Some(&lineage));
+            for unused in &plan.unused {
+                warn!("the rebuild cannot use newer data: {unused}");
+            }
+            let Some(at) = plan.source.filter(|at| candidates[*at].is_backup) else {
+                return Ok(None);
+            };
             let downloads = self.aside(".downloads");
             fs::create_dir_all(&downloads)?;
-            let path = format!("{}/{name}", location.to_string().trim_end_matches('/'));
-            let file = LocalFile::in_folder(path.into(), &downloads)?;
-            match backup::verify(file.path(), &|_| {}) {
-                Ok(backup) if is_ancestor(&backup.ledger, copy) => return Ok(Some((file, backup))),
-                Ok(_) => {}
+            let file = LocalFile::in_folder(candidates[at].label.clone().into(), &downloads)?;
+            let obstacle = match backup::verify(file.path(), &|_| {}) {
+                Ok(backup) if backup.ledger.is_related_to(copy) => return Ok(Some((file, backup))),
+                Ok(_) => "it belongs to another installation".to_owned(),
                 Err(error @ backup::Error::Open { .. }) => return Err(error.into()),
-                Err(error) => warn!(%name, %error, "the rebuild skips a damaged backup"),
-            }
+                Err(error) => format!("it is damaged: {error}"),
+            };
+            candidates[at].obstacle = Some(obstacle);
         }
-        Ok(None)
     }
 
     fn aside(&self, suffix: &str) -> PathBuf {
@@ -173,13 +175,4 @@ impl Rebuild {
         fs::rename(&partial, self.aside(""))?;
         File::open(&self.data_directory)?.sync_all()
     }
-}
-
-/// A shared store may also hold the backups of a drill, or of another installation.
-fn is_ancestor(backup: &Ledger, copy: &Ledger) -> bool {
-    let formers = copy.recovery().into_iter().flat_map(|row| row.formers());
-    backup.is_related_to(copy)
-        && formers
-            .chain([copy.cluster()])
-            .any(|id| id == backup.cluster())
 }

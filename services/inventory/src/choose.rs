@@ -1,0 +1,186 @@
+//! Chooses the data that a cluster goes on with after a disaster. Pure.
+
+use std::collections::BTreeMap;
+
+use berth_proto::v1::LedgerPosition;
+
+use crate::Summary;
+
+/// A server's data, or a backup.
+#[derive(Clone, Debug, Default)]
+pub struct Candidate {
+    /// The candidate in words, such as "the backup NAME".
+    pub label: String,
+    pub summary: Summary,
+    /// The term of the log's last entry, if the revision counts entries that may not be committed. Otherwise 0.
+    pub last_term: u64,
+    pub is_backup: bool,
+    /// Why the caller cannot use the candidate.
+    pub obstacle: Option<String>,
+}
+
+impl Candidate {
+    /// A server's data.
+    pub fn data(label: String, summary: &Summary) -> Self {
+        Self {
+            label,
+            summary: summary.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// A scheduled backup, as its name describes it.
+    pub fn backup(label: String, cluster_id: &str, revision: u64, saved_wall_ms: u64) -> Self {
+        let summary = Summary {
+            cluster_id: cluster_id.to_owned(),
+            revision,
+            changed_wall_ms: saved_wall_ms,
+            has_whole_history: true,
+            ..Summary::default()
+        };
+        Self {
+            is_backup: true,
+            ..Self::data(label, &summary)
+        }
+    }
+}
+
+/// The installation that is to go on, as Kubernetes' copy of the claims describes it.
+#[derive(Clone, Debug, Default)]
+pub struct Lineage {
+    pub summary: Summary,
+    /// The ids that the cluster had between its first and its present one, as far as they are known.
+    pub former_ids: Vec<String>,
+}
+
+impl From<LedgerPosition> for Lineage {
+    fn from(position: LedgerPosition) -> Self {
+        let summary = Summary {
+            cluster_id: position.cluster_id,
+            first_cluster_id: position.first_cluster_id,
+            founded_wall_ms: position.founded_wall_ms,
+            revision: position.revision,
+            ..Summary::default()
+        };
+        Self {
+            summary,
+            former_ids: Vec::new(),
+        }
+    }
+}
+
+/// The choice, as positions among the candidates.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The voters of the newest membership, if they can elect a leader. The cluster then needs no rebuild, and loses nothing.
+    pub majority: Vec<usize>,
+    /// The source with which a rebuild loses least. None = only the copy is left.
+    pub source: Option<usize>,
+    /// Describes the candidates that are newer than the source, and why each is not used.
+    pub unused: Vec<String>,
+}
+
+/// Without a lineage, the installation that changed last goes on.
+pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
+    let summary = |at: &usize| &candidates[*at].summary;
+    let related = related(candidates, lineage);
+    let known = related
+        .iter()
+        .map(summary)
+        .chain(lineage.map(|copy| &copy.summary));
+    let Some(latest) = known.max_by_key(|summary| summary.revision) else {
+        return Plan::default();
+    };
+    // As in an election, a later term wins over a longer log.
+    let progress = |at: &usize| {
+        let own = summary(at);
+        let term = (own.cluster_id == latest.cluster_id).then_some(candidates[*at].last_term);
+        (term, own.revision, own.index)
+    };
+    let (mut backups, mut folders): (Vec<usize>, Vec<usize>) =
+        related.iter().partition(|at| candidates[**at].is_backup);
+    folders.sort_by_key(progress);
+    let newest = folders.last().map(summary);
+    let newest = newest.filter(|newest| newest.cluster_id == latest.cluster_id);
+    // Only a member's newest folder counts, because an older one has forgotten its votes.
+    let mut voters = BTreeMap::new();
+    for at in &folders {
+        if newest.is_some_and(|newest| newest.has_voter(summary(at))) {
+            voters.insert(summary(at).member_id, *at);
+        }
+    }
+    let is_usable = |at: &usize| candidates[*at].obstacle.is_none();
+    voters.retain(|_, at| is_usable(at));
+    folders.retain(is_usable);
+    backups.retain(is_usable);
+    if !newest.is_some_and(|newest| newest.has_majority(|id| voters.contains_key(&id))) {
+        voters.clear();
+    }
+
+    let is_complete_member = |at: &&usize| {
+        summary(at).has_whole_history && newest.is_some_and(|newest| newest.has_member(summary(at)))
+    };
+    let survivor = folders.iter().rfind(is_complete_member).or(folders.last());
+    let history_through = survivor
+        .map(summary)
+        .filter(|own| own.has_whole_history)
+        .map_or(0, |own| own.revision);
+    let backup = backups
+        .iter()
+        .max_by_key(|at| summary(at).revision)
+        .filter(|at| summary(at).revision > history_through);
+    let source = backup.or(survivor).copied();
+    Plan {
+        majority: voters.into_values().collect(),
+        source,
+        unused: unused(candidates, &related, source),
+    }
+}
+
+/// The candidates of the installation that goes on. A backup's name has only a cluster's id, which may be that of a drill.
+fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
+    let summaries = || candidates.iter().map(|candidate| &candidate.summary);
+    let last_changed = summaries().max_by_key(|summary| summary.changed_wall_ms);
+    let Some(reference) = lineage.map(|copy| &copy.summary).or(last_changed) else {
+        return Vec::new();
+    };
+    let mut ids = vec![&reference.cluster_id, &reference.first_cluster_id];
+    ids.extend(lineage.iter().flat_map(|copy| &copy.former_ids));
+    let relatives = summaries().filter(|summary| summary.is_related_to(reference));
+    ids.extend(relatives.map(|summary| &summary.cluster_id));
+    let is_related = |own: &Summary| {
+        if own.first_cluster_id.is_empty() || reference.first_cluster_id.is_empty() {
+            // A backup's name has a dash in place of each underscore.
+            let plain = |id: &str| id.replace('_', "-");
+            ids.iter().any(|id| plain(id) == plain(&own.cluster_id))
+        } else {
+            own.is_related_to(reference)
+        }
+    };
+    Vec::from_iter((0..candidates.len()).filter(|at| is_related(&candidates[*at].summary)))
+}
+
+fn unused(candidates: &[Candidate], related: &[usize], source: Option<usize>) -> Vec<String> {
+    let chosen = source.map(|at| &candidates[at].summary);
+    let describe = |(at, candidate): (usize, &Candidate)| {
+        let own = &candidate.summary;
+        let is_newer = chosen.is_none_or(|chosen| {
+            if related.contains(&at) {
+                own.revision > chosen.revision
+            } else {
+                own.changed_wall_ms > chosen.changed_wall_ms
+            }
+        });
+        let cause = match &candidate.obstacle {
+            _ if !related.contains(&at) => "nothing shows that it belongs to this installation",
+            Some(obstacle) => obstacle,
+            None if own.has_whole_history => "a later membership or term has overtaken it",
+            None => "it lacks a part of the history",
+        };
+        is_newer.then(|| format!("{} has {own}, but {cause}", candidate.label))
+    };
+    candidates.iter().enumerate().filter_map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! What this server's data directory and its node's other volumes hold. The server answers that with or without a replica.
+
+use crate::config::Config;
+use berth_inventory::{Disk, Folder, State, Summary, folder};
+use berth_proto::v1::disks_server::Disks;
+use berth_proto::v1::{GetDiskRequest, GetDiskResponse};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::{env, fs, io};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tonic::{Request, Response, Status};
+use tracing::warn;
+
+/// One for each process; clones share it.
+#[derive(Clone)]
+pub struct LocalDisk {
+    pub data_directory: PathBuf,
+    pub volumes_directory: Option<PathBuf>,
+    /// The answer without the other volumes, which are listed afresh.
+    pub known: watch::Sender<Disk>,
+}
+
+impl LocalDisk {
+    pub fn new(config: &Config) -> Self {
+        let name = config
+            .volumes_directory
+            .as_ref()
+            .and_then(|volumes| name_among(volumes, &config.data_directory));
+        let disk = Disk {
+            server: config.name.to_string(),
+            own: Folder {
+                name: name.unwrap_or_default(),
+                summary: folder::read_summary(&config.data_directory),
+            },
+            ..Disk::default()
+        };
+        Self {
+            data_directory: config.data_directory.clone(),
+            volumes_directory: config.volumes_directory.clone(),
+            known: watch::Sender::new(disk),
+        }
+    }
+
+    pub fn set_state(&self, state: State, cause: String) {
+        let summary = folder::read_summary(&self.data_directory).filter(|_| state != State::Empty);
+        self.known.send_modify(|disk| {
+            disk.state = state;
+            disk.cause = cause;
+            disk.own.summary = summary;
+        });
+    }
+
+    pub fn read(&self) -> io::Result<Disk> {
+        let mut disk = self.known.borrow().clone();
+        if let Some(volumes) = &self.volumes_directory {
+            disk.others = folder::list(volumes)?;
+            disk.others.retain(|other| other.name != disk.own.name);
+        }
+        Ok(disk)
+    }
+
+    /// The name of a volume of this node whose cluster has replaced that of the data directory.
+    pub fn successor(&self) -> Option<String> {
+        let own = folder::read_summary(&self.data_directory)?;
+        let mut others = self.read().ok()?.others.into_iter();
+        let successor = others.find(|other| other.summary.iter().any(|new| new.supersedes(&own)));
+        successor.map(|folder| folder.name)
+    }
+
+    /// Writes the summaries that earlier releases did not.
+    pub fn summarize_volumes(&self) {
+        let Some(volumes) = &self.volumes_directory else {
+            return;
+        };
+        let folders = folder::list(volumes).unwrap_or_default();
+        for old in folders.iter().filter(|folder| folder.summary.is_none()) {
+            if let Err(error) = summarize(&volumes.join(&old.name)) {
+                warn!(folder = old.name, %error, "cannot read a volume of this node; it stays until you delete it");
+            }
+        }
+    }
+
+    /// Notes in the summary that its member is no more, because the replica stops before it can be asked.
+    pub fn mark_removed(&self) {
+        let Some(mut summary) = self.known.borrow().own.summary.clone() else {
+            return;
+        };
+        for ids in [
+            &mut summary.voters,
+            &mut summary.voters_outgoing,
+            &mut summary.learners,
+        ] {
+            ids.retain(|id| *id != summary.member_id);
+        }
+        self.save(&summary);
+    }
+
+    pub fn save(&self, summary: &Summary) {
+        if let Err(error) = folder::write_summary(&self.data_directory, summary) {
+            warn!(%error, "cannot write the data directory's summary; check whether the disk is full");
+        }
+    }
+}
+
+/// A container mounts its volume under another path, so only the inode tells which it is.
+fn name_among(volumes: &Path, own: &Path) -> Option<String> {
+    let inode = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let own = inode(own)?;
+    let mut entries = fs::read_dir(volumes).ok()?.flatten();
+    let entry = entries.find(|entry| inode(&entry.path()) == Some(own))?;
+    entry.file_name().into_string().ok()
+}
+
+/// Reads the data in another process, because a damaged database would stop this one.
+fn summarize(path: &Path) -> io::Result<()> {
+    let output = Command::new(env::current_exe()?)
+        .env_clear()
+        .args(["recover", "inspect", "--output=json"])
+        .arg(path)
+        .output()?;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr)));
+    }
+    let mut answer: serde_json::Value = serde_json::from_slice(&output.stdout)?;
+    folder::write_summary(path, &serde_json::from_value(answer["summary"].take())?)
+}
+
+#[tonic::async_trait]
+impl Disks for LocalDisk {
+    async fn get_disk(
+        &self,
+        _: Request<GetDiskRequest>,
+    ) -> Result<Response<GetDiskResponse>, Status> {
+        let local = self.clone();
+        let disk = spawn_blocking(move || local.read())
+            .await
+            .map_err(io::Error::from)??;
+        let json = serde_json::to_string(&disk).map_err(io::Error::from)?;
+        Ok(Response::new(GetDiskResponse { json }))
+    }
+}

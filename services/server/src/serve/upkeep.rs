@@ -1,0 +1,169 @@
+//! Keeps a running replica's summary current, and deletes its node's retired volumes once nothing can need them.
+
+use super::disk::LocalDisk;
+use berth_domain::id::MemberId;
+use berth_inventory::{Folder, Summary, folder};
+use berthd_api::peer::VitalsTable;
+use berthd_leader::Reads;
+use berthd_recovery::offline::summary_of;
+use berthd_replica::ticker;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+use tokio::task::spawn_blocking;
+use tracing::{info, warn};
+
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// A mere change of the revision is written this seldom, because each write syncs the log's disk.
+const SAVE_EVERY: Duration = Duration::from_secs(10);
+const PRUNE_EVERY: Duration = Duration::from_secs(5);
+/// A volume gets this name first, so that a crash never leaves half of one.
+const TRASH: &str = "deleting";
+
+/// `is_stored`: the summary is also written to the data directory.
+pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
+    let mut saved = folder::read_summary(&disk.data_directory).unwrap_or_default();
+    let mut saved_at = Instant::now();
+    let mut ticks = ticker::every(READ_EVERY);
+    loop {
+        ticks.tick().await;
+        let read = reads.read_stale(|ledger, status| Summary {
+            index: status.applied,
+            ..summary_of(ledger, status.member, &status.membership)
+        });
+        let Ok(mut summary) = read.await else {
+            continue;
+        };
+        // A restarted replica applies the end of its log again only once it has a leader.
+        let is_behind = summary.member_id == saved.member_id && summary.index < saved.index;
+        if summary.revision == 0 || is_behind {
+            continue;
+        }
+        summary.server.clone_from(&disk.known.borrow().server);
+        summary.has_whole_history = reads.history().whole_through().0 > 0;
+        disk.known
+            .send_modify(|known| known.own.summary = Some(summary.clone()));
+        let advanced = Summary {
+            revision: summary.revision,
+            index: summary.index,
+            changed_wall_ms: summary.changed_wall_ms,
+            ..saved.clone()
+        };
+        let is_due = summary != advanced || summary != saved && saved_at.elapsed() > SAVE_EVERY;
+        if is_stored && is_due {
+            saved = summary.clone();
+            saved_at = Instant::now();
+            let disk = disk.clone();
+            drop(spawn_blocking(move || disk.save(&summary)).await); // it logs its own failure
+        }
+    }
+}
+
+pub async fn prune_volumes(disk: LocalDisk, reads: Reads, vitals: VitalsTable) {
+    let mut ticks = ticker::every(PRUNE_EVERY);
+    while disk.volumes_directory.is_some() {
+        ticks.tick().await;
+        let has_leader =
+            reads.read_stale(|_, status| super::health::reaches_a_leader(&status.role));
+        if !has_leader.await.unwrap_or(false) {
+            continue;
+        }
+        let disk = disk.clone();
+        let vitals = vitals.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || prune(&disk, &vitals)).await {
+            warn!(%error, "cannot delete this node's retired volumes; check its disk, and restart this server");
+            return;
+        }
+    }
+}
+
+fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
+    let disk = local.read()?;
+    let (Some(volumes), Some(own)) = (&local.volumes_directory, &disk.own.summary) else {
+        return Ok(());
+    };
+    let history_through = |id: u64| {
+        let heard = if id == own.member_id {
+            Some(vitals.own())
+        } else {
+            vitals.of(MemberId(id))
+        };
+        heard.map_or(0, |vitals| vitals.history.0)
+    };
+    let trash = volumes.join(TRASH);
+    if trash.exists() {
+        fs::remove_dir_all(&trash)?;
+    }
+    for name in expendable(own, &disk.others, history_through) {
+        let path = volumes.join(name);
+        // A rebuild sets another cluster's data aside in its own volume.
+        if !path
+            .join(format!("set-aside-for-{}/identity", own.cluster_id))
+            .exists()
+        {
+            fs::rename(path, &trash)?;
+            fs::remove_dir_all(&trash)?;
+            info!(folder = name, "deleted a retired volume of this node");
+        }
+    }
+    Ok(())
+}
+
+/// The retired volumes of this very cluster, except the newest, whose whole history a majority has and exceeds.
+fn expendable<'a>(
+    own: &Summary,
+    others: &'a [Folder],
+    history_through: impl Fn(u64) -> u64,
+) -> Vec<&'a str> {
+    let mut retired = Vec::new();
+    for folder in others {
+        if let Some(old) = &folder.summary
+            && old.is_related_to(own)
+            && old.cluster_id == own.cluster_id
+            && old.recovered_revision == own.recovered_revision
+            && old.revision < own.revision
+            && !own.has_member(old)
+        {
+            retired.push((old.revision, folder.name.as_str()));
+        }
+    }
+    retired.sort_unstable();
+    retired.pop();
+    retired.retain(|(revision, _)| own.has_majority(|id| history_through(id) > *revision));
+    retired.into_iter().map(|(_, name)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: an older retired volume goes. Controls: the newest, a member's, another cluster's or installation's, one from before a
+    /// recovery, and any beside a majority without the history.
+    #[test]
+    fn only_what_a_majority_exceeds_is_deleted() {
+        let data = |member_id, revision| Summary {
+            cluster_id: "first".into(),
+            first_cluster_id: "first".into(),
+            founded_wall_ms: 1,
+            voters: vec![1, 2, 3],
+            member_id,
+            revision,
+            ..Summary::default()
+        };
+        let deleted = |change: fn(&mut Summary), histories: [u64; 3]| {
+            let mut older = data(8, 10);
+            change(&mut older);
+            let folders =
+                [("newest", data(9, 20)), ("older", older)].map(|(name, summary)| Folder {
+                    name: name.into(),
+                    summary: Some(summary),
+                });
+            expendable(&data(1, 30), &folders, |id| histories[id as usize - 1]).join(" ")
+        };
+        assert_eq!(deleted(|_| {}, [30, 30, 0]), "older");
+        assert_eq!(deleted(|_| {}, [30, 10, 0]), "");
+        assert_eq!(deleted(|old| old.member_id = 2, [30; 3]), "");
+        assert_eq!(deleted(|old| old.cluster_id.push('2'), [30; 3]), "");
+        assert_eq!(deleted(|old| old.founded_wall_ms = 2, [30; 3]), "");
+        assert_eq!(deleted(|old| old.recovered_revision = 5, [30; 3]), "");
+    }
+}
