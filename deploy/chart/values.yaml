@@ -151,7 +151,7 @@ server:
   size: 10Gi
   # Installs an admission policy that holds a rollout while another server is not ready.
   rolloutGuard: true
-  # Whether the operator rebuilds the cluster after the Nodes of a majority of the servers were deleted (../docs/node-pools.md).
+  # Whether the operator rebuilds the cluster after a majority of the servers have lost their Nodes or disks (../docs/node-pools.md).
   autoRebuild: true
   resources:
     requests: {cpu: 100m, memory: 256Mi}

@@ -4,24 +4,27 @@
 {{- $values := get $root.Values (last .) }}
 {{- $own := dict "berth.io/replicas" $root.Values.replicas }}
 {{- if and (eq (last .) "server") (include "berth.followsNodes" $root) }}
-  {{- $_ := set $own "berth.io/follows-nodes" "true" }}
+  {{- $_ := set $own "berth.io/follows-nodes" (include "berth.followsNodes" $root) }}
 {{- end }}
 {{- include "berth.metadata" (list (last .) $values.labels (merge $own ($values.annotations | default dict))) }}
 {{- end }}
 
 {{/*
 Whether the operator sets the StatefulSet's size, so that a small cluster has no Pending servers for `helm --wait` to wait for.
-Dropping the field `replicas` resets it to 1, so this begins only where no second server runs, and then stays.
+Dropping the field `replicas` resets it to 1, so "true" begins only where no second server runs, and then stays.
+A cluster that has lost nodes gets "after-shrinking", with which the field repeats the present size.
 */}}
 {{- define "berth.followsNodes" -}}
 {{- $namespace := .Release.Namespace }}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace "berth" }}
 {{- $areMembersKnown := or $set (lookup "v1" "ConfigMap" $namespace "berth-members") (not (lookup "v1" "ConfigMap" $namespace "berth-cluster")) }}
-{{- if dig "metadata" "annotations" "berth.io/follows-nodes" "" $set -}}
-true
-{{- else if and $areMembersKnown (gt (int .Values.replicas) 1) (eq (dig "spec" "replicas" 1 $set | int) 1) }}
-  {{- if has ((lookup "v1" "Node" "" "").items | default list | len) (list 1 2) -}}
-true
+{{- $before := dig "metadata" "annotations" "berth.io/follows-nodes" "" $set }}
+{{- $size := dig "spec" "replicas" 1 $set | int }}
+{{- if or (eq $before "true") (and $before (ne $size (int .Values.replicas))) }}
+{{- $before }}
+{{- else if and $areMembersKnown (gt (int .Values.replicas) 1) (or (eq $size 1) (lt (dig "status" "readyReplicas" 0 $set | int) $size)) }}
+  {{- if has ((lookup "v1" "Node" "" "").items | default list | len) (list 1 2) }}
+{{- eq $size 1 | ternary "true" "after-shrinking" }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -246,6 +246,10 @@ spec:
           env:
             - name: BERTH_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- if not .Values.server.storageClass }}
+            - name: BERTH_VOLUMES
+              value: {{ quote .Values.server.hostPath }}
+            {{- end }}
             - name: BERTH_CONFLIST
               value: /etc/berth/network/{{ .Values.network.file }}
             {{- range list "BERTH_AGENT_OVERLAY" "BERTH_AGENT_SECONDARY_ONLY" }}

@@ -126,14 +126,15 @@ rules:
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-cleanup, berth-uninstall], verbs: [list, delete]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [roles, rolebindings], resourceNames: [berth-cleanup], verbs: [list, delete]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-uninstall], verbs: [list, delete]}
-  # On which node a server's volume is.
+  # On which node a server's volume is, and whether an earlier installation has left one.
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [get]
+    verbs: [get, list]
   {{- if not .Values.server.storageClass }}
+  # An admission policy refuses the deletion of any but a server's released volume.
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [create]
+    verbs: [create, delete]
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -172,10 +173,10 @@ rules:
       - berth-copy-{{ . }}
       {{- end }}
     verbs: [get, update]
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy], verbs: [get, update]}
-  # A rebuild's lock, and the nodes' objections to it.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy, berth-disks], verbs: [get, update]}
+  # A rebuild's lock, the nodes' objections to it, and their folders.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
-  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get, list]}
   # One operator must stay while a drain waits for it.
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [berth-operator], verbs: [get, delete]}

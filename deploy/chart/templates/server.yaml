@@ -92,8 +92,11 @@ metadata:
   {{- include "berth.workloadMetadata" (list . "server") | nindent 2 }}
 spec:
   serviceName: berth
-  {{- if not (include "berth.followsNodes" .) }}
+  {{- $followsNodes := include "berth.followsNodes" . }}
+  {{- if not $followsNodes }}
   replicas: {{ .Values.replicas }}
+  {{- else if eq $followsNodes "after-shrinking" }}
+  replicas: {{ (lookup "apps/v1" "StatefulSet" .Release.Namespace "berth").spec.replicas | default .Values.replicas }}
   {{- end }}
   # A majority is needed before any of them is ready.
   podManagementPolicy: Parallel
@@ -167,6 +170,10 @@ spec:
               value: /etc/berth-bootstrap/state
             - name: BERTH_COPY_DIR
               value: /etc/berth-copy
+            {{- if not .Values.server.storageClass }}
+            - name: BERTH_VOLUMES_DIR
+              value: /var/lib/berth-volumes
+            {{- end }}
             - name: BERTH_MIN_VOTERS
               value: {{ (.Values.server.config).min_voters | default 3 | quote }}
             - name: BERTH_HOSTS_FILE
@@ -211,6 +218,9 @@ spec:
             {{- include "berth.confined" . | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/berth}
+            {{- if not .Values.server.storageClass }}
+            - {name: berth-volumes, mountPath: /var/lib/berth-volumes}
+            {{- end }}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
             - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
             - {name: berth-copy, mountPath: /etc/berth-copy, readOnly: true}
@@ -221,6 +231,10 @@ spec:
             {{- include "berth.backupMount" . | trim | nindent 12 }}
             {{- include "berth.items" .Values.server.extraVolumeMounts | trim | nindent 12 }}
       volumes:
+        {{- if not .Values.server.storageClass }}
+        # All volumes of the node, also those that Kubernetes has forgotten.
+        - {name: berth-volumes, hostPath: {path: {{ quote .Values.server.hostPath }}, type: DirectoryOrCreate}}
+        {{- end }}
         - name: bootstrap
           downwardAPI:
             items:

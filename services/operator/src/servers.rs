@@ -4,18 +4,25 @@
 mod apis;
 mod budget;
 mod copy;
+mod disks;
+#[cfg(test)]
+mod fixtures;
+mod founding;
 mod hosts;
 mod isolation;
 mod membership;
 mod mirror;
 mod nodes;
+mod placement;
 mod plan;
+mod pods;
 mod rebuild;
 mod record;
 mod rollout;
 mod scale;
 mod snapshot;
 mod steps;
+pub mod survey;
 mod volumes;
 mod votes;
 
@@ -51,12 +58,9 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
         .as_ref()
         .map(|selector| follow_pods(apis, runner, selector));
     let provision = async {
-        let Some(folder) = &arguments.chart.volumes else {
-            return pending().await;
-        };
         runner
             .task("provision the servers' volumes")
-            .run(async || volumes::provision(apis, folder).await)
+            .run(async || volumes::provision(apis).await)
             .await
     };
     let Some(pods) = &pods else {

@@ -1,6 +1,7 @@
 //! Reads and writes the objects of the servers' namespace.
 
 use std::fmt::Debug;
+use std::path::PathBuf;
 
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -24,6 +25,8 @@ pub struct Apis {
     pub pods: Api<Pod>,
     pub claims: Api<PersistentVolumeClaim>,
     pub volumes: Api<PersistentVolume>,
+    /// The folder on the nodes in which the operator makes volumes. None = they are of another class.
+    pub volumes_folder: Option<PathBuf>,
     pub nodes: Api<Node>,
     pub maps: Api<ConfigMap>,
 }
@@ -39,6 +42,7 @@ impl Apis {
             pods: Api::namespaced(kubernetes.clone(), namespace),
             claims: Api::namespaced(kubernetes.clone(), namespace),
             volumes: Api::all(kubernetes.clone()),
+            volumes_folder: arguments.chart.volumes.clone(),
             nodes: Api::all(kubernetes.clone()),
             maps: Api::namespaced(kubernetes.clone(), namespace),
         }

@@ -128,10 +128,16 @@ pub fn text(map: &ConfigMap) -> &str {
     value(map, KEY)
 }
 
-/// A server that is nowhere keeps its lines: most come back on their node, and every change goes to all nodes.
+/// A server that is nowhere keeps its lines until another has its node. Most come back, and every change goes to all nodes.
 fn updated(before: &str, found: &BTreeMap<String, Location>) -> String {
     let mut lines: BTreeMap<&str, String> = BTreeMap::new();
-    for line in before.lines() {
+    let taken = Vec::from_iter(found.values().flat_map(|location| &location.addresses));
+    let is_taken = |line: &&str| {
+        taken
+            .iter()
+            .any(|address| line.split(' ').next() == Some(address))
+    };
+    for line in before.lines().filter(|line| !is_taken(line)) {
         let name = line.split_whitespace().last();
         if let Some(name) = name.filter(|name| !found.contains_key(*name)) {
             *lines.entry(name).or_default() += &format!("{line}\n");
@@ -149,7 +155,7 @@ fn updated(before: &str, found: &BTreeMap<String, Location>) -> String {
 mod tests {
     use super::*;
 
-    /// Promise: a server that has moved has only its new node's addresses, and one without a pod keeps its old ones.
+    /// Promise: a server that has moved has only its new node's addresses, and one without a pod keeps those that are free.
     #[test]
     fn lines_follow_the_servers() {
         let node = json!({"status": {"addresses": [
@@ -172,5 +178,6 @@ mod tests {
             "192.0.2.4 10.96.0.5 berth-0\n2001:db8::4 10.96.0.5 berth-0\n192.0.2.2 10.96.0.6 berth-1\n"
         );
         assert_eq!(updated(&after, &found), after);
+        assert!(!updated("192.0.2.4 10.96.0.6 berth-1\n", &found).contains("berth-1"));
     }
 }

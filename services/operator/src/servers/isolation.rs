@@ -70,16 +70,13 @@ mod tests {
         let node =
             |name: &str, status: &str| Arc::new(ready(json!({"metadata": {"name": name}}), status));
         Snapshot {
-            set: Default::default(),
-            template: Default::default(),
             servers: vec![Server {
                 pod: pod("n1", server),
-                claim: Default::default(),
-                hostname: None,
+                ..Server::default()
             }],
-            unclaimed: Vec::new(),
             nodes: vec![node("n1", first_node), node("n2", "True")],
             operators: vec![pod("n1", second_operator), pod("n2", "True")],
+            ..Snapshot::default()
         }
     }
 

@@ -6,22 +6,24 @@ use std::time::Duration;
 use berth_client::Client;
 use berth_proto::v1::ListMembersResponse;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
 use kube::runtime::watcher::Config;
-use serde_json::{Value, json};
+use kube::{Resource, ResourceExt};
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::apis::{Apis, delete};
+use super::disks::{self, Inventory};
+use super::founding::Founding;
 use super::isolation::Isolation;
-use super::plan::{ClusterState, Server, first_server, in_a_voters_way, intruder};
-use super::rebuild::{Rebuilder, poll};
+use super::plan::{ClusterState, in_a_voters_way};
+use super::rebuild::{Progress, Rebuilder, poll};
 use super::record::{Members, Record};
 use super::snapshot::{Snapshot, Timers};
+use super::survey::Survey;
 use super::votes::{Layout, Place, Step};
-use super::{GATHER, budget, follow_pods, node_of, nodes, scale, steps};
+use super::{GATHER, budget, follow_pods, nodes, placement, pods, scale, steps};
 use crate::cache::Cache;
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError};
@@ -35,11 +37,14 @@ const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 pub struct Membership<'a> {
     apis: &'a Apis,
     berth: &'a Client,
+    runner: &'a Runner,
     nodes: Cache<Node>,
     operators: Cache<Pod>,
     rebuilder: Rebuilder<'a>,
     restores: watch::Receiver<()>,
     timers: Timers,
+    survey: Survey,
+    founding: Founding,
     /// Starts the next round at once.
     again: watch::Sender<()>,
     pub isolation: watch::Sender<Isolation>,
@@ -49,13 +54,16 @@ impl<'a> Membership<'a> {
     pub fn new(
         apis: &'a Apis,
         berth: &'a Client,
-        runner: &Runner,
+        runner: &'a Runner,
         rebuilder: Rebuilder<'a>,
         restores: watch::Receiver<()>,
     ) -> Self {
         Self {
             apis,
             berth,
+            runner,
+            survey: Survey::default(),
+            founding: Founding::default(),
             nodes: Cache::start(runner, apis.nodes.clone(), Config::default(), nodes::trim),
             operators: follow_pods(apis, runner, budget::OPERATORS),
             rebuilder,
@@ -109,16 +117,33 @@ impl<'a> Membership<'a> {
             .await?;
         let list = list.filter(|list| self.rebuilder.accepts(list));
         let has_begun = self.has_begun(list.is_some()).await?;
+        self.ask_disks(&mut snapshot, list.as_ref(), has_begun)
+            .await?;
         let record = Record::read(self.apis).await?;
         let mut members = self
-            .members(&snapshot, &record, list.as_ref(), has_begun)
+            .members(&mut snapshot, &record, list.as_ref(), has_begun)
             .await?;
         let mut layout = snapshot.layout(&members, list.as_ref(), &mut self.timers);
-        let may_act =
-            !self.rebuilder.is_manual && list.as_ref().map_or(!has_begun, |list| !list.changing);
+        if has_begun {
+            self.place(&snapshot, &mut members, &layout, list.is_some())
+                .await;
+        }
+        let copy = snapshot
+            .inventory
+            .lineage
+            .as_ref()
+            .map(|copy| &copy.summary);
+        let outdated = snapshot.servers.iter().find(|server| {
+            list.iter()
+                .any(|list| placement::is_outdated(server, list, copy))
+        });
+        let discard = outdated.map(|server| Step::Discard(server.pod.name_any()));
+        let may_act = !self.rebuilder.is_manual
+            && members.placements.is_empty()
+            && list.as_ref().map_or(!has_begun, |list| !list.changing);
         let next_step = |layout: &Layout| {
             if has_begun {
-                layout.next_step()
+                discard.clone().or_else(|| layout.next_step())
             } else {
                 clear_for_new_cluster(layout)
             }
@@ -153,16 +178,18 @@ impl<'a> Membership<'a> {
             declared: &json!(snapshot.set.spec)["template"]["metadata"]["annotations"],
         };
         // The proof's times must not depend on the writes below.
-        let pods_kept = self.keep_pods(&snapshot, &state).await;
-        if has_begun
-            && self
+        let pods_kept = pods::keep(self.apis, &snapshot, &state).await;
+        let mut progress = Progress::Idle;
+        if has_begun && members.placements.is_empty() {
+            progress = self
                 .rebuilder
                 .reconcile(&mut snapshot, &members, list.is_some(), &mut self.timers)
-                .await?
-        {
+                .await?;
+        }
+        if pods_kept? || matches!(progress, Progress::Made) {
             self.again.send_replace(());
         }
-        pods_kept?;
+        self.report(&snapshot, list.is_some(), progress).await?;
         if let Some(step) = step {
             steps::take(
                 self.apis,
@@ -178,7 +205,7 @@ impl<'a> Membership<'a> {
         if self.rebuilder.lock.is_none() {
             steps::report_stranded(self.apis, &snapshot, &layout).await;
         }
-        let is_crowded = list.is_none() && snapshot.free_nodes() == 0;
+        let is_crowded = list.is_none() && snapshot.free_nodes().count() == 0;
         // A new pod may win the node again, so this is repeated.
         if let Some(server) = in_a_voters_way(&snapshot.servers, &members).filter(|_| is_crowded)
             && self
@@ -199,6 +226,72 @@ impl<'a> Membership<'a> {
         .await?)
     }
 
+    async fn ask_disks(
+        &mut self,
+        snapshot: &mut Snapshot,
+        list: Option<&ListMembersResponse>,
+        has_begun: bool,
+    ) -> Result<(), Failure> {
+        disks::ask_servers(self.berth, snapshot, list.is_some()).await;
+        let folders = self.survey.update(self.apis, list.is_none()).await?;
+        snapshot.inventory = Inventory::read(self.apis, snapshot, folders).await?;
+        snapshot.inventory.mark_other_ledgers(list, has_begun);
+        Ok(())
+    }
+
+    async fn place(
+        &mut self,
+        snapshot: &Snapshot,
+        members: &mut Members,
+        layout: &Layout,
+        has_leader: bool,
+    ) {
+        let is_rebuilding = self
+            .rebuilder
+            .lock
+            .as_ref()
+            .is_some_and(|lock| has_leader || !lock.is_built);
+        if self.rebuilder.is_manual || is_rebuilding || !snapshot.can_place() {
+            members.placements.clear();
+        } else if let Some(reason) =
+            placement::update(snapshot, members, layout, has_leader, &mut self.timers)
+        {
+            let note = format!("{reason}: {}", json!(members.placements));
+            self.apis
+                .report(snapshot.set.object_ref(&()), "ServersPlaced", &note)
+                .await;
+        }
+    }
+
+    /// Tells people what the servers wait for: in an event, to berthctl, and as a finding.
+    async fn report(
+        &self,
+        snapshot: &Snapshot,
+        has_leader: bool,
+        progress: Progress,
+    ) -> Result<(), Failure> {
+        let other_ledger = snapshot.inventory.other_ledger();
+        self.runner
+            .set_finding("OtherLedgerFound", "servers", other_ledger.clone());
+        if self.rebuilder.is_manual {
+            return Ok(());
+        }
+        let waiting = match progress {
+            Progress::Waiting(cause) => Some(cause),
+            _ => other_ledger.filter(|_| !has_leader),
+        };
+        if let Some(cause) = &waiting {
+            let note = format!("new pods get no addresses, because Berth's servers wait: {cause}");
+            self.apis
+                .report(snapshot.set.object_ref(&()), "RebuildWaiting", &note)
+                .await;
+        }
+        snapshot
+            .inventory
+            .publish(self.apis, has_leader, waiting)
+            .await
+    }
+
     async fn has_begun(&self, has_leader: bool) -> Result<bool, Failure> {
         if within(self.apis.maps.get_opt(subnets::NOTE))
             .await?
@@ -215,8 +308,8 @@ impl<'a> Membership<'a> {
     }
 
     async fn members(
-        &self,
-        snapshot: &Snapshot,
+        &mut self,
+        snapshot: &mut Snapshot,
         record: &Record,
         list: Option<&ListMembersResponse>,
         has_begun: bool,
@@ -228,8 +321,13 @@ impl<'a> Membership<'a> {
         }
         let mut members = match list {
             Some(list) => snapshot.members(list, &recorded),
-            None if has_begun || self.has_first_claim(&recorded).await? => return Ok(recorded),
-            None => return Ok(first_server(&snapshot.servers).unwrap_or_default()),
+            None if has_begun => return Ok(recorded),
+            None => {
+                return self
+                    .founding
+                    .members(self.apis, snapshot, recorded, &mut self.timers)
+                    .await;
+            }
         };
         members.retiring.extend(
             self.rebuilder
@@ -250,91 +348,6 @@ impl<'a> Membership<'a> {
             });
         }
         Ok(members)
-    }
-
-    async fn keep_pods(
-        &self,
-        snapshot: &Snapshot,
-        state: &ClusterState<'_>,
-    ) -> Result<(), Failure> {
-        for server in &snapshot.servers {
-            self.mark(&server.pod, state.marks(server)).await?;
-        }
-        for (pod, claim) in &snapshot.unclaimed {
-            // A running pod keeps its claim from going, and a StatefulSet makes a missing claim together with a pod.
-            let is_in_the_way = match claim {
-                Some(uid) => node_of(pod).is_some() && state.members.retiring.contains(uid),
-                None => node_of(pod).is_none(),
-            };
-            if is_in_the_way && pod.metadata.deletion_timestamp.is_none() {
-                delete(&self.apis.pods, pod).await?;
-            }
-            if is_in_the_way || node_of(pod).is_none() {
-                self.again.send_replace(());
-            }
-        }
-        // The server that rebuilds has the only data that count.
-        let is_builder = |server: &&Server| {
-            state
-                .rebuild
-                .is_some_and(|lock| lock.order_for(server).is_some())
-        };
-        let builder = snapshot.servers.iter().find(is_builder);
-        let builder = builder.map(|server| Members {
-            voters: [server.pod.name_any()].into(),
-            ..Members::default()
-        });
-        match intruder(&snapshot.servers, builder.as_ref().unwrap_or(state.members)) {
-            Some(intruder) => self.evict(intruder, &snapshot.servers).await,
-            None => Ok(()),
-        }
-    }
-
-    /// The choice of the first server stands for as long as its claim exists, which may hold a cluster already.
-    async fn has_first_claim(&self, members: &Members) -> Result<bool, Failure> {
-        let Some(name) = members
-            .voters
-            .first()
-            .filter(|_| members.bootstrap_claim.is_some())
-        else {
-            return Ok(false);
-        };
-        let claim = within(self.apis.claims.get_opt(&format!("data-{name}"))).await?;
-        Ok(claim.is_some_and(|claim| claim.uid() == members.bootstrap_claim))
-    }
-
-    async fn mark(&self, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
-        let present = json!({"labels": pod.labels(), "annotations": pod.annotations()});
-        let is_current = ["labels", "annotations"].iter().all(|part| {
-            let mut wanted = marks[part].as_object().into_iter().flatten();
-            wanted.all(|(key, value)| present[part][key] == *value)
-        });
-        if !is_current {
-            // The uid keeps the patch from a later pod of this name, which may have another claim.
-            marks["uid"] = json!(pod.uid());
-            let patch = Patch::Merge(json!({"metadata": marks}));
-            within(
-                self.apis
-                    .pods
-                    .patch(&pod.name_any(), &PatchParams::default(), &patch),
-            )
-            .await?;
-        }
-        Ok(())
-    }
-
-    /// Also re-creates the servers that wait for any node. That puts them behind the member in the scheduler's queue.
-    async fn evict(&self, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
-        for waiting in servers.iter().filter(|one| one.node().is_none()) {
-            delete(&self.apis.pods, &waiting.pod).await?;
-        }
-        delete(&self.apis.claims, &intruder.claim).await?;
-        delete(&self.apis.pods, &intruder.pod).await?;
-        info!(
-            server = intruder.pod.name_any(),
-            "took an empty server off the node that has a member's data"
-        );
-        Ok(())
     }
 }
 

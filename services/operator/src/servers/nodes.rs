@@ -69,6 +69,10 @@ pub fn is_silent(node: &Node) -> bool {
     readiness(node) == "Unknown"
 }
 
+pub fn is_ready(node: &Node) -> bool {
+    readiness(node) == "True"
+}
+
 pub fn is_cordoned(node: &Node) -> bool {
     node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true)
         || node.metadata.deletion_timestamp.is_some()

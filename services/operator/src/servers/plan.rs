@@ -1,5 +1,6 @@
 //! Decides which server creates the cluster, how the pods are marked, and which server is in a member's way. Pure.
 
+use berth_inventory::{Disk, State};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 use serde_json::{Value, json};
@@ -22,11 +23,18 @@ const PINS: [(&str, &str); 2] = [
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
 ];
 
+#[derive(Default)]
 pub struct Server {
     pub pod: Pod,
     pub claim: PersistentVolumeClaim,
     /// The host name of the only node that can use its volume.
     pub hostname: Option<String>,
+    /// The name of that node.
+    pub volume_node: Option<String>,
+    /// The name of its volume's folder. Empty unless the operator has made it.
+    pub folder: String,
+    /// Its own answer. A ready server is not asked beside a leader.
+    pub disk: Option<Disk>,
 }
 
 impl Server {
@@ -39,9 +47,16 @@ impl Server {
         phase == Some("Running") && self.pod.metadata.deletion_timestamp.is_none()
     }
 
+    /// Whether it has answered with this state.
+    pub fn says(&self, state: State) -> bool {
+        self.disk.as_ref().is_some_and(|disk| disk.state == state)
+    }
+
     /// The node that the server runs on, or that its volume was requested for.
     pub fn node(&self) -> Option<&str> {
-        node_of(&self.pod).or_else(|| selected_node(&self.claim))
+        node_of(&self.pod)
+            .or(self.volume_node.as_deref())
+            .or_else(|| selected_node(&self.claim))
     }
 
     /// Whether its claim keeps it from other nodes.
@@ -62,9 +77,9 @@ impl Server {
     }
 }
 
-/// The members of a new cluster: the first server that runs. A server that only has a node may never start.
+/// The members of a new cluster: the first server that has said what its node has. A server that only has a node may never start.
 pub fn first_server(servers: &[Server]) -> Option<Members> {
-    let first = servers.iter().find(|server| server.is_running())?;
+    let first = servers.iter().find(|server| server.disk.is_some())?;
     Some(Members {
         voters: [first.pod.name_any()].into(),
         bootstrap_claim: first.claim.uid(),

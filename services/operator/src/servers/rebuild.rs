@@ -22,13 +22,13 @@ use super::copy::{self, Manifest};
 use super::plan::Server;
 use super::record::Members;
 use super::snapshot::{Snapshot, Timers};
-use super::{hosts, nodes};
+use super::{hosts, nodes, survey};
 use crate::failure::{Failure, within};
 use crate::runner::TaskError;
 pub use lock::Lock;
-use proof::{DELETED_FOR, Loss};
+use proof::{DELETED_FOR, Loss, Source};
 
-enum Progress {
+pub enum Progress {
     Idle,
     /// The cause of the wait, and its remedy.
     Waiting(String),
@@ -59,14 +59,13 @@ impl<'a> Rebuilder<'a> {
         }
     }
 
-    /// Returns whether it has taken a step.
     pub async fn reconcile(
         &self,
         snapshot: &mut Snapshot,
         members: &Members,
         has_leader: bool,
         timers: &mut Timers,
-    ) -> Result<bool, TaskError> {
+    ) -> Result<Progress, TaskError> {
         let is_lost = !has_leader && !self.is_manual && Loss::of(snapshot, members).is_some();
         let builder = self.lock.as_ref().map(|lock| &lock.builder);
         let is_building = self.lock.as_ref().is_some_and(|lock| {
@@ -84,18 +83,15 @@ impl<'a> Rebuilder<'a> {
                         host.node
                     ))
                 }
+                None if !has_leader
+                    && timers.lasted("no leader answers") > survey::OPEN_FOR * 2 =>
+                {
+                    proof::standstill(snapshot).map_or(Progress::Idle, Progress::Waiting)
+                }
                 _ => Progress::Idle,
             }
         };
-        if let Progress::Waiting(cause) = &progress {
-            let note = format!(
-                "new pods get no addresses until Berth's cluster is rebuilt, and the rebuild waits: {cause}"
-            );
-            self.apis
-                .report(snapshot.set.object_ref(&()), "RebuildWaiting", &note)
-                .await;
-        }
-        Ok(matches!(progress, Progress::Made))
+        Ok(progress)
     }
 
     /// Orders a rebuild if the proof is complete.
@@ -116,7 +112,7 @@ impl<'a> Rebuilder<'a> {
         }
         let objection = poll::objection(self.apis, timers).await?;
         if !is_due {
-            return Ok(Progress::Waiting("the voters' Nodes must have been deleted for two minutes. It then starts by itself".to_owned()));
+            return Ok(Progress::Waiting("the voters' Nodes must have been deleted, or their disks empty, for two minutes. A rebuild then starts by itself".to_owned()));
         }
         let mut machines = copy::nodes(self.apis, &copy).await?;
         machines.extend(
@@ -128,8 +124,8 @@ impl<'a> Rebuilder<'a> {
         if let Some(cause) = objection.or(probe::living_machine(machines, &snapshot.nodes).await) {
             return Ok(Progress::Waiting(cause));
         }
-        let survivor = match loss.best_survivor(&probe::survivors(self.berth).await) {
-            Ok(survivor) => survivor,
+        let Source { survivor, unused } = match loss.source(snapshot) {
+            Ok(source) => source,
             Err(cause) => return Ok(Progress::Waiting(cause)),
         };
         snapshot.nodes = nodes::list(&self.apis.nodes).await?;
@@ -161,7 +157,7 @@ impl<'a> Rebuilder<'a> {
             builder,
             is_built: false,
         };
-        self.take_lock(snapshot, &lock).await?;
+        self.take_lock(snapshot, &lock, &unused).await?;
         Ok(Progress::Made)
     }
 
@@ -173,7 +169,7 @@ impl<'a> Rebuilder<'a> {
             .servers
             .iter()
             .find(is_stranded)
-            .filter(|_| snapshot.free_nodes() > 0)
+            .filter(|_| snapshot.free_nodes().count() > 0)
         else {
             return Ok(Progress::Waiting(
                 "no server runs yet. If this lasts, add a node that can take one".to_owned(),
@@ -183,7 +179,12 @@ impl<'a> Rebuilder<'a> {
         Ok(Progress::Made)
     }
 
-    async fn take_lock(&self, snapshot: &Snapshot, lock: &Lock) -> Result<(), Failure> {
+    async fn take_lock(
+        &self,
+        snapshot: &Snapshot,
+        lock: &Lock,
+        unused: &[String],
+    ) -> Result<(), Failure> {
         // Nobody is to find the old servers again. The publisher writes the addresses of the running ones anew.
         let hosts = ConfigMap {
             data: None,
@@ -192,9 +193,11 @@ impl<'a> Rebuilder<'a> {
         save(&self.apis.maps, hosts::CONFIG_MAP, hosts).await?;
         self.write_lock(lock).await?;
         let note = format!(
-            "the nodes of a majority of Berth's servers were deleted, so the server on node {} creates the cluster {}; \
-             `kubectl berth check` will say what was lost",
-            lock.builder.node, lock.cluster
+            "a majority of Berth's servers have lost their data, so the server on node {} creates the cluster {}; \
+             `kubectl berth check` will say what was lost. {}",
+            lock.builder.node,
+            lock.cluster,
+            unused.join("; ")
         );
         self.apis
             .report(snapshot.set.object_ref(&()), "Rebuilding", &note)
@@ -213,7 +216,7 @@ impl<'a> Rebuilder<'a> {
         if recovery.closed_revision > 0 {
             // This is no drill, so a deleted Node loses its ENIs as at any other time.
             let change = Change {
-                reason: "the original cluster's Nodes were deleted".to_owned(),
+                reason: "the original cluster's servers have lost their data".to_owned(),
                 ..Change::default()
             };
             self.berth

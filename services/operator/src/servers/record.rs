@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::apis::{Apis, save, value};
 use super::nodes;
+use super::placement::Placements;
 use crate::failure::Failure;
 
 const CONFIG_MAP: &str = "berth-members";
@@ -26,6 +27,8 @@ pub struct Members {
     pub hosts: BTreeMap<String, Host>,
     /// The uids of the claims that are to go as soon as their servers are no members.
     pub retiring: BTreeSet<String>,
+    /// The servers that are being brought to certain volumes.
+    pub placements: Placements,
 }
 
 /// A server's machine and volume.
@@ -37,6 +40,8 @@ pub struct Host {
     pub machine: String,
     pub addresses: Vec<String>,
     pub claim_uid: Option<String>,
+    /// The name of the volume's folder, if the operator has made it.
+    pub folder: String,
     /// Whether the volume is lost with the machine.
     pub is_local: bool,
 }
@@ -49,10 +54,14 @@ impl Host {
     }
 }
 
+/// The number in a server's name.
+pub fn ordinal(name: &str) -> Option<usize> {
+    name.strip_prefix("berth-")?.parse().ok()
+}
+
 /// The smallest size of the StatefulSet that runs these servers.
 pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
-    let ordinal = |name: &String| name.strip_prefix("berth-")?.parse::<usize>().ok();
-    names.filter_map(ordinal).max().unwrap_or(0) + 1
+    names.filter_map(|name| ordinal(name)).max().unwrap_or(0) + 1
 }
 
 impl Members {
@@ -77,7 +86,11 @@ impl Members {
 
     /// The smallest size of the StatefulSet that runs every member.
     pub fn min_replicas(&self) -> usize {
-        replicas_for(self.voters.union(&self.learners))
+        replicas_for(
+            self.voters
+                .union(&self.learners)
+                .chain(self.placements.keys()),
+        )
     }
 }
 
@@ -102,6 +115,7 @@ impl Record {
             bootstrap_claim: words("bootstrapClaim").next(),
             hosts: hosts.unwrap_or_default(),
             retiring: words("retiring").collect(),
+            placements: serde_json::from_str(value(&self.0, "placements")).unwrap_or_default(),
         }
     }
 
@@ -118,6 +132,7 @@ impl Record {
             ),
             ("hosts", json!(members.hosts).to_string()),
             ("retiring", joined(&members.retiring)),
+            ("placements", json!(members.placements).to_string()),
             ("uid", self.0.uid().unwrap_or_default()),
         ];
         let mut map = self.0;

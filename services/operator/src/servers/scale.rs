@@ -17,7 +17,7 @@ use crate::failure::{Failure, within};
 
 /// Set by the chart on its workloads: the value `replicas`. An admission policy refuses a number that would stop a member.
 const REPLICAS: &str = "berth.io/replicas";
-/// Set by the chart on the servers' StatefulSet if it was installed on fewer than three nodes: the operator sets its size.
+/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes: the operator sets its size.
 const FOLLOWS_NODES: &str = "berth.io/follows-nodes";
 const OPERATOR: &str = "berth-operator";
 
@@ -56,6 +56,11 @@ pub fn wanted(set: &StatefulSet) -> Option<usize> {
     set.annotations().get(REPLICAS)?.parse().ok()
 }
 
+/// Whether the operator sets the StatefulSet's size.
+pub fn follows_nodes(set: &StatefulSet) -> bool {
+    set.annotations().contains_key(FOLLOWS_NODES)
+}
+
 pub async fn follow_nodes(
     apis: &Apis,
     snapshot: &Snapshot,
@@ -82,7 +87,7 @@ pub async fn follow_nodes(
         wanted,
         nodes: usable
             .count()
-            .max(snapshot.scheduled() + snapshot.free_nodes()),
+            .max(snapshot.scheduled() + snapshot.free_nodes().count()),
         living_nodes: living.count(),
         scheduled: snapshot.scheduled(),
         needed: replicas_for(placed.iter())
@@ -90,7 +95,7 @@ pub async fn follow_nodes(
             .max(members.min_replicas()),
     };
     // `kubectl berth restore` starts the servers one by one.
-    if set.annotations().contains_key(FOLLOWS_NODES) && !is_being_restored {
+    if follows_nodes(set) && !is_being_restored {
         // A server between two pods may still have a claim to discard.
         let size = |current: usize| {
             counts.servers().max(if snapshot.servers.len() < current {

@@ -11,9 +11,10 @@ use kube::ResourceExt;
 use tokio::time::Instant;
 
 use super::apis::Apis;
+use super::disks::Inventory;
 use super::plan::Server;
 use super::record::{Host, Members};
-use super::volumes::pinned_to;
+use super::volumes::{folder_of, pinned_to};
 use super::votes::{Layout, Place, Replica, Role};
 use super::{is_ready, node_of, nodes, scale};
 use crate::failure::{Failure, within};
@@ -24,6 +25,8 @@ const GRACE: Duration = Duration::from_secs(30);
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
 /// A drain of all nodes waits so long for new ones, because the history would go with the last server.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
+/// A free node that is not ready after so long is broken, and no spare.
+const READY_WITHIN: Duration = Duration::from_secs(180);
 /// A healthy member's log is at most so many entries behind.
 const LAG_MAX: u64 = 1_000;
 
@@ -53,6 +56,7 @@ impl Timers {
     }
 }
 
+#[derive(Default)]
 pub struct Snapshot {
     pub set: StatefulSet,
     pub template: PodSpec,
@@ -62,6 +66,9 @@ pub struct Snapshot {
     pub unclaimed: Vec<(Pod, Option<String>)>,
     pub nodes: Vec<Arc<Node>>,
     pub operators: Vec<Pod>,
+    pub inventory: Inventory,
+    /// Whether the volumes are of the operator's own class.
+    pub makes_volumes: bool,
 }
 
 impl Snapshot {
@@ -88,7 +95,15 @@ impl Snapshot {
                         None => None,
                     };
                     let hostname = volume.as_ref().and_then(pinned_to).map(str::to_owned);
+                    let node = nodes
+                        .iter()
+                        .find(|node| Some(nodes::hostname(node)) == hostname.as_deref());
                     servers.push(Server {
+                        volume_node: node.map(|node| node.name_any()),
+                        folder: volume
+                            .and_then(|volume| folder_of(&volume, apis))
+                            .unwrap_or_default(),
+                        disk: None,
                         pod,
                         claim,
                         hostname,
@@ -109,6 +124,8 @@ impl Snapshot {
             unclaimed,
             nodes,
             operators,
+            inventory: Inventory::default(),
+            makes_volumes: apis.volumes_folder.is_some(),
         }))
     }
 
@@ -123,6 +140,10 @@ impl Snapshot {
             .iter()
             .map(|node| &**node)
             .find(|node| is_it(node))
+    }
+
+    pub fn node_named(&self, name: &str) -> Option<&Node> {
+        self.node(|node| node.metadata.name.as_deref() == Some(name))
     }
 
     /// The Node that the server runs on, or is tied to.
@@ -144,6 +165,7 @@ impl Snapshot {
             machine: nodes::machine(node),
             addresses: nodes::addresses(node),
             claim_uid: server.claim.uid(),
+            folder: server.folder.clone(),
             is_local: server.hostname.is_some(),
         })
     }
@@ -156,20 +178,17 @@ impl Snapshot {
             .count()
     }
 
-    /// The number of usable nodes without a server.
-    pub fn free_nodes(&self) -> usize {
+    /// The usable nodes without a server.
+    pub fn free_nodes(&self) -> impl Iterator<Item = &Node> {
         let taken = Vec::from_iter(
             self.servers
                 .iter()
                 .filter_map(|server| self.node_for(server))
                 .map(Node::name_any),
         );
-        self.nodes
-            .iter()
-            .filter(|node| {
-                nodes::is_usable(node, &self.template) && !taken.contains(&node.name_any())
-            })
-            .count()
+        self.nodes.iter().map(|node| &**node).filter(move |node| {
+            nodes::is_usable(node, &self.template) && !taken.contains(&node.name_any())
+        })
     }
 
     /// The number of servers from which the leader promotes learners.
@@ -199,6 +218,7 @@ impl Snapshot {
             members.hosts.extend(host.map(|host| (name.clone(), host)));
         }
         members.retiring.clone_from(&recorded.retiring);
+        members.placements.clone_from(&recorded.placements);
         members
     }
 
@@ -238,7 +258,13 @@ impl Snapshot {
             }
         };
         let replicas = names.into_iter().map(replica).collect();
-        let has_free_node = self.free_nodes() > 0 && scale::wanted(&self.set) != Some(1);
+        let has_ready_node = self.free_nodes().any(nodes::is_ready);
+        let is_starting =
+            |node: &&Node| timers.lasted(&format!("{:?} starts", node.uid())) < READY_WITHIN;
+        let is_spare_starting =
+            !has_ready_node && self.free_nodes().filter(is_starting).count() > 0;
+        let has_free_node =
+            (has_ready_node || is_spare_starting) && scale::wanted(&self.set) != Some(1);
         let has_usable_node = self
             .nodes
             .iter()
@@ -248,6 +274,8 @@ impl Snapshot {
         Layout {
             replicas,
             has_spare_node: has_free_node && !is_refused,
+            is_spare_starting,
+            must_shrink: self.must_shrink(timers),
             expects_nodes: !has_usable_node
                 && timers.lasted("no node is usable") < NEW_NODES_WITHIN,
             is_operator_evicted: self.operators.iter().any(|pod| node_of(pod).is_none()),
@@ -255,6 +283,28 @@ impl Snapshot {
                 && self.min_voters() > 2
                 && timers.lasted("two voters") > GRACE,
         }
+    }
+
+    /// Whether the operator can give a server any of its nodes' folders.
+    pub fn can_place(&self) -> bool {
+        self.inventory.is_surveyed && self.makes_volumes
+    }
+
+    /// Whether the StatefulSet has had a server for which no node is left, or likely to come back.
+    fn must_shrink(&self, timers: &mut Timers) -> bool {
+        let may_return = self
+            .node(|node| nodes::is_cordoned(node) || nodes::is_silent(node))
+            .is_some();
+        let patience = if may_return {
+            NEW_NODES_WITHIN
+        } else {
+            GRACE / 2
+        };
+        self.can_place()
+            && scale::follows_nodes(&self.set)
+            && self.free_nodes().count() == 0
+            && !self.servers.iter().all(Server::is_placed)
+            && timers.lasted("a server has no node") > patience
     }
 
     fn place(&self, name: &str, members: &Members, timers: &mut Timers) -> Place {

@@ -31,7 +31,7 @@ pub async fn take(
     };
     let (reason, note) = match &step {
         Step::Promote(_) => {
-            let note = "this server takes the vote, because the only voter's node is leaving";
+            let note = "this server takes the vote, because the only voter or its node is leaving";
             berth
                 .promote_member(PromoteMemberRequest {
                     change: change(note),

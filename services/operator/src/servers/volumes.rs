@@ -1,7 +1,7 @@
 //! The servers' volumes: folders on the nodes that Kubernetes has chosen for them. Other provisioners are pods that need an
 //! address themselves, which there is none of before the servers have their volumes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{
@@ -12,7 +12,7 @@ use kube::ResourceExt;
 use kube::api::{ListParams, PostParams};
 use tracing::info;
 
-use super::apis::Apis;
+use super::apis::{Apis, delete};
 use super::record::{Members, Record};
 use crate::failure::{CONFLICT, Failure, within};
 
@@ -24,26 +24,50 @@ const NODE: &str = "volume.kubernetes.io/selected-node";
 /// The label by which a volume stays on its node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Makes each volume that is wanted, in this folder of its node. Nothing is ever deleted.
-pub async fn provision(apis: &Apis, folder: &Path) -> Result<(), Failure> {
-    let claims = within(apis.claims.list(&ListParams::default()))
+/// Makes each volume that is wanted. It deletes no data.
+pub async fn provision(apis: &Apis) -> Result<(), Failure> {
+    let Some(parent) = &apis.volumes_folder else {
+        return Ok(());
+    };
+    let mut claims = within(apis.claims.list(&ListParams::default()))
         .await?
         .items;
+    claims.retain(|claim| claim.metadata.deletion_timestamp.is_none());
     let members = Record::read(apis).await?.members();
-    // Two servers cannot run on one node, so a member's node gets no second volume.
-    let held = claims
-        .iter()
-        .filter(|claim| holds_a_member(claim, &members));
-    let taken: BTreeSet<&str> = held.filter_map(selected_node).collect();
-    for claim in &claims {
-        let Some(node) = wanted_on(claim).filter(|node| !taken.contains(node)) else {
+    for claim in claims.iter().filter(|claim| !is_bound(claim)) {
+        let placement = server_of(claim).and_then(|server| members.placements.get(server));
+        let chosen = wanted_on(claim)
+            .filter(|node| members.placements.values().all(|other| other.node != *node));
+        let Some(node) = placement.map(|own| own.node.as_str()).or(chosen) else {
             continue;
         };
         let named = ListParams::default().fields(&format!("metadata.name={node}"));
         let node = within(apis.nodes.list(&named)).await?.items.pop();
-        let hostname = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME));
-        let volume = hostname.and_then(|hostname| volume(claim, &hostname, folder));
-        let Some(volume) = volume else { continue };
+        let Some(hostname) = node.and_then(|node| node.metadata.labels?.remove(HOSTNAME)) else {
+            continue;
+        };
+        if placement.is_none() && has_a_member(apis, &hostname, &claims, &members).await? {
+            continue;
+        }
+        // A new folder has the claim's uid, because whoever deletes a claim wants an empty volume next time.
+        let name = match placement {
+            Some(own) if !own.folder.is_empty() => own.folder.clone(),
+            _ => format!("pvc-{}", claim.uid().unwrap_or_default()),
+        };
+        // A folder has one volume, of its own name, so Kubernetes never gives it to two pods.
+        if let Some(former) = within(apis.volumes.get_opt(&name)).await? {
+            if former
+                .status
+                .iter()
+                .any(|status| status.phase.as_deref() == Some("Released"))
+            {
+                delete(&apis.volumes, &former).await?;
+            }
+            continue;
+        }
+        let Some(volume) = volume(claim, &hostname, parent, name) else {
+            continue;
+        };
         match within(apis.volumes.create(&PostParams::default(), &volume)).await {
             Ok(_) => info!(
                 claim = claim.metadata.name,
@@ -91,22 +115,47 @@ pub fn is_bound(claim: &PersistentVolumeClaim) -> bool {
         .is_some_and(|spec| spec.volume_name.is_some())
 }
 
-fn holds_a_member(claim: &PersistentVolumeClaim, members: &Members) -> bool {
-    let name = claim.name_any();
-    is_bound(claim)
-        && name
-            .strip_prefix("data-")
-            .is_some_and(|server| members.contains(server))
+fn server_of(claim: &PersistentVolumeClaim) -> Option<&str> {
+    claim.metadata.name.as_ref()?.strip_prefix("data-")
 }
 
-/// It has the claim's own id in its path: who deletes a claim wants an empty volume next time.
+/// Two servers cannot run on one node, so a member's node gets no second volume.
+async fn has_a_member(
+    apis: &Apis,
+    hostname: &str,
+    claims: &[PersistentVolumeClaim],
+    members: &Members,
+) -> Result<bool, Failure> {
+    let held = claims
+        .iter()
+        .filter(|claim| server_of(claim).is_some_and(|name| members.contains(name)));
+    for name in held.filter_map(|claim| claim.spec.as_ref()?.volume_name.as_ref()) {
+        if within(apis.volumes.get_opt(name))
+            .await?
+            .as_ref()
+            .and_then(pinned_to)
+            == Some(hostname)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The name of the volume's folder, if that is among those that the nodes report.
+pub fn folder_of(volume: &PersistentVolume, apis: &Apis) -> Option<String> {
+    let path = &volume.spec.as_ref()?.host_path.as_ref()?.path;
+    let name = volume.name_any();
+    (apis.volumes_folder.as_ref()?.join(&name) == Path::new(path)).then_some(name)
+}
+
 fn volume(
     claim: &PersistentVolumeClaim,
     hostname: &str,
     folder: &Path,
+    name: String,
 ) -> Option<PersistentVolume> {
     let (metadata, spec) = (&claim.metadata, claim.spec.as_ref()?);
-    let name = format!("pvc-{}", metadata.uid.as_ref()?);
     let here = NodeSelectorRequirement {
         key: HOSTNAME.to_owned(),
         operator: "In".to_owned(),
@@ -176,7 +225,13 @@ mod tests {
     fn a_volume_is_where_kubernetes_wants_it() {
         let claim = claim("berth.io/host-path", Value::Null);
         assert_eq!(wanted_on(&claim), Some("n1"));
-        let made = volume(&claim, "host-1", Path::new("/var/lib/berth")).expect("whole");
+        let made = volume(
+            &claim,
+            "host-1",
+            Path::new("/var/lib/berth"),
+            "pvc-7".into(),
+        )
+        .expect("whole");
         let made = serde_json::to_value(made).expect("JSON");
         assert_eq!(made["spec"]["hostPath"]["path"], "/var/lib/berth/pvc-7");
         assert_eq!(made["spec"]["claimRef"]["name"], "data-berth-0");

@@ -45,6 +45,10 @@ pub struct Layout {
     pub replicas: Vec<Replica>,
     /// A usable node has no server.
     pub has_spare_node: bool,
+    /// No such node is ready yet. It may be broken, so no voter gives its data up for it.
+    pub is_spare_starting: bool,
+    /// A server's pod will get no node, and `helm --wait` would wait for it.
+    pub must_shrink: bool,
     /// The last usable node was cordoned only now, and an autoscaler may be starting others.
     pub expects_nodes: bool,
     /// An operator's pod waits for a node, which shows a drain too.
@@ -98,6 +102,33 @@ impl Layout {
         }
     }
 
+    /// A server without a node, and the member whose data it is to take over. A learner would not find a renamed voter, so such a
+    /// voter hands its vote over instead.
+    pub fn renaming(&self) -> Option<[&Replica; 2]> {
+        let members = self
+            .replicas
+            .iter()
+            .filter(|replica| replica.role.is_some())
+            .count();
+        self.gap()
+            .filter(|[_, highest]| !highest.is_voter() || members == 1)
+    }
+
+    /// A server without a node, and the member with the highest number, which keeps the StatefulSet from dropping it.
+    fn gap(&self) -> Option<[&Replica; 2]> {
+        let (highest, lower) = self.replicas.split_last()?;
+        let waiting = lower
+            .iter()
+            .find(|replica| replica.place == Place::Nowhere)?;
+        let mut members = self
+            .replicas
+            .iter()
+            .filter(|replica| replica.role.is_some());
+        let is_calm = self.voters().len() == 1
+            && members.all(|member| member.is_healthy && member.place == Place::Usable);
+        (self.must_shrink && is_calm && highest.role.is_some()).then_some([waiting, highest])
+    }
+
     fn voters(&self) -> Vec<&Replica> {
         self.replicas.iter().filter(|one| one.is_voter()).collect()
     }
@@ -116,7 +147,9 @@ impl Layout {
             one.role == Some(Role::Learner) && one.place == Place::Usable && one.is_healthy
         };
         let heir = self.replicas.iter().find(is_heir)?;
-        (voter.is_leaving() && voter.is_healthy).then(|| Step::Promote(heir.name.clone()))
+        let is_in_the_way = self.gap().is_some_and(|[_, highest]| highest.is_voter());
+        ((voter.is_leaving() || is_in_the_way) && voter.is_healthy)
+            .then(|| Step::Promote(heir.name.clone()))
     }
 
     /// Two voters stop when either fails, so they are only a stage on the way to one or three.
@@ -144,7 +177,8 @@ impl Layout {
             return None;
         }
         if self.has_spare_node {
-            return absent.is_tied.then(|| Step::Discard(absent.name.clone()));
+            return (absent.is_tied && !self.is_spare_starting)
+                .then(|| Step::Discard(absent.name.clone()));
         }
         let is_for_good = absent.place == Place::Deleted || others.any(|one| one.is_leaving());
         (is_for_good && !self.expects_nodes && self.keeper().is_some())

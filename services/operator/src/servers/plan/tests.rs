@@ -12,6 +12,8 @@ fn server(name: &str, phase: &str, volume: Option<&str>) -> Server {
         pod: serde_json::from_value(pod).expect("a pod"),
         claim: serde_json::from_value(claim).expect("a claim"),
         hostname: volume.map(str::to_owned),
+        disk: (phase == "Running").then(Disk::default),
+        ..Server::default()
     }
 }
 

@@ -36,7 +36,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option<String>, Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let mut cause =
-        "the agents are being asked whether they have a leader. It then starts by itself"
+        "the agents are being asked whether they have a leader. A rebuild then starts by itself"
             .to_owned();
     if let Some(name) = map.annotations().get(POLL) {
         if timers.lasted(name) < OPEN_FOR {
@@ -117,8 +117,8 @@ pub async fn answer(
             )
         } else if is_restored {
             format!(
-                "node {node} remembers a move of the servers that Kubernetes has forgotten, so etcd was restored. Living nodes may \
-                 have newer backups; run `kubectl berth restore --node NAME` with those that last ran servers"
+                "node {node} remembers a move of the servers that Kubernetes has forgotten, so etcd was restored. Bring back the \
+                 nodes that last ran servers. If they are gone, run `kubectl berth recover` or `kubectl berth restore`"
             )
         } else {
             return Ok(());

@@ -1,13 +1,11 @@
-//! Asks who is left: the running servers, and the machines whose Nodes were deleted.
+//! Asks whether the machines whose Nodes were deleted still run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use berth_client::Client;
-use berth_proto::v1::ListMembersRequest;
-use futures::{StreamExt, future, stream};
+use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::Node;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::ring::default_provider;
@@ -17,54 +15,12 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use super::proof::Survivor;
 use crate::servers::nodes;
 
 /// The ports of the kubelet and of berthd.
 const PORTS: [u16; 2] = [10250, 7400];
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 const PROBES_AT_ONCE: usize = 512;
-
-/// The servers that run with data. An empty one does not answer before it has joined.
-pub async fn survivors(berth: &Client) -> Vec<Survivor> {
-    let ask = async |server: Client| {
-        let id = server
-            .cluster_status(Default::default())
-            .await
-            .ok()?
-            .member_id;
-        let list = server
-            .list_members(ListMembersRequest { stale: true })
-            .await
-            .ok()?;
-        let own = list.members.iter().find(|one| one.id == id)?;
-        Some(Survivor {
-            name: own.name.clone(),
-            id,
-            voters: list
-                .members
-                .iter()
-                .filter(|one| one.role == "voter")
-                .map(|one| one.id)
-                .collect(),
-            is_leader: list.leader_id == id,
-            has_whole_history: own.history_revision > 0,
-            revision: list.revision,
-        })
-    };
-    let answers = future::join_all(
-        berth
-            .within(ANSWER_WITHIN)
-            .each()
-            .into_iter()
-            .map(|(_, server)| ask(server)),
-    )
-    .await;
-    // An old address of one server may lead to another.
-    BTreeMap::from_iter(answers.into_iter().flatten().map(|one| (one.id, one)))
-        .into_values()
-        .collect()
-}
 
 /// Describes a machine that still answers as itself at an address that no Node has.
 pub async fn living_machine(

@@ -124,7 +124,7 @@ impl World {
                 .iter()
                 .any(|node| node.is_drained && !node.is_deleted),
             is_pair_overdue: true,
-            expects_nodes: false,
+            ..Layout::default()
         }
     }
 
@@ -341,4 +341,55 @@ fn maintenance_changes_no_member() {
     assert_eq!(voters_after(&[(3, 2)]), 3);
     assert_eq!(voters_after(&[(5, 2), (3, 2), (3, 1)]), 3);
     assert_eq!(voters_after(&[(3, 2), (3, 1)]), 1);
+}
+
+fn healthy(roles: &[Option<Role>]) -> Layout {
+    let replica = |(at, role): (usize, &Option<Role>)| Replica {
+        name: at.to_string(),
+        role: *role,
+        place: role.map_or(Place::Nowhere, |_| Place::Usable),
+        is_healthy: role.is_some(),
+        ..Replica::default()
+    };
+    Layout {
+        replicas: roles.iter().enumerate().map(replica).collect(),
+        must_shrink: true,
+        ..Layout::default()
+    }
+}
+
+/// Promise: the highest member makes way for a server without a node. Controls: a voter with a learner keeps its name, and nothing
+/// changes beside a cordon.
+#[test]
+fn the_stateful_set_can_always_shrink() {
+    let voter = Some(Role::Voter);
+    let learner = Some(Role::Learner);
+    let renamed = |layout: &Layout| {
+        layout
+            .renaming()
+            .map(|[to, from]| format!("{} to {}", from.name, to.name))
+    };
+    assert_eq!(
+        renamed(&healthy(&[voter, None, learner])).as_deref(),
+        Some("2 to 1")
+    );
+    let with_learner = healthy(&[None, learner, voter]);
+    assert_eq!(renamed(&with_learner), None);
+    assert_eq!(with_learner.next_step(), Some(Step::Promote("1".into())));
+    let mut alone = healthy(&[None, None, voter]);
+    assert_eq!(renamed(&alone).as_deref(), Some("2 to 0"));
+    alone.replicas[2].place = Place::Cordoned;
+    assert_eq!(renamed(&alone), None);
+}
+
+/// Promise: a drained voter keeps its data while the only free node is not ready. Control: it moves to a ready one.
+#[test]
+fn no_voter_moves_to_a_starting_node() {
+    let mut layout = healthy(&[Some(Role::Voter); 3]);
+    layout.replicas[0].place = Place::Cordoned;
+    layout.replicas[0].is_tied = true;
+    layout.has_spare_node = true;
+    assert_eq!(layout.next_step(), Some(Step::Discard("0".into())));
+    layout.is_spare_starting = true;
+    assert_eq!(layout.next_step(), None);
 }

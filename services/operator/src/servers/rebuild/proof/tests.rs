@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::*;
+use crate::servers::fixtures::{folder, node, server, snapshot};
 
 /// Three voters on the nodes n0 to n2.
 fn members() -> Members {
@@ -13,6 +14,8 @@ fn members() -> Members {
         node_uid: Some("first".into()),
         machine: "old/".into(),
         is_local: true,
+        folder: format!("pvc-1{at}"),
+        claim_uid: Some(format!("pvc-1{at}")),
         ..Host::default()
     };
     Members {
@@ -29,20 +32,16 @@ fn loss(members: &Members, nodes: &[[&str; 2]]) -> Option<Loss> {
         Arc::new(serde_json::from_value(node).expect("a node"))
     };
     let snapshot = Snapshot {
-        set: Default::default(),
-        template: Default::default(),
-        servers: Vec::new(),
-        unclaimed: Vec::new(),
         nodes: nodes.iter().map(node).collect(),
-        operators: Vec::new(),
+        ..Snapshot::default()
     };
     Loss::of(&snapshot, members)
 }
 
-/// Promise: only the deleted Nodes of a majority with local volumes are proof. Controls: silence, a network's disks, and a record that
+/// Promise: the deleted Nodes of a majority with local volumes are proof. Controls: silence, a network's disks, and a record that
 /// a restore of Kubernetes has made void.
 #[test]
-fn only_deleted_nodes_prove_a_loss() {
+fn deleted_nodes_prove_a_loss() {
     let mut members = members();
     assert!(
         loss(&members, &[["n0", "old"]])
@@ -80,36 +79,54 @@ fn an_absent_api_server_proves_nothing() {
     assert!(loss.lasted(&mut timers) <= between.elapsed());
 }
 
-/// Promise: the complete survivor that reaches furthest rebuilds. Nobody does beside a silent survivor, or a living majority.
+/// The three voters, on their recorded folders.
+fn answering(states: [State; 3], reported: &[berth_inventory::Folder]) -> Snapshot {
+    let servers = (0..)
+        .zip(states)
+        .map(|(at, state)| server(at, state, folder(10 + at, &[10, 11, 12], 70)));
+    snapshot(servers.collect(), reported)
+}
+
+/// Promise: voters that say "empty" are lost although their Nodes exist. Controls: unreadable data, a minority, and an old folder that
+/// still exists or is on a silent node.
 #[test]
-fn the_best_survivor_is_awaited_and_chosen() {
-    let loss = loss(&members(), &[["n0", "old"]]).expect("lost");
-    let survivor = |id, revision| Survivor {
-        name: format!("berth-{id}"),
-        id,
-        voters: vec![0, 1, 2],
-        has_whole_history: true,
-        revision,
-        ..Survivor::default()
+fn an_empty_disk_proves_a_loss() {
+    use State::{Empty, Running, Unreadable};
+    let mut members = members();
+    let is_lost = |states| Loss::of(&answering(states, &[]), &members).is_some();
+    assert!(is_lost([Empty, Empty, Running]));
+    assert!(!is_lost([Empty, Unreadable, Running]));
+    assert!(!is_lost([Empty, Running, Running]));
+
+    members.hosts.get_mut("berth-0").expect("a host").node = "n3".into();
+    let found = answering([Empty, Empty, Running], &[folder(10, &[10, 11, 12], 70)]);
+    assert_eq!(Loss::of(&found, &members), None);
+    let mut silent = answering([Empty, Empty, Running], &[]);
+    silent.nodes[3] = node(3, "Unknown");
+    assert_eq!(Loss::of(&silent, &members), None);
+}
+
+/// Promise: the survivor rebuilds, and newer data are named. Nobody rebuilds beside an unreadable survivor, or a majority on any disks.
+#[test]
+fn the_survivor_is_awaited_and_chosen() {
+    let source = |last, reported: &[_]| {
+        let snapshot = answering([State::Empty, State::Empty, last], reported);
+        Loss::of(&snapshot, &members())
+            .expect("lost")
+            .source(&snapshot)
     };
-    let beside = |other| loss.best_survivor(&[survivor(0, 5), other]);
-    assert_eq!(beside(survivor(7, 6)), Ok(Some("berth-7".into())));
-    assert_eq!(
-        beside(Survivor {
-            has_whole_history: false,
-            ..survivor(7, 6)
-        }),
-        Ok(Some("berth-0".into()))
+    let chosen = source(State::Running, &[folder(20, &[10, 11, 12], 71)]).expect("a source");
+    assert_eq!(chosen.survivor.as_deref(), Some("berth-2"));
+    assert!(chosen.unused[0].contains("pvc-20 on node n3"), "{chosen:?}");
+    assert!(
+        source(State::Unreadable, &[])
+            .expect_err("a wait")
+            .contains("berth-2")
     );
     assert!(
-        beside(survivor(1, 6))
-            .expect_err("two voters")
+        source(State::Running, &[folder(20, &[20], 79)])
+            .expect_err("a wait")
             .contains("majority")
-    );
-    assert!(
-        loss.best_survivor(&[])
-            .expect_err("silent")
-            .contains("berth-0")
     );
 }
 

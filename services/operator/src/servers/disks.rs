@@ -1,0 +1,288 @@
+//! Gathers what the servers and the nodes say of their disks, and publishes it for berthctl.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use berth_client::Client;
+use berth_client::rebuild::CURRENT;
+use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED, WAITING};
+use berth_inventory::{Candidate, Disk, Folder, Lineage, Plan, State, Summary, choose};
+use berth_proto::v1::ListMembersResponse;
+use futures::future;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::ResourceExt;
+use serde_json::json;
+
+use super::apis::{Apis, save, value};
+use super::copy::Manifest;
+use super::is_ready;
+use super::snapshot::Snapshot;
+use super::survey::Folders;
+use crate::failure::Failure;
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// berthctl starts a pod for each published folder.
+const PUBLISHED_MAX: usize = 12;
+
+/// One folder with data.
+#[derive(Clone, Debug, Default)]
+pub struct Data {
+    pub node: String,
+    /// It has no name if it is a volume of another class.
+    pub folder: Folder,
+    /// The server whose claim has it.
+    pub server: Option<String>,
+    /// The word for its ledger, if that is an earlier installation's or has replaced the running one.
+    pub other_ledger: Option<String>,
+}
+
+/// All data that are known in one round.
+#[derive(Default)]
+pub struct Inventory {
+    pub data: Vec<Data>,
+    /// The installation that goes on. None = Kubernetes has no copy.
+    pub lineage: Option<Lineage>,
+    /// Whether the nodes can be asked. If not, the role is that of an earlier chart.
+    pub is_surveyed: bool,
+    /// Before a cluster has begun, the retained volumes of other classes. Only a pod could read them.
+    pub retained_volumes: Vec<String>,
+    pub published: ConfigMap,
+}
+
+/// Asks each server that may have no cluster.
+pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bool) {
+    let clients = berth.within(ANSWER_WITHIN).each();
+    let asked = snapshot.servers.iter_mut();
+    let asked =
+        asked.filter(|server| server.is_running() && !(has_leader && is_ready(&server.pod)));
+    future::join_all(asked.map(async |server| {
+        let name = server.pod.name_any();
+        let (_, client) = clients.get(super::record::ordinal(&name)?)?;
+        let answer = client.get_disk(Default::default()).await.ok()?;
+        let disk: Disk = serde_json::from_str(&answer.json).ok()?;
+        // After a restore of etcd, a forgotten pod of this name may still answer.
+        let is_this_pod =
+            disk.server == name && (disk.own.name.is_empty() || disk.own.name == server.folder);
+        server.disk = is_this_pod.then_some(disk);
+        Some(())
+    }))
+    .await;
+}
+
+/// Joins the answers. A server's word about its node is newer than the node's own.
+pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
+    let mut mounts = BTreeMap::new();
+    for server in &snapshot.servers {
+        let Some(node) = snapshot.node_for(server).map(ResourceExt::name_any) else {
+            continue;
+        };
+        mounts.insert((node.clone(), server.folder.clone()), server.pod.name_any());
+        if let Some(disk) = &server.disk {
+            let own = (disk.state != State::Empty).then(|| Folder {
+                name: server.folder.clone(),
+                summary: disk.own.summary.clone(),
+            });
+            folders.insert(node, disk.others.iter().cloned().chain(own).collect());
+        }
+    }
+    folders.retain(|name, _| snapshot.node_named(name).is_some());
+    let mut all = Vec::new();
+    for (node, found) in folders {
+        all.extend(found.into_iter().map(|folder| Data {
+            server: mounts.get(&(node.clone(), folder.name.clone())).cloned(),
+            node: node.clone(),
+            folder,
+            other_ledger: None,
+        }));
+    }
+    all.sort_by_key(|data| Reverse(data.folder.summary.as_ref().map(|own| own.changed_wall_ms)));
+    all
+}
+
+impl Data {
+    fn label(&self) -> String {
+        match &self.server {
+            Some(server) => format!("the server {server}"),
+            None => format!("the folder {} on node {}", self.folder.name, self.node),
+        }
+    }
+
+    /// Names the ledger if the cluster must not pass it in silence. `running` is none before a cluster has begun.
+    fn other_ledger(&self, running: Option<&Summary>) -> Option<String> {
+        let Some(own) = &self.folder.summary else {
+            return (running.is_none() && self.server.is_none()).then(|| self.folder.name.clone());
+        };
+        let is_other = running.map_or(self.server.is_none(), |running| {
+            own.supersedes(running)
+                || !own.is_related_to(running) && own.founded_wall_ms < running.founded_wall_ms
+        });
+        is_other.then(|| word_for(own))
+    }
+}
+
+fn word_for(summary: &Summary) -> String {
+    format!("{}/{}", summary.cluster_id, summary.founded_wall_ms)
+}
+
+impl Inventory {
+    pub async fn read(
+        apis: &Apis,
+        snapshot: &Snapshot,
+        folders: Option<Folders>,
+    ) -> Result<Self, Failure> {
+        let copy = Manifest::read(apis).await?.copy(CURRENT);
+        Ok(Self {
+            is_surveyed: folders.is_some(),
+            data: gather(snapshot, folders.unwrap_or_default()),
+            lineage: copy.and_then(|copy| copy.position).map(Lineage::from),
+            retained_volumes: Vec::new(),
+            published: apis.map(CONFIG_MAP).await?,
+        })
+    }
+
+    /// Marks the data of other ledgers, beside this leader or before a cluster has begun.
+    pub fn mark_other_ledgers(&mut self, list: Option<&ListMembersResponse>, has_begun: bool) {
+        let running = self.lineage.as_ref().zip(list);
+        let running = running.filter(|(copy, list)| copy.summary.cluster_id == list.cluster_id);
+        let running = running.map(|(copy, list)| Summary {
+            revision: list.revision,
+            ..copy.summary.clone()
+        });
+        if running.is_some() || !has_begun {
+            for data in &mut self.data {
+                data.other_ledger = data.other_ledger(running.as_ref());
+            }
+        }
+    }
+
+    fn is_decided(&self, word: &str) -> bool {
+        value(&self.published, DECIDED)
+            .split_whitespace()
+            .any(|decided| decided == word)
+    }
+
+    /// The other ledgers that no person has decided about, each with its word and in a sentence.
+    fn undecided(&self) -> Vec<(&str, String)> {
+        let mut all = Vec::new();
+        for data in self
+            .data
+            .iter()
+            .filter(|data| !self.is_decided(&data.folder.name))
+        {
+            let content = data
+                .folder
+                .summary
+                .as_ref()
+                .map_or("data".to_owned(), Summary::to_string);
+            all.extend(
+                data.other_ledger
+                    .as_deref()
+                    .map(|word| (word, format!("{} has {content}", data.label()))),
+            );
+        }
+        for name in &self.retained_volumes {
+            all.push((name, format!("the PersistentVolume {name} was a server's")));
+        }
+        all.retain(|(word, _)| !self.is_decided(word));
+        all
+    }
+
+    /// Asks a person to decide about another ledger, if there is one.
+    pub fn other_ledger(&self) -> Option<String> {
+        let (_, found) = self.undecided().into_iter().next()?;
+        Some(format!(
+            "another ledger of Berth exists, and may hold static addresses: {found}. To continue with it, run \
+             `kubectl berth recover --other-ledger continue`; to go on without it, run `kubectl berth recover --other-ledger dismiss`"
+        ))
+    }
+
+    /// Chooses among the data that have a summary, and returns those too. `obstacle` says why the caller cannot use some.
+    pub fn choose(
+        &self,
+        obstacle: impl Fn(&Data, &Summary) -> Option<&'static str>,
+    ) -> (Plan, Vec<&Data>) {
+        let mut candidates = Vec::new();
+        let mut described = Vec::new();
+        for data in &self.data {
+            if let Some(summary) = &data.folder.summary
+                && (data.server.is_some() || !self.is_decided(&word_for(summary)))
+            {
+                candidates.push(Candidate {
+                    obstacle: obstacle(data, summary).map(str::to_owned),
+                    ..Candidate::data(data.label(), summary)
+                });
+                described.push(data);
+            }
+        }
+        (choose(&candidates, self.lineage.as_ref()), described)
+    }
+
+    /// `waiting` says why there is no leader. Beside a leader, the servers' own folders are left out, because they keep changing.
+    pub async fn publish(
+        &self,
+        apis: &Apis,
+        has_leader: bool,
+        waiting: Option<String>,
+    ) -> Result<(), Failure> {
+        let mut shown = Vec::from_iter(self.data.iter().filter(|data| {
+            !data.folder.name.is_empty()
+                && (!has_leader || data.server.is_none() || data.other_ledger.is_some())
+        }));
+        shown.sort_by_key(|data| data.other_ledger.is_none());
+        let parent = apis.volumes_folder.clone().unwrap_or_default();
+        let locations = shown.into_iter().take(PUBLISHED_MAX).map(|data| Location {
+            node: data.node.clone(),
+            path: parent
+                .join(&data.folder.name)
+                .to_string_lossy()
+                .into_owned(),
+            summary: data.folder.summary.clone(),
+            is_other_ledger: data.other_ledger.is_some(),
+        });
+        let words = BTreeSet::from_iter(self.undecided().into_iter().map(|(word, _)| word));
+        let mut map = self.published.clone();
+        map.data.get_or_insert_default().extend([
+            (
+                FOLDERS.to_owned(),
+                json!(Vec::from_iter(locations)).to_string(),
+            ),
+            (UNDECIDED.to_owned(), Vec::from_iter(words).join(" ")),
+            (WAITING.to_owned(), waiting.unwrap_or_default()),
+        ]);
+        if self.is_surveyed && map != self.published {
+            save(&apis.maps, CONFIG_MAP, map).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::servers::fixtures::{folder, snapshot};
+
+    /// Promise: an earlier ledger is named before and after a new cluster has begun, until a person has decided. Control: the running
+    /// cluster's own retired folder is not.
+    #[test]
+    fn an_earlier_ledger_needs_a_decision() {
+        let leader = ListMembersResponse {
+            cluster_id: "first".into(),
+            revision: 9,
+            ..ListMembersResponse::default()
+        };
+        let is_named = |founded_wall_ms, list: Option<_>, decided: &str| {
+            let mut found = folder(10, &[10], 5);
+            found.summary.as_mut().expect("data").founded_wall_ms = founded_wall_ms;
+            let mut inventory = snapshot(Vec::new(), &[found]).inventory;
+            inventory.published.data = Some([(DECIDED.to_owned(), decided.to_owned())].into());
+            inventory.mark_other_ledgers(list, list.is_some());
+            inventory.other_ledger().is_some()
+        };
+        for list in [None, Some(&leader)] {
+            assert!(is_named(3, list, "first/2"));
+            assert!(!is_named(3, list, "first/2 first/3"));
+        }
+        assert!(!is_named(5, Some(&leader), ""));
+    }
+}

@@ -1,0 +1,87 @@
+//! Snapshots of small clusters, for the tests.
+
+use std::sync::Arc;
+
+use berth_inventory::{Disk, Folder, Lineage, State, Summary};
+use k8s_openapi::api::core::v1::Node;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::disks::gather;
+use super::plan::Server;
+use super::snapshot::Snapshot;
+use super::survey::Folders;
+use super::volumes::HOSTNAME;
+
+fn object<K: DeserializeOwned>(value: Value) -> K {
+    serde_json::from_value(value).expect("an object")
+}
+
+/// `ready` is the status of the condition Ready.
+pub fn node(number: u64, ready: &str) -> Arc<Node> {
+    let name = format!("n{number}");
+    Arc::new(object(json!({
+        "metadata": {"name": name, "uid": "first", "labels": {HOSTNAME: name}},
+        "status": {"conditions": [{"type": "Ready", "status": ready}]},
+    })))
+}
+
+/// The folder of a member. The last digit of its id is its server's number.
+pub fn folder(member_id: u64, voters: &[u64], revision: u64) -> Folder {
+    let summary = Summary {
+        cluster_id: "first".into(),
+        first_cluster_id: "first".into(),
+        founded_wall_ms: 5,
+        server: format!("berth-{}", member_id % 10),
+        voters: voters.to_vec(),
+        has_whole_history: true,
+        member_id,
+        revision,
+        ..Summary::default()
+    };
+    Folder {
+        name: format!("pvc-{member_id}"),
+        summary: Some(summary),
+    }
+}
+
+/// A server that runs on the node of its number, and is not ready.
+pub fn server(number: u64, state: State, own: Folder) -> Server {
+    let node = format!("n{number}");
+    Server {
+        pod: object(json!({
+            "metadata": {"name": format!("berth-{number}")},
+            "spec": {"nodeName": node, "containers": []},
+            "status": {"phase": "Running"},
+        })),
+        claim: object(json!({"metadata": {"uid": own.name}, "spec": {"volumeName": own.name}})),
+        hostname: Some(node.clone()),
+        volume_node: Some(node),
+        folder: own.name.clone(),
+        disk: Some(Disk {
+            state,
+            own,
+            ..Disk::default()
+        }),
+    }
+}
+
+/// The ready nodes n0 to n4. `reported` has the folders of n3 and n4.
+pub fn snapshot(servers: Vec<Server>, reported: &[Folder]) -> Snapshot {
+    let mut snapshot = Snapshot {
+        set: object(json!({"metadata": {"annotations": {"berth.io/replicas": "3"}}})),
+        nodes: (0..5).map(|number| node(number, "True")).collect(),
+        servers,
+        ..Snapshot::default()
+    };
+    let by_node = reported
+        .iter()
+        .zip(3..)
+        .map(|(folder, number)| (format!("n{number}"), vec![folder.clone()]));
+    snapshot.inventory.data = gather(&snapshot, Folders::from_iter(by_node));
+    snapshot.inventory.lineage = folder(0, &[], 1).summary.map(|summary| Lineage {
+        summary,
+        former_ids: Vec::new(),
+    });
+    snapshot
+}

@@ -1,0 +1,95 @@
+//! Chooses the server that creates a new cluster, unless an earlier installation has left its ledger.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::ResourceExt;
+use kube::api::ListParams;
+use tokio::time::Instant;
+
+use super::apis::Apis;
+use super::plan::first_server;
+use super::record::Members;
+use super::snapshot::{Snapshot, Timers};
+use super::{nodes, volumes};
+use crate::failure::{Failure, within};
+
+/// A node with a retained volume gets this time to start its agent, and to say what is left of the volume.
+const REPORTED_WITHIN: Duration = Duration::from_secs(90);
+const LIST_EVERY: Duration = Duration::from_secs(20);
+
+#[derive(Default)]
+pub struct Founding {
+    /// The volumes that earlier servers have left.
+    retained: Vec<PersistentVolume>,
+    listed_at: Option<Instant>,
+}
+
+impl Founding {
+    /// The members of the new cluster. It has none while it must wait.
+    pub async fn members(
+        &mut self,
+        apis: &Apis,
+        snapshot: &mut Snapshot,
+        recorded: Members,
+        timers: &mut Timers,
+    ) -> Result<Members, Failure> {
+        if has_first_claim(apis, &recorded).await? {
+            return Ok(recorded);
+        }
+        if snapshot.inventory.is_surveyed
+            && self.listed_at.is_none_or(|at| at.elapsed() > LIST_EVERY)
+        {
+            self.retained = within(apis.volumes.list(&ListParams::default()))
+                .await?
+                .items;
+            self.retained.retain(is_retained);
+            self.listed_at = Some(Instant::now());
+        }
+        let mut is_awaited = false;
+        for volume in &self.retained {
+            let node = volumes::pinned_to(volume)
+                .map(|hostname| snapshot.node(|node| nodes::hostname(node) == hostname));
+            match node {
+                Some(None) => {}
+                Some(Some(node)) if volumes::folder_of(volume, apis).is_some() => {
+                    let name = node.name_any();
+                    is_awaited |= snapshot.inventory.data.iter().all(|data| data.node != name);
+                }
+                _ => snapshot.inventory.retained_volumes.push(volume.name_any()),
+            }
+        }
+        let must_wait =
+            is_awaited && timers.lasted("a node has a retained volume") < REPORTED_WITHIN;
+        if must_wait || snapshot.inventory.other_ledger().is_some() {
+            return Ok(Members::default());
+        }
+        Ok(first_server(&snapshot.servers).unwrap_or_default())
+    }
+}
+
+/// `kubectl berth recover` binds a volume to the claim berth-survivor while it reads it.
+fn is_retained(volume: &PersistentVolume) -> bool {
+    let volume = serde_json::json!(volume);
+    let claim = volume["spec"]["claimRef"]["name"]
+        .as_str()
+        .unwrap_or_default();
+    let was_a_servers = claim
+        .strip_prefix("data-")
+        .and_then(super::record::ordinal)
+        .is_some();
+    claim == "berth-survivor" || was_a_servers && volume["status"]["phase"] == "Released"
+}
+
+/// The choice of the first server stands for as long as its claim exists, which may hold a cluster already.
+async fn has_first_claim(apis: &Apis, members: &Members) -> Result<bool, Failure> {
+    let Some(name) = members
+        .voters
+        .first()
+        .filter(|_| members.bootstrap_claim.is_some())
+    else {
+        return Ok(false);
+    };
+    let claim = within(apis.claims.get_opt(&format!("data-{name}"))).await?;
+    Ok(claim.is_some_and(|claim| claim.uid() == members.bootstrap_claim))
+}

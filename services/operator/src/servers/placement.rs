@@ -1,0 +1,260 @@
+//! Decides when a server must run on a certain node and folder, and which claims are in the way. Pure.
+//!
+//! A placement moves no data and changes no vote. Raft alone decides whether the placed servers are a cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use berth_inventory::{State, Summary};
+use berth_proto::v1::ListMembersResponse;
+use kube::ResourceExt;
+use serde::{Deserialize, Serialize};
+
+use super::disks::Data;
+use super::plan::Server;
+use super::record::Members;
+use super::snapshot::{Snapshot, Timers};
+use super::volumes::is_bound;
+use super::votes::Layout;
+use super::{is_ready, node_of, nodes, survey};
+
+/// Placements hold up moves and rebuilds, so they end after this time whatever has come of them.
+const PLACED_WITHIN: Duration = Duration::from_secs(180);
+/// A new server that has not even begun to copy the data after this time is on a broken node.
+const JOINED_WITHIN: Duration = Duration::from_secs(120);
+
+/// The volume that a server's next claim gets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Placement {
+    pub node: String,
+    /// Empty = a new one.
+    pub folder: String,
+}
+
+/// The placements by their servers' names.
+pub type Placements = BTreeMap<String, Placement>;
+
+impl Placement {
+    fn is_met_by(&self, server: &Server) -> bool {
+        is_bound(&server.claim)
+            && server.node() == Some(&self.node)
+            && (self.folder.is_empty() || self.folder == server.folder)
+    }
+}
+
+fn are_met(placements: &Placements, snapshot: &Snapshot) -> bool {
+    let is_met = |name, placement: &Placement| {
+        snapshot
+            .server(name)
+            .is_some_and(|server| placement.is_met_by(server))
+    };
+    placements
+        .iter()
+        .all(|(name, placement)| is_met(name, placement))
+}
+
+/// Ends or begins placements. Returns the reason for new ones.
+pub fn update(
+    snapshot: &Snapshot,
+    members: &mut Members,
+    layout: &Layout,
+    has_leader: bool,
+    timers: &mut Timers,
+) -> Option<&'static str> {
+    let pending = &members.placements;
+    if !pending.is_empty() {
+        let is_done = has_leader
+            && are_met(pending, snapshot)
+            && pending.keys().all(|name| members.contains(name));
+        let is_void = pending
+            .values()
+            .any(|wanted| snapshot.node_named(&wanted.node).is_none());
+        if is_done || is_void || timers.lasted(&format!("{pending:?}")) > PLACED_WITHIN {
+            members.placements.clear();
+        }
+        return None;
+    }
+    if !has_leader {
+        if timers.lasted("no leader answers") < survey::OPEN_FOR {
+            return None;
+        }
+        resume(snapshot, members)?;
+        return Some(
+            "Kubernetes' volume claims do not lead to the voters' data, so the servers go back to them",
+        );
+    }
+    if let Some(placements) = close_gap(snapshot, layout) {
+        members.placements = placements;
+        return Some(
+            "a server with a lower number takes over another's data, so that no pod waits for a node",
+        );
+    }
+    members.placements = rescue(snapshot, members, timers)?;
+    Some("a new server could not join from its node, and moves. Repair that node, or cordon it")
+}
+
+/// Brings the servers to the data of the newest membership's majority, and retires the claims that lead elsewhere.
+fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
+    let inventory = &snapshot.inventory;
+    let copy = &inventory.lineage.as_ref()?.summary;
+    let mounted = inventory.data.iter().filter(|data| data.server.is_some());
+    // Only a person chooses between two installations.
+    if mounted
+        .clone()
+        .flat_map(|data| &data.folder.summary)
+        .any(|own| !own.is_related_to(copy))
+    {
+        return None;
+    }
+    let (plan, described) = inventory.choose(|data, summary| obstacle(snapshot, data, summary));
+    let mut placements = Placements::new();
+    for data in plan.majority.iter().map(|at| described[*at]) {
+        let placement = Placement {
+            node: data.node.clone(),
+            folder: data.folder.name.clone(),
+        };
+        if placements
+            .values()
+            .all(|other| other.node != placement.node)
+        {
+            placements.insert(data.folder.summary.as_ref()?.server.clone(), placement);
+        }
+    }
+    if are_met(&placements, snapshot) {
+        return None;
+    }
+    let newest = described[plan.source?].folder.summary.as_ref()?;
+    for data in mounted.filter(|data| {
+        data.folder
+            .summary
+            .iter()
+            .any(|own| !newest.has_member(own))
+    }) {
+        let name = data
+            .server
+            .as_ref()
+            .filter(|name| !placements.contains_key(*name));
+        members
+            .retiring
+            .extend(name.and_then(|name| snapshot.server(name)?.claim.uid()));
+    }
+    members.placements = placements;
+    Some(())
+}
+
+/// Why the data's server cannot run on them.
+pub fn obstacle(snapshot: &Snapshot, data: &Data, summary: &Summary) -> Option<&'static str> {
+    let server = snapshot.server(&summary.server);
+    if server
+        .and_then(|server| snapshot.node_named(node_of(&server.pod)?))
+        .is_some_and(nodes::is_silent)
+    {
+        return Some(
+            "its server's pod is on a silent node; bring that back, or switch it off and delete its Node",
+        );
+    }
+    let runs_there =
+        data.server.as_ref() == Some(&summary.server) && server.is_some_and(Server::is_running);
+    let is_usable = snapshot
+        .node_named(&data.node)
+        .is_some_and(|node| nodes::is_usable(node, &snapshot.template));
+    let is_known = super::record::ordinal(&summary.server)
+        .is_some_and(|number| Some(number) < super::scale::wanted(&snapshot.set));
+    if runs_there {
+        None
+    } else if is_known {
+        (!is_usable).then_some("its node takes no server; uncordon it, or bring it back")
+    } else {
+        Some("the Helm value replicas leaves its server out; raise that")
+    }
+}
+
+fn close_gap(snapshot: &Snapshot, layout: &Layout) -> Option<Placements> {
+    let [waiting, highest] = layout.renaming()?;
+    let server = snapshot
+        .server(&highest.name)
+        .filter(|server| !server.folder.is_empty())?;
+    let placement = Placement {
+        node: server.node()?.to_owned(),
+        folder: server.folder.clone(),
+    };
+    Some([(waiting.name.clone(), placement)].into())
+}
+
+/// Moves a server that has never worked with its claim to a ready node. The scheduler would choose the broken one again.
+fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option<Placements> {
+    let is_captured = |server: &&Server| {
+        let name = server.pod.name_any();
+        let has_worked = members
+            .hosts
+            .get(&name)
+            .is_some_and(|host| host.claim_uid == server.claim.uid());
+        let mut own = snapshot
+            .inventory
+            .data
+            .iter()
+            .filter(|data| data.server.as_ref() == Some(&name));
+        let has_data = own.any(|data| data.folder.summary.is_some());
+        let is_stuck = node_of(&server.pod).is_some() && !is_ready(&server.pod);
+        let is_reachable = snapshot
+            .node_for(server)
+            .is_some_and(|node| !nodes::is_silent(node));
+        is_stuck
+            && is_reachable
+            && !has_worked
+            && !has_data
+            && timers.lasted(&format!("{:?} joins", server.claim.uid())) > JOINED_WITHIN
+    };
+    let server = snapshot.servers.iter().find(is_captured)?;
+    // A node on which a server has run before is known to work.
+    let spare = snapshot
+        .free_nodes()
+        .filter(|node| nodes::is_ready(node))
+        .map(ResourceExt::name_any);
+    let node = spare.max_by_key(|name| {
+        snapshot
+            .inventory
+            .data
+            .iter()
+            .any(|data| data.node == *name)
+    })?;
+    let folder = String::new();
+    Some([(server.pod.name_any(), Placement { node, folder })].into())
+}
+
+/// Whether the server must give up its claim and pod for the placements. Its folder stays.
+pub fn is_displaced(server: &Server, members: &Members) -> bool {
+    let placements = &members.placements;
+    if let Some(own) = placements.get(&server.pod.name_any()) {
+        return is_bound(&server.claim) && !own.is_met_by(server);
+    }
+    let is_retiring = server
+        .claim
+        .uid()
+        .is_some_and(|uid| members.retiring.contains(&uid));
+    placements
+        .values()
+        .any(|other| server.node() == Some(&other.node) || is_retiring && !is_ready(&server.pod))
+}
+
+/// Whether the server stands on retired data, although the leader has a newer member of its name or a newer cluster.
+pub fn is_outdated(server: &Server, list: &ListMembersResponse, copy: Option<&Summary>) -> bool {
+    let retired = server
+        .disk
+        .as_ref()
+        .filter(|disk| disk.state == State::Retired);
+    let Some(own) = retired.and_then(|disk| disk.own.summary.as_ref()) else {
+        return false;
+    };
+    let is_replaced = super::snapshot::named(list, &server.pod.name_any())
+        .next()
+        .is_some();
+    copy.is_some_and(|copy| copy.is_related_to(own))
+        && own.revision <= list.revision
+        && list.members.iter().all(|member| member.id != own.member_id)
+        && (is_replaced || own.cluster_id != list.cluster_id)
+}
+
+#[cfg(test)]
+mod tests;

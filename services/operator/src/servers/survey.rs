@@ -1,0 +1,167 @@
+//! Asks all nodes for the servers' folders on their disks, also the nodes on which no server runs.
+//!
+//! The question travels in the ConfigMap that the nodes watch, and an answer is an event. A node without folders stays silent.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use berth_inventory::{Folder, folder};
+use k8s_openapi::api::core::v1::ConfigMap;
+use k8s_openapi::api::events::v1::Event;
+use kube::api::{ListParams, PostParams};
+use kube::{Api, Resource, ResourceExt};
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::apis::{Apis, save};
+use super::hosts::CONFIG_MAP;
+use crate::arguments::Arguments;
+use crate::events::{named, warning};
+use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
+use crate::runner::{Runner, TaskError};
+use crate::{cluster, files};
+
+/// Set by the operator on the ConfigMap berth-hosts to ask the nodes for the servers' folders. It is also the label of the events that
+/// answer, and their annotation with the answer.
+const SURVEY: &str = "berth.io/disk-survey";
+/// The time that the nodes get to answer.
+pub const OPEN_FOR: Duration = Duration::from_secs(20);
+/// Beside a leader the nodes are asked this seldom. Kubernetes keeps their events for an hour.
+const RENEW_EVERY: Duration = Duration::from_secs(1_800);
+/// The shortest time between two lists of the answers.
+const READ_EVERY: Duration = Duration::from_secs(4);
+
+/// The folders by their nodes' names.
+pub type Folders = BTreeMap<String, Vec<Folder>>;
+
+#[derive(Default)]
+pub struct Survey {
+    id: String,
+    opened_at: Option<Instant>,
+    read_at: Option<Instant>,
+    /// The answers to the last question, which count until the nodes have answered this one.
+    previous: Folders,
+    /// None = the operator's role is that of an earlier chart.
+    current: Option<Folders>,
+}
+
+impl Survey {
+    /// Returns none if the nodes cannot be asked.
+    pub async fn update(
+        &mut self,
+        apis: &Apis,
+        is_urgent: bool,
+    ) -> Result<Option<Folders>, Failure> {
+        let is_older =
+            |since: Option<Instant>, age| since.is_none_or(|since| since.elapsed() > age);
+        let is_open = is_urgent || !is_older(self.opened_at, OPEN_FOR * 3);
+        if is_older(
+            self.read_at,
+            if is_open { READ_EVERY } else { OPEN_FOR * 3 },
+        ) {
+            self.current = self.read(apis).await?;
+            self.read_at = Some(Instant::now());
+        }
+        let Some(current) = self.current.clone() else {
+            return Ok(None);
+        };
+        if is_older(
+            self.opened_at,
+            if is_urgent { OPEN_FOR * 2 } else { RENEW_EVERY },
+        ) {
+            let id = berth_client::request_id();
+            let mut map = apis.map(CONFIG_MAP).await?;
+            map.annotations_mut().insert(SURVEY.to_owned(), id.clone());
+            save(&apis.maps, CONFIG_MAP, map).await?;
+            self.id = id;
+            self.opened_at = Some(Instant::now());
+            self.previous = current.clone();
+        } else if is_older(self.opened_at, OPEN_FOR * 3) {
+            self.previous.clear();
+        }
+        Ok(Some(
+            self.previous.clone().into_iter().chain(current).collect(),
+        ))
+    }
+
+    async fn read(&self, apis: &Apis) -> Result<Option<Folders>, Failure> {
+        let labelled = ListParams::default().labels(&format!("{SURVEY}={}", self.id));
+        let events = match within(apis.of::<Event>().list(&labelled)).await {
+            Err(failure) if failure.is(FORBIDDEN) => return Ok(None),
+            events => events?,
+        };
+        let answers = events
+            .iter()
+            .filter_map(|event| event.annotations().get(SURVEY));
+        let mut all = Folders::from_iter(
+            answers
+                .flat_map(|text| serde_json::from_str::<Folders>(text))
+                .flatten(),
+        );
+        // A name becomes a part of a volume's path.
+        for folders in all.values_mut() {
+            folders.retain(|found| folder::is_volume(&found.name));
+        }
+        Ok(Some(all))
+    }
+}
+
+/// The container that sees the node's disk has no token, so it leaves its list beside the agent's socket.
+fn list_file(socket: &Path) -> PathBuf {
+    socket.with_file_name("server-folders.json")
+}
+
+/// Keeps that list current.
+pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
+    let Some(volumes) = volumes else {
+        return std::future::pending().await;
+    };
+    let round = async || -> Result<(), TaskError> {
+        let folders = json!(folder::list(volumes)?);
+        Ok(files::update(&list_file(socket), &folders.to_string())?)
+    };
+    Runner::new()
+        .task("list the servers' folders on this node")
+        .run(round)
+        .await
+}
+
+/// Answers each question once for this node. `hosts` follows the ConfigMap.
+pub async fn answer(
+    arguments: &Arguments,
+    node: &str,
+    socket: &Path,
+    hosts: watch::Receiver<ConfigMap>,
+) -> Infallible {
+    let mut answered = String::new();
+    let round = async || -> Result<(), TaskError> {
+        let map = hosts.borrow().clone();
+        let folders = files::read_json(&list_file(socket));
+        let question = map.annotations().get(SURVEY);
+        let Some(id) = question.filter(|id| **id != answered && folders.get(0).is_some()) else {
+            return Ok(());
+        };
+        let note = format!("node {node} has data of Berth's servers");
+        let mut event = warning(map.object_ref(&()), ("Survey", "DataFound"), &note);
+        event.type_ = Some("Normal".to_owned());
+        event.metadata = named(&map.object_ref(&()), [id, node]);
+        event.labels_mut().insert(SURVEY.to_owned(), id.clone());
+        event
+            .annotations_mut()
+            .insert(SURVEY.to_owned(), json!({node: folders}).to_string());
+        let events =
+            Api::default_namespaced(cluster::client(arguments.kubeconfig.as_deref()).await?);
+        match within(events.create(&PostParams::default(), &event)).await {
+            Err(failure) if !failure.is(CONFLICT) => return Err(failure.into()),
+            _ => answered.clone_from(id),
+        }
+        Ok(())
+    };
+    Runner::new()
+        .task("tell the operator which folders this node has")
+        .run(round)
+        .await
+}
