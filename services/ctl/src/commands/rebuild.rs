@@ -10,6 +10,7 @@ pub mod recover;
 mod reports;
 pub mod restore;
 mod servers;
+mod survivors;
 mod task;
 mod volumes;
 
@@ -61,7 +62,7 @@ struct Source {
     arguments: Vec<String>,
     /// The only node that has the backup.
     node: Option<String>,
-    /// The PersistentVolume with the last server's data.
+    /// The volume or folder with the last server's data.
     survivor: Option<String>,
     /// The user wants the source's claims and settings, also if Kubernetes has newer ones.
     ignores_copy: bool,
@@ -113,8 +114,8 @@ impl Options {
         volumes::set_aside(servers)?;
         let survivor = source
             .survivor
-            .map(|volume| volumes::claim_of(servers, &volume));
-        let survivor = survivor.transpose()?;
+            .map(|place| survivors::task_on(servers, &place));
+        let survivor = survivor.transpose()?.unwrap_or_default();
         let first = volumes::create_first(servers)?;
         note("writing the new cluster's data to the first server's volume");
         let mut arguments = source.arguments;
@@ -125,8 +126,8 @@ impl Options {
         ]);
         let task = Task {
             arguments,
-            node: source.node,
-            old_claim: survivor,
+            node: source.node.or(survivor.node),
+            old_volume: survivor.old_volume,
             new_claim: Some(first),
         };
         task.run(servers)?.map_err(|reason| {

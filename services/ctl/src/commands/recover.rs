@@ -19,6 +19,7 @@ const EXAMPLES: &str = "\
 Examples:
   kubectl berth recover --plan
   kubectl berth recover --reason 'two of three disks died'
+  kubectl berth recover --other-ledger continue
   berthctl recover status
 
 Without a subcommand, this recovers a cluster on Kubernetes that has permanently lost the majority of its servers. It runs
@@ -32,6 +33,9 @@ pub struct Recover {
     /// None = the whole recovery.
     #[command(subcommand)]
     pub verb: Option<Command>,
+    /// Decide about another ledger that `check` has named, such as that of an earlier installation
+    #[arg(long, value_enum, ignore_case = true, value_name = "DECISION")]
+    pub other_ledger: Option<rebuild::recover::OtherLedger>,
     #[command(flatten)]
     pub options: rebuild::Options,
 }
@@ -54,7 +58,11 @@ impl Recover {
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self.verb {
             None => self.on_kubernetes(session.connection()).await,
-            Some(verb) if self.options == rebuild::Options::default() => verb.run(session).await,
+            Some(verb)
+                if self.options == rebuild::Options::default() && self.other_ledger.is_none() =>
+            {
+                verb.run(session).await
+            }
             Some(_) => Err(Error::with_remedy(
                 "options are not allowed between `recover` and its subcommand",
                 "put them after the subcommand",
@@ -64,7 +72,7 @@ impl Recover {
 
     /// Needs no session.
     pub async fn on_kubernetes(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
-        rebuild::recover::run(self.options, connection).await
+        rebuild::recover::run(self.options, self.other_ledger, connection).await
     }
 }
 

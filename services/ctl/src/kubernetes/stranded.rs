@@ -1,5 +1,6 @@
-//! Explains a missing leader by the servers whose volumes are on cordoned or deleted nodes. Only Kubernetes knows that cause.
+//! Explains a missing leader by what only Kubernetes knows: the servers' nodes and crashes, and the operator's view of their disks.
 
+use berth_inventory::published::{CONFIG_MAP, WAITING};
 use clap::ArgMatches;
 use serde_json::Value;
 
@@ -10,7 +11,7 @@ use super::plugin;
 use super::server_pod::{namespace, servers};
 use crate::error::Error;
 
-/// Returns why `kubectl berth status` or `check` found no leader, if servers wait for their nodes.
+/// Returns why `kubectl berth status` or `check` found no leader, if Kubernetes shows it.
 /// A caller who may not list nodes and volumes gets no explanation, and keeps the command's own message.
 pub fn explain(matches: &ArgMatches) -> Option<Error> {
     let asks_for_health = matches!(matches.subcommand_name(), Some("status" | "check"));
@@ -28,16 +29,38 @@ pub fn explain(matches: &ArgMatches) -> Option<Error> {
     }
     let volumes = kubectl.json(&["get", "persistentvolumes"]).ok()?;
     let nodes = Node::list(&kubectl).ok()?;
-    let waits = Vec::from_iter(pods.iter().filter_map(|pod| wait_of(pod, &volumes, &nodes)));
+    let mut waits = Vec::from_iter(pods.iter().filter_map(|pod| wait_of(pod, &volumes, &nodes)));
+    let namespace = namespace(pods.first()?);
+    let published = kubectl
+        .json(&["get", "configmap", CONFIG_MAP, "--namespace", namespace])
+        .unwrap_or_default();
+    let waiting = text(&published["data"][WAITING]);
+    if !waiting.is_empty() {
+        waits.insert(0, "there is no leader".to_owned());
+        return Some(Error::with_remedy(waits.join("; "), waiting));
+    }
     if waits.is_empty() {
-        return None;
+        let is_running =
+            |pod: &Value| pod["status"]["containerStatuses"][0]["state"]["running"].is_object();
+        let has_crashed =
+            |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0);
+        let crashed = pods
+            .iter()
+            .find(|pod| has_crashed(pod))
+            .filter(|_| !pods.iter().any(is_running))?;
+        return Some(Error::with_remedy(
+            "there is no leader, because the servers keep crashing",
+            format!(
+                "see `kubectl --namespace {namespace} logs {}`",
+                name(crashed)
+            ),
+        ));
     }
     Some(Error::with_remedy(
         format!("there is no leader: {}", waits.join("; ")),
         format!(
             "the operator rebuilds the cluster by itself once the voters' Nodes have been deleted for two minutes, and explains any wait \
-             in RebuildWaiting events: see `kubectl --namespace {} describe statefulset berth`",
-            namespace(pods.first()?)
+             in RebuildWaiting events: see `kubectl --namespace {namespace} describe statefulset berth`"
         ),
     ))
 }

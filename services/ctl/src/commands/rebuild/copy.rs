@@ -1,7 +1,11 @@
 //! Kubernetes' copy of the claims and settings, which the servers' pods mount.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use berth_client::rebuild::{COPY, CURRENT, PREVIOUS};
+use berth_inventory::Lineage;
+use berth_proto::v1::LedgerCopy;
 use clap::ValueEnum;
+use prost::Message;
 use serde_json::{Value, json};
 
 use super::servers::Servers;
@@ -21,6 +25,13 @@ pub enum CopyUse {
 fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     let map = servers.get("configmaps", COPY)?.unwrap_or_default();
     Ok(map["binaryData"].get(CURRENT).cloned())
+}
+
+/// The installation that the copy belongs to.
+pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
+    let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
+    let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);
+    Ok(position.map(Lineage::from))
 }
 
 /// The flag that makes `berthd` apply the copy. None if there is no copy, or the servers are of a release without one.

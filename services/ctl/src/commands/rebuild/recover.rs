@@ -1,40 +1,56 @@
 //! `kubectl berth recover`, without a verb.
 
 use berth_client::output::note;
-use serde::Deserialize;
+use berth_inventory::{Candidate, choose};
+use clap::ValueEnum;
 
 use super::servers::{Progress, Servers};
+use super::survivors::{self, Published, Survivor};
 use super::task::{OLD_DATA, Task};
-use super::{Options, Source, copy, volumes};
+use super::{Options, Source, copy, restore};
 use crate::connection::Connection;
 use crate::error::Error;
 use crate::kubernetes::json::text;
 use crate::output::Document;
-use crate::output::view::rebuild::Plan;
+use crate::output::view::rebuild::{Dismissed, Plan};
 
-/// What `berthd recover inspect` says of a volume.
-#[derive(Clone, Debug, Default, Deserialize)]
-struct Survivor {
-    cluster_id: String,
-    member_id: u64,
-    last_term: u64,
-    last_index: u64,
-    voters: Vec<u64>,
-    #[serde(skip)]
-    server: String,
-    #[serde(skip)]
-    volume: String,
+const RESTORE: &str = "restore a backup with `kubectl berth restore`";
+
+/// The decisions about a ledger that the operator has found on the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum OtherLedger {
+    /// Go on with its claims and history, in place of the present ledger
+    Continue,
+    /// Go on without it; its folders stay on the nodes
+    Dismiss,
 }
 
 /// Asks only Kubernetes until the servers run again.
-pub async fn run(options: Options, connection: &Connection) -> Result<Box<dyn Document>, Error> {
+pub async fn run(
+    options: Options,
+    other_ledger: Option<OtherLedger>,
+    connection: &Connection,
+) -> Result<Box<dyn Document>, Error> {
     let servers = options.servers(connection)?;
+    let published = Published::read(&servers)?;
+    if other_ledger == Some(OtherLedger::Dismiss) {
+        return dismiss(&servers, &published, &options);
+    }
     let chosen = match &servers.progress {
         Some(Progress::Starting) => return options.resume(&servers, connection).await,
         Some(Progress::Stopped { survivor }) => survivor.clone(),
         None => None,
     };
-    if servers.have_leader() {
+    let is_other_ledger = other_ledger.is_some();
+    let has_other_ledger = !published.undecided().is_empty()
+        || published
+            .folders()
+            .iter()
+            .any(|folder| folder.is_other_ledger);
+    if is_other_ledger && !has_other_ledger && chosen.is_none() {
+        return Err(no_other_ledger());
+    }
+    if servers.have_leader() && !is_other_ledger {
         return Err(Error::with_remedy(
             "the servers have a leader, so there is nothing to recover",
             "if you have just run a recovery, check its progress with `kubectl berth recover status`",
@@ -43,16 +59,21 @@ pub async fn run(options: Options, connection: &Connection) -> Result<Box<dyn Do
     servers.check_stoppable()?;
     if !options.plan {
         options
-            .agree("The servers have no leader. Stop them, so that their data can be read and a recovery planned?")?;
+            .agree("Stop the servers, so that their data can be read and a recovery planned?")?;
     }
     servers.stop(chosen.clone())?;
-    let agreed = plan(&servers, chosen.as_deref()).and_then(|(plan, source)| match options.plan {
-        true => Ok((plan, None)),
-        false => options.agree_to(&plan).map(|()| (plan, Some(source))),
-    });
+    let agreed = plan(&servers, &published, chosen.as_deref(), is_other_ledger).and_then(
+        |(plan, source)| {
+            if options.plan {
+                return Ok((plan, None));
+            }
+            options.agree_to(&plan).map(|()| (plan, Some(source)))
+        },
+    );
     match agreed {
         Ok((_, Some(source))) => {
             options.replace_data(&servers, source)?;
+            published.decide(&servers)?;
             options.start(&servers, connection).await
         }
         unchanged => {
@@ -66,164 +87,148 @@ pub async fn run(options: Options, connection: &Connection) -> Result<Box<dyn Do
     }
 }
 
-/// `chosen`: the volume that an interrupted run took.
-fn plan(servers: &Servers, chosen: Option<&str>) -> Result<(Plan, Source), Error> {
-    let (volume, source, alternatives) = match chosen {
-        Some(volume) => (
-            volume.to_owned(),
-            format!("the volume {volume}, which an earlier, interrupted run of this command chose"),
-            Vec::new(),
-        ),
-        None => {
-            let survivors = inspect(servers)?;
-            let best = best(&survivors)?;
-            let others = survivors.iter().filter(|other| other.volume != best.volume);
-            (
-                best.volume.clone(),
-                describe(best),
-                others.map(describe).collect(),
-            )
-        }
+fn dismiss(
+    servers: &Servers,
+    published: &Published,
+    options: &Options,
+) -> Result<Box<dyn Document>, Error> {
+    if options.plan {
+        return Err(Error::with_remedy(
+            "dismissing a ledger changes no data, so it has no plan",
+            "omit --plan",
+        ));
+    }
+    let dismissed = published.undecided();
+    if dismissed.is_empty() {
+        return Err(no_other_ledger());
+    }
+    published.decide(servers)?;
+    Ok(Box::new(Dismissed { dismissed }))
+}
+
+fn no_other_ledger() -> Error {
+    Error::with_remedy(
+        "the operator knows of no other ledger that needs a decision",
+        "see `kubectl berth check`",
+    )
+}
+
+/// `chosen`: the data that an interrupted run took.
+fn plan(
+    servers: &Servers,
+    published: &Published,
+    chosen: Option<&str>,
+    is_other_ledger: bool,
+) -> Result<(Plan, Source), Error> {
+    let mut plan = Plan {
+        replicas: servers.replicas,
+        ..Plan::default()
     };
-    let mut arguments = vec!["recover".to_owned(), "force".into(), OLD_DATA.into()];
-    arguments.extend(copy::flag(servers)?);
+    let place = if let Some(place) = chosen {
+        plan.source = format!("{place}, which an earlier, interrupted run of this command chose");
+        place.to_owned()
+    } else {
+        let survivors = survivors::inspect(servers, published, is_other_ledger)?;
+        let lineage = copy::lineage(servers)?.filter(|_| !is_other_ledger);
+        let mut candidates = Vec::from_iter(survivors.iter().map(|found| found.candidate.clone()));
+        let best = best(&survivors, &choose(&candidates, lineage.as_ref()))?;
+        // Only data that had left the cluster, or were still joining it, can be far behind a backup.
+        if lineage.is_some() && !(best.is_in_use && best.candidate.summary.has_whole_history) {
+            candidates.extend(restore::backups_beside_recovery(servers));
+        }
+        plan.newer = choose(&candidates, lineage.as_ref()).unused;
+        plan.source = describe(&best.candidate);
+        let others = survivors.iter().filter(|other| other.place != best.place);
+        plan.alternatives = others.map(|other| describe(&other.candidate)).collect();
+        best.place.clone()
+    };
+    // The plan says if a part of the history is missing.
+    let mut arguments =
+        Vec::from(["recover", "force", OLD_DATA, "--without-history"].map(str::to_owned));
+    arguments.extend(copy::flag(servers)?.filter(|_| !is_other_ledger));
     let task = Task {
         arguments: [&arguments[..], &["--plan".into()]].concat(),
-        old_claim: Some(volumes::claim_of(servers, &volume)?),
-        ..Task::default()
+        ..survivors::task_on(servers, &place)?
     };
-    let recovery = task.run(servers)?;
-    let recovery = recovery.map_err(|reason| {
-        Error::with_remedy(reason, "restore a backup with `kubectl berth restore`")
-    })?;
+    plan.recovery = task
+        .run(servers)?
+        .map_err(|reason| Error::with_remedy(reason, RESTORE))?;
     arguments.push(format!(
         "--confirm={}",
-        text(&recovery["former_cluster_id"])
+        text(&plan.recovery["former_cluster_id"])
     ));
-    let plan = Plan {
-        source,
-        alternatives,
-        replicas: servers.replicas,
-        recovery,
-    };
     let source = Source {
         arguments,
         node: None,
-        survivor: Some(volume),
-        ignores_copy: false,
+        survivor: Some(place),
+        ignores_copy: is_other_ledger,
     };
     Ok((plan, source))
 }
 
-fn inspect(servers: &Servers) -> Result<Vec<Survivor>, Error> {
-    let mut survivors = Vec::new();
-    for volume in volumes::all(servers)?
-        .into_iter()
-        .filter(|volume| volume.is_in_use)
-    {
-        let server = volume.server;
-        let is_gone =
-            |hostname: &String| servers.nodes.iter().all(|node| node.hostname != *hostname);
-        if let Some(hostname) = volume.hostname.filter(is_gone) {
-            note(&format!(
-                "skipping {server}: its volume was on the node {hostname}, which no longer exists; continuing with the other servers"
-            ));
-            continue;
-        }
-        note(&format!("reading the data of {server}"));
-        let task = Task {
-            arguments: vec!["recover".into(), "inspect".into(), OLD_DATA.into()],
-            old_claim: Some(volumes::claim_of(servers, &volume.name)?),
-            ..Task::default()
-        };
-        match task.run(servers)? {
-            Ok(found) => survivors.push(Survivor {
-                server,
-                volume: volume.name,
-                ..Survivor::deserialize(&found).map_err(Error::Json)?
-            }),
-            Err(reason) => note(&format!(
-                "continuing with the other servers, because {server} has no usable data: {reason}"
-            )),
-        }
-    }
-    Ok(survivors)
-}
-
-/// The one whose log reaches farthest, as in an election.
-fn best(survivors: &[Survivor]) -> Result<&Survivor, Error> {
-    let restore = "restore a backup with `kubectl berth restore`";
-    let best = survivors
-        .iter()
-        .max_by_key(|one| (one.last_term, one.last_index));
-    let best = best.ok_or_else(|| Error::with_remedy("no server has usable data", restore))?;
-    if let Some(other) = survivors
-        .iter()
-        .find(|one| one.cluster_id != best.cluster_id)
-    {
-        return Err(Error::with_remedy(
-            format!(
-                "the servers {} and {} hold data from different clusters",
-                best.server, other.server
-            ),
-            format!(
-                "delete the PersistentVolumeClaim and the pod of the server whose data is from the wrong cluster, or {restore}"
-            ),
-        ));
-    }
-    let voters = survivors
-        .iter()
-        .filter(|one| best.voters.contains(&one.member_id));
-    if 2 * voters.count() > best.voters.len() {
+fn best<'a>(
+    survivors: &'a [Survivor],
+    choice: &berth_inventory::Plan,
+) -> Result<&'a Survivor, Error> {
+    if !choice.majority.is_empty() && choice.majority.iter().all(|at| survivors[*at].is_in_use) {
         return Err(Error::with_remedy(
             "a majority of the servers still have their data, so they can elect a leader without a recovery",
             "check the servers' logs to find out why they have no leader",
         ));
     }
-    Ok(best)
+    choice.source.map(|at| &survivors[at]).ok_or_else(|| {
+        let causes = [
+            &["no server has usable data".to_owned()],
+            &choice.unused[..],
+        ]
+        .concat();
+        Error::with_remedy(causes.join("; "), RESTORE)
+    })
 }
 
-fn describe(one: &Survivor) -> String {
-    let (server, volume, term, index) = (&one.server, &one.volume, one.last_term, one.last_index);
-    format!("the data of {server} in the volume {volume} (last term {term}, last index {index})")
+fn describe(candidate: &Candidate) -> String {
+    let lack = if candidate.summary.has_whole_history {
+        ""
+    } else {
+        ", without the older history"
+    };
+    format!("{} ({}{lack})", candidate.label, candidate.summary)
 }
 
 #[cfg(test)]
 mod tests {
+    use berth_inventory::Plan;
+
     use super::{Survivor, best};
 
-    fn survivor(member_id: u64, last_term: u64, last_index: u64) -> Survivor {
-        Survivor {
-            member_id,
-            last_term,
-            last_index,
-            voters: vec![1, 2, 3, 4, 5],
-            ..Survivor::default()
-        }
-    }
-
-    /// Promise: the highest term wins over a longer log, and of equal terms the longer log.
+    /// Promise: no cluster is given up whose servers still have a majority's data. Control: folders that no claim leads to are recovered.
     #[test]
-    fn the_log_that_reaches_farthest_is_taken() {
-        let chosen = |survivors: &[Survivor]| best(survivors).expect("a choice").member_id;
-        assert_eq!(chosen(&[survivor(1, 3, 10), survivor(2, 2, 99)]), 1);
-        assert_eq!(chosen(&[survivor(1, 3, 10), survivor(2, 3, 11)]), 2);
-    }
-
-    /// Promise: no cluster is given up that still has its majority, and none is guessed from data that do not belong together.
-    #[test]
-    fn a_needless_or_doubtful_recovery_is_refused() {
-        let refusal = |survivors: &[Survivor]| best(survivors).expect_err("refused").to_string();
-        assert!(refusal(&[]).contains("kubectl berth restore"));
-        assert!(refusal(&[1, 2, 3].map(|id| survivor(id, 1, 1))).contains("majority"));
-        assert!(
-            best(&[1, 2, 9].map(|id| survivor(id, 1, 1))).is_ok(),
-            "a learner is no voter"
-        );
-        let stranger = Survivor {
-            cluster_id: "another".into(),
-            ..survivor(2, 1, 1)
+    fn a_needless_recovery_is_refused() {
+        let refusal = |is_in_use, choice: &Plan| {
+            let survivor = Survivor {
+                place: String::new(),
+                is_in_use,
+                candidate: Default::default(),
+            };
+            best(&[survivor], choice)
+                .err()
+                .map(|error| error.to_string())
         };
-        assert!(refusal(&[survivor(1, 1, 1), stranger]).contains("different clusters"));
+        let majority = Plan {
+            majority: vec![0],
+            source: Some(0),
+            unused: Vec::new(),
+        };
+        assert!(
+            refusal(true, &majority)
+                .expect("refused")
+                .contains("majority")
+        );
+        assert_eq!(refusal(false, &majority), None);
+        assert!(
+            refusal(true, &Plan::default())
+                .expect("refused")
+                .contains("kubectl berth restore")
+        );
     }
 }

@@ -1,11 +1,13 @@
 //! `kubectl berth restore`
 
 use berth_client::output::note;
+use berth_inventory::{Candidate, choose};
 use clap::Args;
 use serde::Deserialize;
 
 use super::copy::{self, CopyUse};
 use super::servers::{Progress, Servers};
+use super::survivors::{self, Published};
 use super::task::Task;
 use super::{Options, Source, volumes};
 use crate::connection::Connection;
@@ -26,7 +28,7 @@ context. If the command is interrupted, run it again. The exit status is 1 while
 pods, or for your confirmation.";
 
 /// Restore the servers on Kubernetes from their newest scheduled backup; runs `kubectl`
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
     /// The file name of the backup to restore [default: the newest]
@@ -114,7 +116,18 @@ impl Restore {
             note("no scheduled backup was found; to search other nodes, add --node");
             return self.plan_without_backup(servers, copy_flag);
         }
-        let backup = self.choose(&backups, &places)?;
+        let mut candidates = Vec::from_iter(backups.iter().map(Backup::candidate));
+        candidates.extend(folders_beside_restore(servers)?);
+        let choice = choose(
+            &candidates,
+            copy::lineage(servers)?.filter(|_| !ignores_copy).as_ref(),
+        );
+        // The copy's description lacks the ids between the cluster's first and last, so an unknown one is left to the user.
+        let best = choice
+            .source
+            .or_else(|| choose(&candidates[..backups.len()], None).source);
+        let backup = self.named_or(best, &backups, &places)?;
+        let source = backup.candidate().label;
         note(&format!("verifying {}", backup.name));
         let file = format!("{}/{}", location.trim_end_matches('/'), backup.name);
         let mut arguments = vec!["snapshot".to_owned(), "restore".into(), file];
@@ -142,7 +155,12 @@ impl Restore {
             Error::with_remedy(reason, next)
         })?;
         let plan = Plan {
-            source: format!("the backup {}{}", backup.name, on(&backup.node)),
+            newer: choice
+                .unused
+                .into_iter()
+                .filter(|other| !other.starts_with(&source))
+                .collect(),
+            source,
             alternatives: others,
             replicas: servers.replicas,
             recovery,
@@ -181,6 +199,11 @@ impl Restore {
         let plan = Plan {
             source: "Kubernetes' copy of the claims and settings, without the history".into(),
             alternatives: Vec::new(),
+            newer: choose(
+                &folders_beside_restore(servers)?,
+                copy::lineage(servers)?.as_ref(),
+            )
+            .unused,
             replicas: servers.replicas,
             recovery: task.run(servers)?.map_err(|reason| {
                 Error::with_remedy(reason, "restore a backup with --copy ignore")
@@ -219,6 +242,7 @@ impl Restore {
             ));
         }
         let volumes = volumes::all(servers)?;
+        let folders = Published::read(servers)?.folders();
         let is_wanted = |node: &&Node| match self.nodes.is_empty() {
             false => self.nodes.contains(&node.name),
             true => {
@@ -226,6 +250,7 @@ impl Restore {
                     .pods
                     .iter()
                     .any(|pod| pod["spec"]["nodeName"] == *node.name)
+                    || folders.iter().any(|folder| folder.node == node.name)
                     || volumes
                         .iter()
                         .any(|one| one.hostname.as_ref() == Some(&node.hostname))
@@ -245,9 +270,14 @@ impl Restore {
         Ok(places)
     }
 
-    fn choose(&self, backups: &[Backup], places: &[Option<String>]) -> Result<Backup, Error> {
+    fn named_or(
+        &self,
+        best: Option<usize>,
+        backups: &[Backup],
+        places: &[Option<String>],
+    ) -> Result<Backup, Error> {
         let Some(name) = &self.backup else {
-            return newest(backups).cloned().ok_or_else(|| {
+            return best.map(|at| backups[at].clone()).ok_or_else(|| {
                 Error::with_remedy(
                     "no scheduled backup was found",
                     "search other nodes with --node, or copy a backup file to the backup location and name it with --backup",
@@ -309,34 +339,48 @@ fn list(
     Ok(all)
 }
 
-/// Of the cluster that made the last backup, the one that knows most: a follower may have been behind when it made its own.
-fn newest(backups: &[Backup]) -> Option<&Backup> {
-    let cluster = &backups.last()?.cluster_id;
-    let own = backups
-        .iter()
-        .filter(|backup| backup.cluster_id == *cluster);
-    own.max_by_key(|backup| backup.revision)
+/// The scheduled backups, which `recover` names if they are newer than its source. A store that does not answer stops no recovery.
+pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
+    let listed = location(servers).and_then(|location| {
+        list(
+            servers,
+            location,
+            &Restore::default().places(servers, location)?,
+        )
+    });
+    let listed = listed.inspect_err(|error| {
+        note(&format!(
+            "not comparing with the backups: {}",
+            error.sentence()
+        ))
+    });
+    let unusable = |backup: &Backup| Candidate {
+        obstacle: Some("only `kubectl berth restore` takes a backup".to_owned()),
+        ..backup.candidate()
+    };
+    listed.iter().flatten().map(unusable).collect()
+}
+
+/// The folders on the nodes, which a restore names if they are newer than its source.
+fn folders_beside_restore(servers: &Servers) -> Result<Vec<Candidate>, Error> {
+    let folders = Published::read(servers)?.folders();
+    let candidates = folders.iter().filter_map(|folder| {
+        Some(Candidate {
+            obstacle: Some("only `kubectl berth recover` takes a server's data".to_owned()),
+            ..Candidate::data(survivors::label(folder), folder.summary.as_ref()?)
+        })
+    });
+    Ok(candidates.collect())
+}
+
+impl Backup {
+    fn candidate(&self) -> Candidate {
+        let label = format!("the backup {}{}", self.name, on(&self.node));
+        Candidate::backup(label, &self.cluster_id, self.revision, self.saved_wall_ms)
+    }
 }
 
 fn on(node: &Option<String>) -> String {
     node.as_ref()
         .map_or_else(String::new, |node| format!(" on {node}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{Backup, newest};
-
-    /// Promise: the default is the latest cluster's highest revision, not a later backup of a lagging server or a former cluster's.
-    #[test]
-    fn the_backup_that_knows_most_is_chosen() {
-        let backups =
-            [("former", 900), ("latest", 50), ("latest", 40)].map(|(cluster, revision)| Backup {
-                cluster_id: cluster.into(),
-                revision,
-                ..Backup::default()
-            });
-        assert_eq!(newest(&backups).map(|backup| backup.revision), Some(50));
-        assert!(newest(&[]).is_none());
-    }
 }

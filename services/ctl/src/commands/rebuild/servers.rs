@@ -22,7 +22,7 @@ const MANAGER: &str = "berth-rebuild";
 pub enum Progress {
     /// The servers are stopped, and may have lost their claims.
     Stopped {
-        /// The PersistentVolume that `recover` has chosen.
+        /// The volume or folder that `recover` has chosen.
         survivor: Option<String>,
     },
     /// The first server has the new cluster, which may have served already.

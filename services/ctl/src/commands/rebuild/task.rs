@@ -25,8 +25,8 @@ pub struct Task {
     pub arguments: Vec<String>,
     /// By its label of the host's name; none = wherever a server may run.
     pub node: Option<String>,
-    /// Mounted at [`OLD_DATA`].
-    pub old_claim: Option<String>,
+    /// The source of a pod's volume, which is mounted at [`OLD_DATA`].
+    pub old_volume: Option<Value>,
     /// Mounted at [`NEW_DATA`].
     pub new_claim: Option<String>,
 }
@@ -61,12 +61,13 @@ impl Task {
         let env = without(&server["env"], &|one| {
             text(&one["name"]).starts_with("BERTH_")
         });
-        let is_own = |one: &Value| one["name"] == "data" || one["name"] == "tls";
+        let is_own =
+            |volume: &Value| ["data", "berth-volumes", "tls"].contains(&text(&volume["name"]));
         let mut mounts = without(&server["volumeMounts"], &is_own);
         let mut volumes = without(&spec["volumes"], &is_own);
         let claim = |name: &String| json!({"persistentVolumeClaim": {"claimName": name}});
         for (name, path, volume) in [
-            ("rebuild-old", OLD_DATA, self.old_claim.as_ref().map(claim)),
+            ("rebuild-old", OLD_DATA, self.old_volume.clone()),
             ("rebuild-new", NEW_DATA, self.new_claim.as_ref().map(claim)),
             (
                 "rebuild-download",

@@ -29,8 +29,9 @@ pub struct Volume {
 pub fn all(servers: &Servers) -> Result<Vec<Volume>, Error> {
     let volume = |volume: &Value| {
         let claim = &volume["spec"]["claimRef"];
+        let is_being_read = claim["name"] == SURVIVOR_CLAIM;
         let server =
-            server_of(text(&claim["name"])).filter(|_| claim["namespace"] == *servers.namespace)?;
+            server_of(text(&claim["name"])).or(is_being_read.then_some("an earlier server"))?;
         let terms = items(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]);
         let host = terms
             .flat_map(|term| items(&term["matchExpressions"]))
@@ -39,7 +40,9 @@ pub fn all(servers: &Servers) -> Result<Vec<Volume>, Error> {
             name: name(volume).into(),
             server: server.into(),
             hostname: host.map(|host| text(&host["values"][0]).into()),
-            is_in_use: volume["status"]["phase"] == "Bound",
+            is_in_use: volume["status"]["phase"] == "Bound"
+                && claim["namespace"] == *servers.namespace
+                && !is_being_read,
         })
     };
     let mut all: Vec<Volume> = servers
@@ -131,7 +134,7 @@ pub fn claim_of(servers: &Servers, volume: &str) -> Result<String, Error> {
         )
     })?;
     release_survivor(servers)?;
-    let reserved = json!({"name": SURVIVOR_CLAIM, "uid": null, "resourceVersion": null});
+    let reserved = json!({"name": SURVIVOR_CLAIM, "namespace": servers.namespace, "uid": null, "resourceVersion": null});
     servers.patch(VOLUMES, volume, &json!({"spec": {"claimRef": reserved}}))?;
     let spec = &found["spec"];
     servers.kubectl.create(&json!({

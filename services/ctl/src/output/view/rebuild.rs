@@ -12,12 +12,14 @@ use crate::output::table;
 const NODES_SHOWN_MAX: usize = 20;
 
 /// What would be done.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Plan {
     /// The backup or volume that the new cluster is made from.
     pub source: String,
     /// The others that were found.
     pub alternatives: Vec<String>,
+    /// The data that are newer than the source, and why each is not used.
+    pub newer: Vec<String>,
     /// How many servers there will be.
     pub replicas: u64,
     /// The plan of `berthd`.
@@ -32,6 +34,21 @@ pub struct Rebuilt {
     /// As `berthctl recover status`.
     #[serde(flatten)]
     pub status: v1::GetRecoveryResponse,
+}
+
+/// The other ledgers that the cluster goes on without.
+#[derive(Debug, Serialize)]
+pub struct Dismissed {
+    pub dismissed: Vec<String>,
+}
+
+impl Document for Dismissed {
+    fn text(&self) -> String {
+        format!(
+            "Berth goes on without {}; the data stay until you delete them",
+            self.dismissed.join(", ")
+        )
+    }
 }
 
 impl Document for Plan {
@@ -82,6 +99,12 @@ impl Document for Plan {
         );
         if !self.alternatives.is_empty() {
             text += &format!("\n\nAlso found:\n  {}", self.alternatives.join("\n  "));
+        }
+        if !self.newer.is_empty() {
+            text += &format!(
+                "\n\nWarning: this plan does not use these newer data:\n  {}",
+                self.newer.join("\n  ")
+            );
         }
         text
     }
