@@ -11,8 +11,8 @@ shift
 if [ $# = 0 ]; then
   "$0" "$programs" guide 1 2 3 4 5
   NAME=${NAME:+$NAME-vpc} "$0" "$programs" vpc 1 2
-  NAME=${NAME:+$NAME-team} "$(dirname "$0")/platform.sh" "$programs" overlay 12
-  NAME=${NAME:+$NAME-team-vpc} exec "$(dirname "$0")/platform.sh" "$programs" vpc 8
+  NAME=${NAME:+$NAME-team} "$(dirname "$0")/platform.sh" "$programs" overlay 81
+  NAME=${NAME:+$NAME-team-vpc} exec "$(dirname "$0")/platform.sh" "$programs" vpc 16
 fi
 [[ "$* " =~ ^(((guide|[0-9]+)\ )+|vpc\ ([0-9]+\ )+)$ ]] ||
   { echo "cannot play $*; name the word guide or seeds such as 17, or the word vpc and then seeds" >&2; exit 2; }

@@ -1,5 +1,6 @@
 #!/bin/bash
-# Promise: while a platform team replaces, removes and loses nodes, every drain ends and static pods keep their addresses, with no Berth command.
+# Promise: while a platform team replaces, reimages and loses nodes and restores etcd, every drain ends and
+# static pods keep their addresses, with no Berth command.
 #
 # platform.sh FOLDER overlay|vpc SEED [EARLIER-FOLDER EARLIER-CHART]: on a cluster of its own, with the programs in this folder. Given an
 # earlier release, it installs that one, and begins with `helm upgrade`. MOVES="surge zero" replaces the seed's order, and
@@ -17,7 +18,7 @@ export NAME=${NAME:-platform-$$} NODES=1 CNI_BIN=none LEAN=1 TOPOLOGY=lan
 CHART=$HARNESS/../../deploy/chart
 # The nodes share one cgroup tree, so each agent gets its node's part.
 values=(--set "network.cgroup=/$NAME-\$(NODE),image.tag=first")
-options=(--seed "$3" --moves "${moves[@]}")
+options=(--chart "$CHART" --seed "$3" --moves "${moves[@]}")
 
 step "one node, $network"
 start_cluster "$first_programs" first
@@ -40,7 +41,7 @@ if [ $# = 5 ]; then
   "$HARNESS/image.sh" "$programs" second >"$STATE/images/berth.tar"
   on n1 ctr --namespace k8s.io images import "$STATE/images/berth.tar" >/dev/null
   ln -sf "$programs/berthctl" "$STATE/plugins/kubectl-berth"
-  options+=(--upgrade "$CHART" second)
+  options+=(--upgrade second)
 fi
 kubectl wait --for=condition=Ready node/n1 --timeout=400s >/dev/null
 retry 120 berthctl login

@@ -67,11 +67,11 @@ class Residents:
         return problems
 
 
-def leave_idle_claim(namespace: Namespace, image: str) -> None:
+def leave_idle_claim(namespace: Namespace, name: str, image: str) -> None:
     """A pod may get its lost address again by chance. Nothing brings back a claim that has neither pod nor object."""
-    namespace.kubectl("run", "idle", f"--image={image}", "--annotations=berth.io/static-address=never")
-    namespace.kubectl("wait", "--for=condition=Ready", "pod/idle", f"--timeout={PATIENCE_SECONDS}s")
-    namespace.kubectl("delete", "pod/idle")
+    namespace.kubectl("run", name, f"--image={image}", "--annotations=berth.io/static-address=never")
+    namespace.kubectl("wait", "--for=condition=Ready", f"pod/{name}", f"--timeout={PATIENCE_SECONDS}s")
+    namespace.kubectl("delete", f"pod/{name}")
 
 
 def move_in(namespace: Namespace, nodes: list[str], vswitch: str, image: str) -> Residents:
@@ -83,7 +83,7 @@ def move_in(namespace: Namespace, nodes: list[str], vswitch: str, image: str) ->
     namespace.kubectl("wait", "--for=condition=Ready", objects, "--all", f"--timeout={PATIENCE_SECONDS}s")
     create(namespace, [one for app in KINDS for one in workload(app, image)])
     await_none(lambda: absent(running(namespace, nodes)))
-    leave_idle_claim(namespace, image)
+    leave_idle_claim(namespace, "idle", image)
     addresses = {app: pod.address for app, pod in by_app(running(namespace, nodes)).items()}
     services = {item["metadata"]["name"]: item["spec"]["clusterIP"] for item in namespace.get("services")}
     return Residents(namespace, addresses, services)

@@ -1,4 +1,4 @@
-"""Plays a platform team that replaces, removes and loses nodes. It begins with the node n1, and only reads Berth."""
+"""Plays a platform team that replaces, reimages and loses nodes, and restores etcd. It only reads Berth."""
 
 import argparse
 import json
@@ -7,15 +7,18 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from datetime import datetime
+from pathlib import Path
 from random import Random
 
 from cluster import BERTH, Failure, Namespace, await_none, check, is_ready, run, say, unsettled_voters, voters
 from judge import Json
-from residents import ANNOTATED, Residents, by_app, move_in, running
+from residents import ANNOTATED, KINDS, Residents, by_app, leave_idle_claim, move_in, running
 
 PLANNED_SECONDS = 240
 REBUILD_SECONDS = 420
 MAX_NODES = 5
+HARNESS = Path(__file__).resolve().parents[1]
 
 
 def ask(*words: str) -> Json:
@@ -32,6 +35,25 @@ def await_by(deadline: float, obstacles: Callable[[], list[str]]) -> None:
             return [str(failure)]
 
     await_none(look, deadline - time.monotonic(), pause=8)
+
+
+def drain(node: str) -> None:
+    began = time.monotonic()
+    run("kubectl", "drain", node, "--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={PLANNED_SECONDS}s")
+    say(f"  drained {node} in {time.monotonic() - began:.0f} s")
+
+
+def await_servers(nodes: list[str]) -> None:
+    """Waits until these nodes have all the votes, and two nodes also a learner."""
+
+    def unsettled() -> list[str]:
+        pods = running(BERTH, nodes)
+        ready = [pod.name for pod in pods if pod.labels.get("app.kubernetes.io/component") == "server"]
+        if len(ready) < min(3, len(nodes)):
+            return [f"{nodes} have only the ready servers {ready}"]
+        return unsettled_voters(nodes)
+
+    await_by(time.monotonic() + PLANNED_SECONDS, unsettled)
 
 
 @dataclass(frozen=True)
@@ -59,10 +81,14 @@ class Ledger:
 class Team:
     random: Random
     power: str
+    chart: str
+    image: str
     nodes: list[str]
     residents: Residents
     ledger: Ledger
     last_number: int = 1
+    # The wall time at which the static pods last answered.
+    answered_at: float = 0
 
     def switch(self, verb: str, nodes: list[str]) -> None:
         with ThreadPoolExecutor() as threads:
@@ -93,16 +119,16 @@ class Team:
         """Drains all these nodes before it deletes any."""
         if len(nodes) > 1:
             run("kubectl", "cordon", *nodes)
-        options = ["--ignore-daemonsets", "--delete-emptydir-data", f"--timeout={PLANNED_SECONDS}s"]
         for node in nodes:
-            began = time.monotonic()
-            run("kubectl", "drain", node, *options)
-            say(f"  drained {node} in {time.monotonic() - began:.0f} s")
+            drain(node)
         self.delete(nodes)
+
+    def busy_node(self) -> str:
+        return by_app(running(self.residents.namespace, self.nodes))[ANNOTATED].node
 
     def two_nodes(self) -> list[str]:
         """One of them has the annotated pod, which must then get its address again."""
-        busy = by_app(running(self.residents.namespace, self.nodes))[ANNOTATED].node
+        busy = self.busy_node()
         return [busy, self.random.choice([node for node in self.nodes if node != busy])]
 
     def grow(self) -> None:
@@ -132,15 +158,78 @@ class Team:
     def zero(self) -> None:
         self.retire(self.nodes)
         deleted = time.monotonic()
-        self.start(1)
+        (node,) = self.start(1)
         self.expect_rebuild(deleted)
+        # The kubelet runs pods once it has registered. The Node's condition Ready also waits for Berth's network.
+        registered = run("kubectl", "get", "node", node, "--output=jsonpath={.metadata.creationTimestamp}")
+        seconds = self.answered_at - datetime.fromisoformat(registered).timestamp()
+        say(f"  {seconds:.0f} s from the first ready kubelet to the answering static pods")
 
     def lose_two(self) -> None:
         self.grow()
         self.delete(self.two_nodes())
         self.expect_rebuild(time.monotonic())
 
-    def upgrade(self, chart: str, tag: str) -> None:
+    def reimage(self) -> None:
+        def uncopied() -> list[str]:
+            summary = BERTH.kubectl("get", "configmap", "berth-copy", "--output=jsonpath={.data.summary}")
+            wanted = f"{len(self.ledger.claims)} claims of cluster {self.ledger.cluster_id} "
+            return [] if summary.startswith(wanted) else [f"Kubernetes' copy should have {wanted}but has {summary}"]
+
+        # The copy lags by seconds, and a single node has nothing else.
+        await_by(time.monotonic() + PLANNED_SECONDS, uncopied)
+        await_servers(self.nodes)
+        hosts = [pod.node for pod in voters()]
+        busy = self.busy_node()
+        node = busy if busy in hosts else self.random.choice(hosts)
+        # The cloud is not told, so an instance keeps its ENIs.
+        for verb in ("destroy", "on"):
+            run(f"{HARNESS}/node.sh", verb, node)
+        say(f"  {node} is back with an empty disk; the voters were on {' '.join(hosts)}")
+        if len(hosts) == 1:
+            self.expect_rebuild(time.monotonic())
+        else:
+            self.expect_no_loss(REBUILD_SECONDS)
+
+    def restore_etcd(self) -> None:
+        # A vote moves only if a node has none.
+        if len(self.nodes) in (1, 3):
+            self.add(1)
+        await_servers(self.nodes)
+        hosts = [pod.node for pod in voters()]
+        run(f"{HARNESS}/etcd.sh", "save")
+        say(f"  saved etcd; the voters are on {' '.join(hosts)}")
+        for drained in self.random.sample(hosts, len(hosts) // 2 + 1):
+            drain(drained)
+            await_servers([node for node in self.nodes if node != drained])
+            run("kubectl", "uncordon", drained)
+        await_servers(self.nodes)
+        self.expect_no_loss()
+        self.add_idle_claim()
+        run(f"{HARNESS}/etcd.sh", "restore")
+        say("  restored etcd")
+        # Only a new pod shows that Berth assigns addresses.
+        self.residents.namespace.kubectl("delete", "pods", f"--selector=app in ({','.join(KINDS)})", "--wait=false")
+        self.expect_no_loss(REBUILD_SECONDS)
+        # The other moves rely on a vote on each of three nodes.
+        if len(self.nodes) > 3:
+            hosts = [pod.node for pod in voters()]
+            self.retire([next(node for node in self.nodes if node not in hosts)])
+            self.expect_no_loss()
+
+    def add_idle_claim(self) -> None:
+        before = self.ledger.claims
+        leave_idle_claim(self.residents.namespace, f"idle-{len(before)}", self.image)
+        self.ledger = Ledger.read()
+        if len(self.ledger.claims) != len(before) + 1:
+            raise Failure(f"there should be one new claim, but the claims were {before}, and are {self.ledger.claims}")
+
+    def upgrade_unchanged(self) -> None:
+        options = ["--reuse-values", "--wait", f"--timeout={PLANNED_SECONDS}s", "--disable-openapi-validation"]
+        BERTH.helm("upgrade", "berth", self.chart, *options)
+        say("  `helm upgrade --wait` has succeeded")
+
+    def upgrade(self, tag: str) -> None:
         def outdated() -> list[str]:
             return [
                 f"{pod['metadata']['name']} is not ready with the new image"
@@ -148,13 +237,14 @@ class Team:
                 if not (is_ready(pod) and pod["spec"]["containers"][0]["image"].endswith(f":{tag}"))
             ]
 
-        BERTH.helm("upgrade", "berth", chart, "--reuse-values", f"--set=image.tag={tag}")
+        BERTH.helm("upgrade", "berth", self.chart, "--reuse-values", f"--set=image.tag={tag}")
         BERTH.kubectl("rollout", "status", "deployment,daemonset", f"--timeout={PLANNED_SECONDS}s")
         await_by(time.monotonic() + PLANNED_SECONDS, outdated)
         self.expect_no_loss()
 
     def expect_service(self, since: float, seconds: int) -> None:
         await_by(since + seconds, lambda: self.residents.unanswered(self.nodes))
+        self.answered_at = time.time()
         waited = time.monotonic() - since
         if waited > seconds:
             raise Failure(f"the static pods answered only after {waited:.0f} s, and had {seconds} s")
@@ -174,8 +264,8 @@ class Team:
         await_by(time.monotonic() + PLANNED_SECONDS, look)
         say(f"  cluster {self.ledger.cluster_id} has {len(self.ledger.history)} events, on {' '.join(self.nodes)}")
 
-    def expect_no_loss(self) -> None:
-        self.expect_service(time.monotonic(), PLANNED_SECONDS)
+    def expect_no_loss(self, seconds: int = PLANNED_SECONDS) -> None:
+        self.expect_service(time.monotonic(), seconds)
         self.expect_ledger(lambda ledger: ledger.losses_since(self.ledger))
 
     def expect_rebuild(self, deleted: float) -> None:
@@ -205,7 +295,10 @@ MOVES = {
     "shrink": Team.shrink,
     "zero": Team.zero,
     "lose-two": Team.lose_two,
+    "reimage": Team.reimage,
+    "restore-etcd": Team.restore_etcd,
 }
+ACCIDENTS = ("lose-two", "reimage")
 
 
 def draw(seed: int) -> list[str]:
@@ -224,23 +317,26 @@ def main() -> None:
     parser.add_argument("--power", required=True, help="a program that takes `on NODE` and `destroy NODE`")
     parser.add_argument("--vswitch", required=True)
     parser.add_argument("--image", default="localhost/busybox:1")
-    parser.add_argument("--upgrade", nargs=2, metavar=("CHART", "TAG"), help="begin with `helm upgrade` to these")
+    parser.add_argument("--chart", required=True, help="the chart for each `helm upgrade`")
+    parser.add_argument("--upgrade", metavar="TAG", help="begin with `helm upgrade` to this image")
     options = parser.parse_args()
     moves = options.moves or draw(options.seed)
     say(f"the moves are: {' '.join(moves)}")
 
     nodes = ["n1"]
     residents = move_in(Namespace("residents"), nodes, options.vswitch, options.image)
-    team = Team(Random(options.seed), options.power, nodes, residents, Ledger.read())
+    team = Team(Random(options.seed), options.power, options.chart, options.image, nodes, residents, Ledger.read())
     say(f"the claims are {team.ledger.claims}")
     team.expect_service(time.monotonic(), PLANNED_SECONDS)
     team.run_negative_controls()
     if options.upgrade:
         say("helm upgrade")
-        team.upgrade(*options.upgrade)
+        team.upgrade(options.upgrade)
     for move in moves:
         say(move)
         MOVES[move](team)
+        if move not in ACCIDENTS:
+            team.upgrade_unchanged()
     say("check")
     await_by(time.monotonic() + PLANNED_SECONDS, lambda: check()["findings"])
 
