@@ -1,5 +1,6 @@
 //! Compares the position that a node remembers with the ledger. Pure.
 
+use berth_client::rebuild::OPERATOR;
 use berth_domain::Ledger;
 use berth_domain::apply::{JUMP_MIN, revision_jump};
 use berth_domain::id::{NodeName, Revision};
@@ -27,10 +28,12 @@ pub(super) fn newest(seen: &LedgerPosition) -> Revision {
 /// Whether the node serves a cluster that was restored from this one's data, later than this one began.
 pub(super) fn is_replaced(ledger: &Ledger, node: &NodeName, seen: &LedgerPosition) -> bool {
     let own = ledger.position();
-    // A person's order that the node has not followed yet counts, whatever the clocks say.
+    // A person's order that the node has not followed yet counts, whatever the clocks say. The operator's does not: its builder's
+    // disk may return after a second rebuild.
     let is_ordered = ledger.recovery().is_some_and(|recovery| {
         let row = ledger.node_named(node);
         recovery.kind != RecoveryKind::RolledBack
+            && recovery.ordered_by.as_str() != OPERATOR
             && row.map_or(recovery.is_open(), |row| recovery.waiting.contains(&row.id))
     });
     seen.first_cluster_id == own.first_cluster.as_str()

@@ -1,18 +1,22 @@
 use super::*;
 use crate::guard::encode;
-use berth_domain::command::{Command, Header, Recover, SetClusterVersion};
-use berth_domain::id::ClusterId;
+use berth_domain::command::{Command, Header, Proposal, Recover, SetClusterVersion};
+use berth_domain::id::{ClusterId, Principal};
 use berth_domain::version::LIFE_CYCLE;
 use berthd_replica::samples::register_node;
 use berthd_replica::versions::server_proposal;
 
 fn after(ledger: &Ledger, command: Command, wall_time_ms: u64) -> Ledger {
+    after_proposal(ledger, server_proposal("", command), wall_time_ms)
+}
+
+fn after_proposal(ledger: &Ledger, proposal: Proposal, wall_time_ms: u64) -> Ledger {
     let mut ledger = ledger.clone();
     let header = Header {
         ledger_time_ms: 0,
         wall_time_ms,
     };
-    let applied = ledger.apply(&header, vec![server_proposal("", command)]);
+    let applied = ledger.apply(&header, vec![proposal]);
     assert!(applied.answers[0].result.is_ok(), "{applied:?}");
     ledger
 }
@@ -64,6 +68,31 @@ fn only_a_recovery_replaces_a_cluster() {
     assert!(!refuses(&second, &reinstated));
     assert!(!refuses(&first, &installed("unknown", 5)));
     assert!(!refuses(&first, &installed("old", 25)));
+}
+
+/// Promise: a disk that returns after a rebuild serves no node of the new cluster, whether it knows that node or not, and even if its own
+/// rebuild was unfinished. Negative control: a person's unfinished restore does get the nodes.
+#[test]
+fn a_returning_disk_is_refused() {
+    let old = after(&installed("old", 10), register_node("n1", 0).command, 0);
+    let rebuilt = |id: &str, ordered_by: &str, minute: u64| {
+        let recover = Recover {
+            cluster: ClusterId::new(id).expect("an id"),
+            kind: RecoveryKind::Restored,
+            revision_jump: JUMP_MIN,
+            unknown_nodes: true,
+        };
+        let mut order = server_proposal("", Command::Recover(recover));
+        order.principal = Principal::new(ordered_by).expect("a name");
+        after_proposal(&old, order, minute * 60_000)
+    };
+    let seen = encode(&rebuilt("second", OPERATOR, 30).position());
+    for node in ["n1", "joined-later"] {
+        let node = NodeName::new(node).expect("a name");
+        assert!(is_replaced(&old, &node, &seen));
+        assert!(is_replaced(&rebuilt("first", OPERATOR, 20), &node, &seen));
+        assert!(!is_replaced(&rebuilt("first", "alice", 20), &node, &seen));
+    }
 }
 
 /// Promise: a newer revision, another hash and another installation each show a loss, and one recovery accounts for it.
