@@ -2245,6 +2245,9 @@ pub struct FactsHeartbeat {
     /// Unlike an age, it stays true while the message waits for a frozen server.
     #[prost(sint64, optional, tag = "320")]
     pub confirmed_at_ms: ::core::option::Option<i64>,
+    /// The source's process has itself seen, without a break, that each Node which the list lacks was missing for at least this long.
+    #[prost(uint64, tag = "960")]
+    pub nodes_missing_ms: u64,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -158,9 +158,9 @@ impl FactsSession {
         self.list.change(fact);
     }
 
-    /// Every change up to that time has been reported.
-    pub fn confirm(&self, at: Instant) {
-        self.list.confirm(at);
+    /// Every change up to that time has been reported, and each Node that the list lacks was seen missing for at least so long.
+    pub fn confirm(&self, at: Instant, nodes_missing_for: Duration) {
+        self.list.confirm(at, nodes_missing_for);
     }
 
     /// Only a stream's first message says this, so a change begins a new stream.
@@ -319,7 +319,7 @@ async fn keep(
             () = list.changed() => feed.catch_up(list)?,
             () = &mut offer_all, if feed.told.left_out != LeftOut::Nothing => return None,
             _ = heartbeat.tick() => {
-                let heartbeat = clock.heartbeat(list.confirmed_at());
+                let heartbeat = list.heartbeat(&clock);
                 // It must not overtake the changes that it confirms.
                 feed.catch_up(list)?;
                 feed.send(Report::Heartbeat(heartbeat));

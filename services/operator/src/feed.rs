@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use berth_client::{Client, Facts, FactsSession, FactsSource, PolicyReporting};
 use berth_proto::v1::NetworkPolicyMode;
+use berth_proto::v1::facts_report::Report;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -52,13 +53,44 @@ pub struct Feed {
     is_synced: watch::Sender<bool>,
 }
 
-/// The kinds that were listed, and are not forbidden now, with their last confirmations.
 #[derive(Default)]
-struct Followed(HashMap<&'static str, Instant>);
+struct Followed {
+    /// The kinds that were listed, and are not forbidden now, with their last confirmations.
+    confirmations: HashMap<&'static str, Instant>,
+    /// Since then, the watch of Nodes has had no break and has shown no deletion.
+    nodes_missing_since: Option<Instant>,
+}
 
 // === impl Followed ===
 
 impl Followed {
+    fn record(&mut self, told: &Told) {
+        let is_deletion = |fact: &Report| matches!(fact, Report::Node(node) if node.gone);
+        match told {
+            Told::Listing(Node::KIND) | Told::Interrupted(Node::KIND) => {
+                self.nodes_missing_since = None
+            }
+            Told::Facts(facts) if facts.iter().any(is_deletion) => self.nodes_missing_since = None,
+            Told::Confirmed(kind, at) => {
+                self.confirmations.insert(kind, *at);
+                if *kind == Node::KIND {
+                    self.nodes_missing_since.get_or_insert_with(Instant::now);
+                }
+            }
+            Told::Interrupted(kind) => self.interrupt(kind),
+            Told::Forbidden(kind) => _ = self.confirmations.remove(kind),
+            Told::Listing(_) | Told::Facts(_) => {}
+        }
+    }
+
+    /// Counts only up to the last confirmation, because a watch that hangs shows nothing.
+    fn nodes_missing_for(&self) -> Duration {
+        match (self.nodes_missing_since, self.confirmations.get(Node::KIND)) {
+            (Some(since), Some(confirmed_at)) => confirmed_at.saturating_duration_since(since),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// The oldest among the kinds that nodes' policies and Services are made of.
     fn confirmed_at(&self) -> Instant {
         let kinds = [
@@ -71,14 +103,14 @@ impl Followed {
         ];
         let times = kinds
             .into_iter()
-            .filter_map(|kind| self.0.get(kind).copied());
+            .filter_map(|kind| self.confirmations.get(kind).copied());
         times.fold(Instant::now(), Instant::min)
     }
 
     /// Withdraws the last confirmation of Services, because kube-proxy's own watch may still work.
     fn interrupt(&mut self, kind: &str) {
         if [Service::KIND, EndpointSlice::KIND].contains(&kind)
-            && let Some(at) = self.0.get_mut(kind)
+            && let Some(at) = self.confirmations.get_mut(kind)
             && let Some(outdated) = Instant::now().checked_sub(OUTDATED)
         {
             *at = outdated.min(*at);
@@ -86,13 +118,14 @@ impl Followed {
     }
 
     fn policies(&self, mode: NetworkPolicyMode) -> PolicyReporting {
-        let is_complete = self.0.contains_key(NetworkPolicy::KIND);
+        let is_complete = self.confirmations.contains_key(NetworkPolicy::KIND);
         PolicyReporting { is_complete, mode }
     }
 
     /// Services without their slices would refuse every connection.
     fn has_services(&self) -> bool {
-        self.0.contains_key(Service::KIND) && self.0.contains_key(EndpointSlice::KIND)
+        self.confirmations.contains_key(Service::KIND)
+            && self.confirmations.contains_key(EndpointSlice::KIND)
     }
 }
 
@@ -209,18 +242,14 @@ impl Feed {
         while answered.len() < self.followers.len() {
             tokio::select! {
                 error = ended(&mut self.followers) => return Err(error),
-                Some(told) = self.told.recv() => match told {
-                    Told::Facts(facts) => everything.extend(facts),
-                    Told::Confirmed(kind, at) => {
-                        answered.insert(kind);
-                        self.followed.0.insert(kind, at);
+                Some(told) = self.told.recv() => {
+                    self.followed.record(&told);
+                    match told {
+                        Told::Facts(facts) => everything.extend(facts),
+                        Told::Confirmed(kind, _) | Told::Forbidden(kind) => _ = answered.insert(kind),
+                        Told::Listing(_) | Told::Interrupted(_) => {}
                     }
-                    Told::Interrupted(kind) => self.followed.interrupt(kind),
-                    Told::Forbidden(kind) => {
-                        answered.insert(kind);
-                        self.followed.0.remove(kind);
-                    }
-                },
+                }
             }
         }
         Ok(everything)
@@ -252,22 +281,21 @@ async fn forward<T>(
 ) -> T {
     loop {
         tokio::select! {
-            Some(told) = told.recv() => match told {
-                Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
-                Told::Confirmed(kind, at) => _ = followed.0.insert(kind, at),
-                Told::Interrupted(kind) => {
-                    followed.interrupt(kind);
+            Some(told) = told.recv() => {
+                followed.record(&told);
+                match told {
+                    Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
                     // The caches' watches may hang too, and kube's watcher would not say so.
-                    runner.relist();
+                    Told::Interrupted(_) => runner.relist(),
+                    Told::Listing(_) | Told::Confirmed(..) | Told::Forbidden(_) => {}
                 }
-                Told::Forbidden(kind) => _ = followed.0.remove(kind),
-            },
+            }
             Ok(()) = mode.changed() => {}
             else => return std::future::pending().await,
         }
         session.set_policies(followed.policies(*mode.borrow_and_update()));
         session.set_services(followed.has_services());
-        session.confirm(followed.confirmed_at());
+        session.confirm(followed.confirmed_at(), followed.nodes_missing_for());
     }
 }
 
@@ -293,3 +321,6 @@ async fn look_after(
         was_settled = settled.is_ok();
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -38,6 +38,8 @@ enum Next {
 pub enum Told {
     /// What is new, in order.
     Facts(Vec<Report>),
+    /// A new list of this kind begins, so changes since the last confirmation may have been missed.
+    Listing(&'static str),
     /// Every change of this kind up to that time has been told. The first follows a complete list.
     Confirmed(&'static str, Instant),
     /// Changes of this kind do not arrive until its next confirmation.
@@ -102,6 +104,7 @@ impl Follower {
 
     /// Tells all that there is, and what is no more; the version from which to watch.
     async fn list(&mut self) -> Result<String, Failure> {
+        self.tell(Told::Listing(self.kind.name)).await;
         self.known.begin_list();
         // All pages show the moment of the first.
         let (mut rest, mut version, listed_at) = (None, None, Instant::now());

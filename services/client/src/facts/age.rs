@@ -1,6 +1,6 @@
 //! Tells the leader when the API server last confirmed the facts, on the leader's own clock.
 
-use berth_proto::v1::{FactsAck, FactsHeartbeat};
+use berth_proto::v1::FactsAck;
 use tokio::time::Instant;
 
 /// The leader's clock in its last acknowledgement, and when that was read. A delay on the way only makes the facts seem older.
@@ -12,15 +12,14 @@ impl LeaderClock {
         self.0 = Some((ack.clock_ms, Instant::now()));
     }
 
-    pub(super) fn heartbeat(&self, confirmed_at: Option<Instant>) -> FactsHeartbeat {
-        let confirmed_at_ms = self.0.zip(confirmed_at).map(|((clock_ms, read_at), at)| {
+    pub(super) fn time_ms(&self, instant: Option<Instant>) -> Option<i64> {
+        self.0.zip(instant).map(|((clock_ms, read_at), at)| {
             // One of the two is zero.
             let (later, earlier) = (
                 at.saturating_duration_since(read_at),
                 read_at.saturating_duration_since(at),
             );
             (clock_ms as i64).saturating_add(later.as_millis() as i64 - earlier.as_millis() as i64)
-        });
-        FactsHeartbeat { confirmed_at_ms }
+        })
     }
 }

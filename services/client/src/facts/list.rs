@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use berth_proto::v1::facts_report::Report;
-use berth_proto::v1::{FactsBegin, FactsReport, NetworkPolicyMode};
+use berth_proto::v1::{FactsBegin, FactsHeartbeat, FactsReport, NetworkPolicyMode};
 use prost::Message;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::FactsSource;
+use super::{FactsSource, LeaderClock};
 
 /// A full list. It has the facts as they are sent, which takes less memory: a large cluster has a hundred thousand.
 #[derive(Debug, Default)]
@@ -60,6 +61,7 @@ struct ListState {
     fresh: Vec<Report>,
     streaming: bool,
     confirmed_at: Option<Instant>,
+    nodes_missing_for: Duration,
     changes: u64,
     epoch: u64,
     reporting: Reporting,
@@ -192,8 +194,18 @@ impl List {
         }
     }
 
-    pub(super) fn confirm(&self, at: Instant) {
-        self.state().confirmed_at = Some(at);
+    pub(super) fn confirm(&self, at: Instant, nodes_missing_for: Duration) {
+        let mut state = self.state();
+        state.confirmed_at = Some(at);
+        state.nodes_missing_for = nodes_missing_for;
+    }
+
+    pub(super) fn heartbeat(&self, clock: &LeaderClock) -> FactsHeartbeat {
+        let state = self.state();
+        FactsHeartbeat {
+            confirmed_at_ms: clock.time_ms(state.confirmed_at),
+            nodes_missing_ms: state.nodes_missing_for.as_millis() as u64,
+        }
     }
 
     pub(super) fn confirmed_at(&self) -> Option<Instant> {

@@ -5,10 +5,11 @@
 use super::owners::{NOTES_PER_LOOK, late_note};
 use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict, has_uid};
 use crate::sessions::Sessions;
+use berth_client::rebuild::OPERATOR;
 use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
 use berth_domain::id::{ClusterName, Generation, NodeId};
-use berth_domain::row::{AddressState, Allocation, Node, Session};
+use berth_domain::row::{AddressState, Allocation, Fencing, Node, Session};
 use berth_domain::version::OWNERS;
 use berthd_facts::{Facts, Kubelet};
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ use std::sync::Arc;
 
 /// The limit keeps the looks at about 2 % of a core. A round over 150,000 pods takes 15 s, and most proofs must last longer.
 const ROWS_PER_LOOK: usize = 10_000;
+/// An agent without a session asks at least every six seconds, so a living one has had three tries by then.
+const REPORTED_WITHIN_MS: u64 = 20_000;
 
 /// What a look goes by, beside the ledger.
 #[derive(Clone, Debug)]
@@ -42,6 +45,8 @@ pub struct Suspect {
 pub struct Scan {
     /// Nobody is there any more, and they keep addresses warm or have joined by themselves.
     deserted: Vec<Arc<Node>>,
+    /// How long a node has to stay deserted.
+    deserted_for_ms: u64,
     /// Other nodes still send to their addresses, which may be other hosts' by now.
     pub stale_endpoints: Vec<Arc<Node>>,
     /// The owners that allocations lack, and that the facts name by now.
@@ -57,6 +62,7 @@ pub struct Scan {
 #[derive(Debug, Default)]
 pub struct Orphans {
     deserted: BTreeMap<NodeId, u64>,
+    deserted_for_ms: u64,
     /// How long each proof has to last, which tells the kinds apart, and when it began.
     since: BTreeMap<NodeId, BTreeMap<Generation, (u64, u64)>>,
     /// Nodes up to here were looked at.
@@ -69,6 +75,7 @@ impl Orphans {
     /// Takes a look in; those that are gone by now. What was not seen again has its time begin anew.
     pub fn take(&mut self, seen: Scan, now_ms: u64) -> Vec<Suspect> {
         self.after = seen.last.unwrap_or_default();
+        self.deserted_for_ms = seen.deserted_for_ms;
         let is_seen =
             |node: &NodeId| *node > seen.after && seen.last.is_none_or(|last| *node <= last);
         let before: BTreeMap<_, _> = self.since.extract_if(.., |node, _| is_seen(node)).collect();
@@ -102,7 +109,7 @@ impl Orphans {
 
     /// Nodes that were deserted long enough, each once.
     pub(crate) fn take_deserted(&mut self, now_ms: u64) -> Vec<NodeId> {
-        let is_due = |_: &NodeId, since_ms: &mut u64| now_ms >= *since_ms + NODE_GONE_ALONE_MS;
+        let is_due = |_: &NodeId, since_ms: &mut u64| now_ms >= *since_ms + self.deserted_for_ms;
         let due = self.deserted.extract_if(.., is_due);
         due.map(|(node, _)| node).collect()
     }
@@ -118,12 +125,14 @@ impl Evidence {
             last: None,
             suspects: Vec::new(),
             deserted: Vec::new(),
+            deserted_for_ms: NODE_GONE_ALONE_MS,
             stale_endpoints: Vec::new(),
             late_owners: Vec::new(),
         };
         if ledger.is_recovering() {
             // The other nodes are being asked what lives there.
             seen.deserted = self.never_to_report(ledger);
+            seen.deserted_for_ms = self.report_timeout_ms(ledger);
             return seen;
         }
         let mut rows = 0;
@@ -152,6 +161,24 @@ impl Evidence {
             }
         }
         seen
+    }
+
+    /// How long a recovery waits for a deleted Node's report. The operator's observation shortens that only after its own rebuild,
+    /// because a person's old backup may not know which vSwitches have leases.
+    fn report_timeout_ms(&self, ledger: &Ledger) -> u64 {
+        let orderer = ledger.recovery().map(|row| row.ordered_by.as_str());
+        if orderer != Some(OPERATOR) || self.facts.nodes_missing_ms() < NODE_GONE_ALONE_MS {
+            NODE_GONE_ALONE_MS
+        } else if ledger
+            .vswitches()
+            .any(|row| row.fencing() == Fencing::Lease)
+        {
+            // A missing Node does not show when the old servers last renewed a lease. `never_to_report` adds the rest of a longer one.
+            let ttl_ms = self.sessions.times().ttl_ms;
+            ttl_ms.clamp(REPORTED_WITHIN_MS, NODE_GONE_ALONE_MS)
+        } else {
+            REPORTED_WITHIN_MS
+        }
     }
 
     /// The nodes that owe a report, although Kubernetes has deleted them. A living agent reports, and so keeps its veto.

@@ -83,6 +83,14 @@ impl Facts {
         })
     }
 
+    /// For how long every source has itself seen the Nodes missing that its list lacks.
+    pub fn nodes_missing_ms(&self) -> u64 {
+        let state = self.state();
+        let lists = state.real_clusters().map(|(_, known)| &known.current);
+        let times = lists.map(|list| list.as_ref().map_or(0, |list| list.nodes_missing_ms));
+        times.min().unwrap_or(0)
+    }
+
     /// None while the cluster has no complete list.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.state().clusters.get(cluster)?.age.ms(self.now_ms())

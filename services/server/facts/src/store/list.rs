@@ -38,6 +38,8 @@ pub(super) struct List {
     pub(super) nodes: ShardedMap<String, v1::NodeFact>,
     /// Nodes that it has said are gone, which is more than not to name them.
     pub(super) gone_nodes: HashSet<String>,
+    /// See [`v1::FactsHeartbeat::nodes_missing_ms`].
+    pub(super) nodes_missing_ms: u64,
     /// Uids of pods that are gone, and had ended before: of one that was deleted by force the sandbox may live on.
     pub(super) ended_pods: HashSet<String>,
     pub(super) namespaces: ShardedMap<String, v1::NamespaceFact>,
@@ -124,6 +126,9 @@ impl List {
         match report {
             Report::Pod(pod) => self.take_pod(pod),
             Report::Node(node) => {
+                if node.gone {
+                    self.nodes_missing_ms = 0;
+                }
                 let name = said(&node.name);
                 match node.gone {
                     true if self.gone_nodes.len() < FACTS_MAX => {
@@ -182,7 +187,11 @@ impl List {
             )),
             // `services` keeps these.
             Report::Service(_) | Report::EndpointSlice(_) => Ok(()),
-            Report::Synced(_) | Report::Heartbeat(_) => Ok(()),
+            Report::Synced(_) => Ok(()),
+            Report::Heartbeat(heartbeat) => {
+                self.nodes_missing_ms = heartbeat.nodes_missing_ms;
+                Ok(())
+            }
         }
     }
 

@@ -27,6 +27,7 @@ struct World {
     orphans: Orphans,
     /// Its facts are heard of.
     is_told: bool,
+    heartbeat: v1::FactsHeartbeat,
 }
 
 fn boot(name: &str) -> BootId {
@@ -76,6 +77,7 @@ impl World {
             clock,
             orphans: Orphans::default(),
             is_told: true,
+            heartbeat: v1::FactsHeartbeat::default(),
         };
         let raise = SetClusterVersion { to: STATIC };
         world.apply(Command::SetClusterVersion(raise));
@@ -110,11 +112,15 @@ impl World {
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
+        self.propose(proposal(command))
+    }
+
+    fn propose(&mut self, proposal: command::Proposal) -> Outcome {
         let header = Header {
             ledger_time_ms: 0,
             wall_time_ms: 0,
         };
-        let applied = self.ledger.apply(&header, vec![proposal(command)]);
+        let applied = self.ledger.apply(&header, vec![proposal]);
         applied.answers[0].result.clone().expect("done")
     }
 
@@ -154,7 +160,7 @@ impl World {
         // The leader looks at sessions too, and so its time goes on.
         assert!(self.evidence.sessions.due(std::iter::empty()).is_empty());
         if self.is_told {
-            self.say(Report::Heartbeat(v1::FactsHeartbeat::default()));
+            self.say(Report::Heartbeat(self.heartbeat));
         }
         let seen = self.evidence.look(&self.ledger, self.orphans.after);
         let now_ms = self.evidence.sessions.served_ms().expect("it leads");

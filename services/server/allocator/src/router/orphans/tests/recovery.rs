@@ -8,7 +8,10 @@ use berth_domain::version::INTEGRITY;
 
 /// Node n1 owes its report, and its Node is deleted.
 fn recovering(has_joined: bool) -> World {
-    let mut world = World::new();
+    recover(World::new(), has_joined, OPERATOR)
+}
+
+fn recover(mut world: World, has_joined: bool, ordered_by: &str) -> World {
     world.apply(Command::SetClusterVersion(SetClusterVersion {
         to: INTEGRITY,
     }));
@@ -17,12 +20,14 @@ fn recovering(has_joined: bool) -> World {
         register.joined = has_joined;
     }
     world.apply(register);
-    world.apply(Command::Recover(Recover {
+    let mut order = proposal(Command::Recover(Recover {
         cluster: ClusterId::new("rebuilt").expect("a name"),
         kind: RecoveryKind::Restored,
         revision_jump: JUMP_MIN,
         unknown_nodes: true,
     }));
+    order.principal = Principal::new(ordered_by).expect("a name");
+    world.propose(order);
     world.say(node(true, false, ""));
     world
 }
@@ -71,4 +76,33 @@ fn a_node_that_may_live_is_kept() {
 
     let outside_kubernetes = recovering(false);
     assert_eq!(forgotten_after_ms(outside_kubernetes), None);
+}
+
+/// Promise: after a rebuild, the time that the operator has observed is not waited again, but agents get theirs and leases run out.
+/// Negative controls: too short an observation, a person's restore, and a deletion after the last heartbeat.
+#[test]
+fn the_operators_observation_counts() {
+    let waited_s = |mut world: World, observed_ms| {
+        world.heartbeat.nodes_missing_ms = observed_ms;
+        // The first look takes a second.
+        forgotten_after_ms(world).expect("forgotten") / 1_000 - 1
+    };
+    assert_eq!(waited_s(recovering(true), 120_000), 20);
+    assert_eq!(waited_s(recovering(true), 99_000), 100);
+    assert_eq!(waited_s(recover(World::new(), true, "alice"), 120_000), 100);
+
+    let mut leased = World::new();
+    let mut create = create_vswitch("b", "10.0.1.0/24", 0).command;
+    if let Command::CreateVSwitch(create) = &mut create {
+        create.lease = true;
+    }
+    leased.apply(create);
+    assert_eq!(waited_s(recover(leased, true, OPERATOR), 120_000), 60);
+
+    let mut world = recovering(true);
+    world.heartbeat.nodes_missing_ms = 120_000;
+    world.looks();
+    world.say(node(true, false, ""));
+    world.is_told = false;
+    assert_eq!(forgotten_after_ms(world), None);
 }
