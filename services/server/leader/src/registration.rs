@@ -63,6 +63,8 @@ pub(crate) struct Known {
     pub last: Option<Arc<Session>>,
     /// Whether the last session is open.
     pub is_open: bool,
+    /// The node has had no session since a recovery. That ends the sessions of living agents too, so it proves no silence.
+    is_restored: bool,
     /// It has no machine yet, and the one that asks can be it.
     finds_its_machine: bool,
     /// None = an administrator has registered it.
@@ -118,6 +120,8 @@ impl Registration {
         if known.last.is_none() {
             self.check_first_agent(&known.node, opening).await?;
         }
+        let is_wiped = self.is_wiped(&known, opening);
+        let is_wiped = is_wiped.map_err(|failure| self.or_locked_out(&known.node, failure))?;
         if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {
             let is_reimaged = self.is_reimaged(&known.node, opening).await;
             if is_reimaged.map_err(|failure| self.or_locked_out(&known.node, failure))? {
@@ -126,7 +130,7 @@ impl Registration {
                 self.leave(opening, &known.node, true, why).await?;
                 return self.join(opening, register).await;
             }
-            known = self.with_new_machine_id(known, opening).await?;
+            known = self.with_new_machine_id(known, opening, is_wiped).await?;
         }
         if let Some((last, contested)) = self.contested(&known, opening) {
             return Err(self.or_locked_out(&known.node, contest(&known.node, last, contested)));
@@ -195,6 +199,7 @@ impl Registration {
             Some(Known {
                 last: ledger.last_session(node.id).cloned(),
                 is_open: ledger.open_session(node.id).is_some(),
+                is_restored: ledger.session(node.id).is_none(),
                 finds_its_machine: ledger.version() >= MACHINES
                     && node.is_known_by_name()
                     && machine.as_ref().is_some_and(is_free),

@@ -2,7 +2,7 @@
 
 use super::Sessions;
 use super::boots::Call;
-use berth_domain::id::{BootId, MachineId, NodeId};
+use berth_domain::id::{BootId, MachineId, NodeId, SessionEpoch};
 use berth_domain::row::{Allocation, Node};
 use berthd_replica::failure::Failure;
 
@@ -42,6 +42,18 @@ impl Sessions {
         );
         self.report_namesake(node.id, why.clone(), REFUSED_SHOWN_MS);
         Err(Failure::AnotherMachine { why })
+    }
+
+    /// Waits for the agent of a session that a recovery has ended. Returns whether it has been silent for a whole session since the first call.
+    pub fn await_agent(&self, session: SessionEpoch) -> bool {
+        let now_ms = self.served_ms().unwrap_or(0);
+        let awaited = &mut self.state().awaited_since_ms;
+        now_ms >= *awaited.entry(session).or_insert(now_ms) + self.times.ttl_ms
+    }
+
+    /// Starts the time of [`Self::await_agent`] anew.
+    pub fn hear_agent(&self, session: SessionEpoch) {
+        self.state().awaited_since_ms.remove(&session);
     }
 
     /// Records a call that may be of the node's machine. `rows` are the node's, as of `ledger_ms`.

@@ -61,6 +61,8 @@ pub struct SessionsState {
     pub(super) boots: Boots,
     pub(super) namesakes: BTreeMap<NodeId, Namesake>,
     pub(super) runtime_heard_at_ms: BTreeMap<NodeId, u64>,
+    /// See [`super::Sessions::await_agent`]. The times are served times.
+    pub(super) awaited_since_ms: BTreeMap<SessionEpoch, u64>,
     rivals: Rivals,
     /// Nodes whose certificates the servers refuse, with their open sessions.
     pub(super) locked_out: BTreeMap<NodeId, Option<SessionEpoch>>,

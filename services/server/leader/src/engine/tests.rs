@@ -12,4 +12,5 @@ mod samples;
 mod sessions;
 mod three;
 mod versions;
+mod wiped;
 mod zones;

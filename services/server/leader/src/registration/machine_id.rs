@@ -81,6 +81,7 @@ impl Registration {
         &self,
         known: Known,
         opening: &Opening,
+        is_wiped: bool,
     ) -> Result<Known, Failure> {
         let node = Arc::clone(&known.node);
         let Some(last) = &known.last else {
@@ -99,14 +100,13 @@ impl Registration {
         let machine = opening.machine.clone();
         let read = self.reads.read(move |ledger: &Ledger| {
             let free = machine.filter(|machine| ledger.node_identified(machine).is_none());
-            (free, ledger.version(), ledger.session(id).is_none())
+            (free, ledger.version())
         });
-        let (free, version, is_restored) = read.await?;
+        let (free, version) = read.await?;
         // The history that a restore has lost had seen the proof.
-        let is_proven = is_restored && opening.was_accepted();
-        // A restore ends sessions whose agents live, so that end proves no silence.
+        let is_proven = is_wiped || known.is_restored && opening.was_accepted();
         let can_prove =
-            !is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
+            !known.is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
         if !opening.has_only_machine_ids(&node) || !(is_proven || can_prove) {
             return refuse(not_it(&node));
         }
@@ -126,7 +126,7 @@ impl Registration {
             node: id,
             identity: identity.ok_or_else(|| not_it(&node))?,
         });
-        let why = "the node has a new machine ID, but the same Node, certificate and state, and its former agent is silent";
+        let why = "the node has a new machine ID, but the same Node and its old state or address, and its former agent is silent";
         self.propose(opening, command, why).await?;
         tracing::info!(node = %node.name, "accepted a node's new machine ID");
         self.find_node(opening).await?.ok_or_else(|| not_it(&node))

@@ -4,13 +4,16 @@
 //! 1. Kubernetes hears the new machine under another Node object than the old one had. So somebody has deleted that one.
 //! 2. The old agent's session has ended, which takes its full time under a leader. Its fenced addresses are silent by then.
 //! 3. The pods that have addresses there are deleted.
+//!
+//! A machine that keeps its Node keeps its pods too. Its old address stands in for both deletions, and its start counts as a reboot.
 
-use super::{Opening, Registration};
+use super::{Known, Opening, Registration, advice, contest};
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeUid};
 use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
 use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
 use berth_domain::version::OVERLAY;
+use berthd_allocator::sessions::{Contested, Former};
 use berthd_facts::{Lookup, NodePlace};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -48,6 +51,42 @@ pub(crate) fn uid_change(
 }
 
 impl Registration {
+    /// Whether the node's machine is back under its old Node with an empty disk, whatever its machine id is. Refused while a part of the
+    /// proof is missing.
+    pub(super) fn is_wiped(&self, known: &Known, opening: &Opening) -> Result<bool, Failure> {
+        let node = &known.node;
+        let (Some(last), Some(uid), Some(old)) = (&known.last, &node.uid, &node.endpoint) else {
+            return Ok(false);
+        };
+        if last.boot == opening.boot || opening.former != Former::None || opening.is_ahead {
+            self.sessions.hear_agent(last.epoch);
+            return Ok(false);
+        }
+        let heard_uid = uid_of(self.reads.facts().place(&node.name), &opening.boot);
+        if !node.joined || heard_uid.as_ref().is_some_and(|heard| heard != uid) {
+            return Ok(false);
+        }
+        if let Some((last, Contested::ForEver)) = self.contested(known, opening) {
+            return Err(contest(node, last, Contested::ForEver));
+        }
+        let may_live = known.is_open
+            || self.sessions.is_locked_out(node.id)
+            || known.is_restored && !self.sessions.await_agent(last.epoch);
+        let addresses = self.reads.facts().node_addresses(&node.name);
+        let obstacle = if heard_uid.is_none() {
+            "berth-operator does not report its Node with this machine's boot ID; if this lasts, check the operator and this kubelet".into()
+        } else if !old.addresses.iter().any(|old| addresses.contains(old)) {
+            format!("its Node lacks the old machine's address. {}", advice(node))
+        } else if may_live {
+            "the old machine's session has not expired yet; after a reimage just wait, otherwise give this machine its own node name".into()
+        } else {
+            return Ok(true);
+        };
+        let name = &node.name;
+        let why = format!("this machine has none of the state of node {name}, and {obstacle}");
+        Err(Failure::AnotherMachine { why })
+    }
+
     /// Whether the machine that asks, which is not the node's, may take its place. Refused while a part of the proof is still to come.
     pub(super) async fn is_reimaged(
         &self,

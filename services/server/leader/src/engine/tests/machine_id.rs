@@ -23,16 +23,16 @@ fn machine(digit: &str, boot_id: &str) -> Opening {
     }
 }
 
-async fn opens(backend: &Backend, opening: Opening) -> Opened {
+pub(super) async fn opens(backend: &Backend, opening: Opening) -> Opened {
     backend.sessions.open(opening).await.expect("a session")
 }
 
-async fn is_refused(backend: &Backend, opening: Opening, cause: &str) {
+pub(super) async fn is_refused(backend: &Backend, opening: Opening, cause: &str) {
     let refused = failure(backend.sessions.open(opening).await).to_string();
     assert!(refused.contains(cause), "{refused}");
 }
 
-async fn expire(backend: &Backend, opened: &Opened) {
+pub(super) async fn expire(backend: &Backend, opened: &Opened) {
     let expire = ExpireSession {
         node: opened.node.id,
         epoch: opened.epoch,
