@@ -30,6 +30,8 @@ use crate::runner::{Runner, TaskError};
 use crate::subnets;
 
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
+/// Pods wait for each step of a rebuild, so its rounds have no pause for this long.
+const REBUILT_WITHIN: Duration = Duration::from_secs(60);
 /// Longer than the scheduler's backoff, so that a waiting voter is next in its queue.
 const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
@@ -186,7 +188,9 @@ impl<'a> Membership<'a> {
                 .reconcile(&mut snapshot, &members, list.is_some(), &mut self.timers)
                 .await?;
         }
-        if pods_kept? || matches!(progress, Progress::Made) {
+        let is_urgent =
+            self.rebuilder.lock.is_some() && self.timers.lasted("a rebuild") < REBUILT_WITHIN;
+        if pods_kept? || is_urgent || matches!(progress, Progress::Made) {
             self.again.send_replace(());
         }
         self.report(&snapshot, list.is_some(), progress).await?;

@@ -112,6 +112,13 @@ impl<'a> Rebuilder<'a> {
         }
         let objection = poll::objection(self.apis, timers).await?;
         if !is_due {
+            // A server starts during the wait. Should the Node return, its folder is found without the claim.
+            let may_start = objection.is_none()
+                && snapshot.can_place()
+                && !snapshot.servers.iter().any(Server::is_running);
+            if may_start {
+                self.free_servers(snapshot).await?;
+            }
             return Ok(Progress::Waiting("the voters' Nodes must have been deleted, or their disks empty, for two minutes. A rebuild then starts by itself".to_owned()));
         }
         let mut machines = copy::nodes(self.apis, &copy).await?;
