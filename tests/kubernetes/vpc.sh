@@ -1,6 +1,7 @@
 #!/bin/bash
 # vpc.sh up|down: puts a running cluster with TOPOLOGY=routed into a simulated VPC, with cloud-sim of BERTH_BIN_DIR.
 # vpc.sh on|off|destroy NODE: as node.sh, for a node in the VPC. A new node must have been among the SPARE_NODES of the first `up`.
+# "destroy" also releases the instance, so its ENIs are deleted or detached. "on" launches it again.
 #
 # The node X is the instance i-X, with 7 ENIs of 30 addresses in each family for pods. They can use vsw-i (10.1.0.0/20 and
 # 2408:4005:300:1::/64) and sg-built-in. The router drops a packet whose source is not its ENI's, or that the security groups
@@ -31,6 +32,9 @@ start() {
   retry 60 grep -q "listens at" "$STATE/vpc.log" || { cat "$STATE/vpc.log" >&2; exit 1; }
 }
 
+instances() { outside curl --silent --show-error --fail --noproxy '*' "${@:2}" "http://$address/instances$1"; } # PATH CURL-OPTION...
+launch() { jq --arg id "i-$1" 'first(.instances[] | select(.id == $id))' "$STATE/cloud.json" | instances '' --data-binary @-; }
+
 # What the cloud's controller sets.
 initialise() { # NODE
   retry 300 kubectl get "node/$1"
@@ -59,7 +63,8 @@ down() {
 case ${1:-} in
   up) up ;;
   down) down ;;
-  on) "$HARNESS/node.sh" "$@"; initialise "$2" ;;
-  off | destroy) "$HARNESS/node.sh" "$@" ;;
+  on) launch "$2"; "$HARNESS/node.sh" "$@"; initialise "$2" ;;
+  off) "$HARNESS/node.sh" "$@" ;;
+  destroy) "$HARNESS/node.sh" "$@"; instances "/i-$2" --request DELETE ;;
   *) echo "usage: vpc.sh up|down, or vpc.sh on|off|destroy NODE" >&2; exit 2 ;;
 esac

@@ -1,6 +1,7 @@
 //! What people change in the cloud's console, behind Berth's back.
 
 use crate::refusal::Refusal;
+use crate::setup::Instance;
 use crate::world::Holder;
 use crate::{ECS, Request, Simulator, VPC};
 use ipnet::{IpNet, Ipv6Net};
@@ -14,6 +15,12 @@ pub(super) fn action(request: &Request) -> Option<Change> {
         (ECS, "DeleteSecurityGroup") => {
             |cloud, request| cloud.delete_security_group(request.required("SecurityGroupId")?)
         }
+        (ECS, "DeleteInstance") => |cloud, request| {
+            let id = request.required("InstanceId")?;
+            cloud.world.instance(id)?;
+            cloud.release_instance(id);
+            Ok(())
+        },
         (ECS, "RebootInstance") => |cloud, request| {
             let id = cloud
                 .world
@@ -41,6 +48,14 @@ impl Simulator {
     pub fn retag(&mut self, id: &str, tags: &[(String, String)]) {
         if let Some(eni) = self.world.enis.get_mut(id) {
             eni.tags = tags.iter().cloned().collect();
+        }
+    }
+
+    /// Adds an instance with its primary ENI, unless one has this id.
+    pub fn launch_instance(&mut self, instance: Instance) {
+        if self.world.instance(&instance.id).is_err() {
+            self.world.add_primary(&instance);
+            self.setup().instances.push(instance);
         }
     }
 

@@ -64,6 +64,8 @@ pub struct FaultPlan {
     pub script: Vec<Scripted>,
     /// Actions that the RAM policy denies to every key.
     pub denied: BTreeSet<String>,
+    /// Zones in which every call that creates or changes an ENI ends with `ServiceUnavailable`. Lists still work.
+    pub failed_zones: BTreeSet<String>,
     /// In a thousand: somebody else takes an address that has just become free.
     pub foreign_grab: u32,
     /// How long somebody else keeps it, in ms.

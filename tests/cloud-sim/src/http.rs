@@ -89,6 +89,9 @@ impl Server {
         if head.uri.path() == "/faults" {
             return plain(self.faults(&head.method, &body));
         }
+        if let Some(rest) = head.uri.path().strip_prefix("/instances") {
+            return plain(self.instances(&head.method, rest, &body));
+        }
         let arrived = Arrived::new(&head, &body);
         if metadata::is_meant(&arrived) {
             return plain(self.metadata(&arrived, now_ms()));
@@ -135,6 +138,26 @@ impl Server {
                 self.with(|simulator| serde_json::json!(simulator.setup().faults))
             ),
         )
+    }
+
+    /// POST launches the instance in the body, and DELETE releases the one in the rest of the path. Both can be repeated.
+    fn instances(&self, method: &Method, rest: &str, body: &[u8]) -> (u16, String) {
+        let simulator = &mut self.lock().simulator;
+        simulator.settle(now_ms());
+        match (method, rest.strip_prefix('/')) {
+            (&Method::DELETE, Some(id)) => simulator.release_instance(id),
+            (&Method::POST, None) => match serde_json::from_slice(body) {
+                Ok(instance) => simulator.launch_instance(instance),
+                Err(error) => {
+                    return (
+                        400,
+                        format!("{error}; send one instance, as --print-setup shows them\n"),
+                    );
+                }
+            },
+            _ => return (405, "use POST /instances, or DELETE /instances/ID\n".into()),
+        }
+        (200, String::new())
     }
 
     /// What the metadata service answers: status and text.

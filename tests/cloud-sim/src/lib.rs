@@ -9,7 +9,7 @@
 //! ENI, of a security group, of a vSwitch; one zone and one VPC; what an ENI's state allows; what a key may do; how often a minute.
 //! What goes wrong stands in [`FaultPlan`]. What happened stands in [`Ledger`]. [`Simulator::check`] audits the whole.
 //!
-//! Not simulated: prefixes (refused), machines that come and go, more than one region, what
+//! Not simulated: prefixes (refused), more than one region, what
 //! calls of other products see.
 
 mod action;
@@ -153,6 +153,9 @@ impl Simulator {
         }
         let action = known(request)?;
         self.admit(request)?;
+        if !action.only_looks() {
+            self.world.check_zone(request)?;
+        }
         let Some(token) = request.text("ClientToken") else {
             return action::carry_out(&mut self.world, action, request, partial);
         };

@@ -5,6 +5,7 @@ use crate::eni::Eni;
 use crate::ledger::{Ledger, What};
 use crate::random::Random;
 use crate::refusal::Refusal;
+use crate::request::Request;
 use crate::setup::{Instance, Setup, VSwitch};
 use berth_cloud::eni::{EniKind, EniStatus};
 use std::collections::BTreeMap;
@@ -52,7 +53,7 @@ impl World {
     }
 
     /// The machine's own ENI. A setup without room or vSwitch for it gives a machine without one.
-    fn add_primary(&mut self, instance: &Instance) {
+    pub(super) fn add_primary(&mut self, instance: &Instance) {
         let Ok(vswitch) = self.vswitch(&instance.vswitch).cloned() else {
             return;
         };
@@ -192,6 +193,22 @@ impl World {
                 format!("The specified VSwitch {id} does not exist."),
             )
         })
+    }
+
+    /// Refuses a call whose ENI or vSwitch is in a failed zone.
+    pub(super) fn check_zone(&self, request: &Request) -> Result<(), Refusal> {
+        let eni = request
+            .text("NetworkInterfaceId")
+            .or(request.text("ResourceId.1"));
+        let vswitch = eni.and_then(|id| Some(self.enis.get(id)?.vswitch.as_str()));
+        if let Some(id) = vswitch.or(request.text("VSwitchId"))
+            && let Ok(vswitch) = self.vswitch(id)
+            && self.setup.faults.failed_zones.contains(&vswitch.zone)
+        {
+            let message = "The request has failed due to a temporary failure of the server.";
+            return Err(Refusal::new(503, "ServiceUnavailable", message));
+        }
+        Ok(())
     }
 
     pub(super) fn primary_of(&self, instance: &str) -> Option<&Eni> {

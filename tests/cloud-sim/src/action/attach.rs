@@ -3,6 +3,7 @@
 use crate::eni::Eni;
 use crate::refusal::Refusal;
 use crate::request::Request;
+use crate::setup::Instance;
 use crate::world::World;
 use berth_cloud::eni::{EniKind, EniStatus};
 use serde_json::{Value, json};
@@ -58,10 +59,7 @@ fn check_attach(
         return Err(Refusal::eni_state(&eni.id, eni.status.name()));
     }
     let instance = world.instance(instance)?;
-    if !matches!(instance.status.as_str(), "Running" | "Stopped") {
-        let message = "The current status of the resource does not support this operation.";
-        return Err(Refusal::new(403, "IncorrectInstanceStatus", message));
-    }
+    check_status(instance)?;
     let home = world.vswitch(&instance.vswitch)?;
     if home.vpc != eni.vpc {
         let message = "The specified ENI and ECS instance are not in the same VPC.";
@@ -86,6 +84,19 @@ fn check_attach(
     check_trunk(world, &instance.id, trunk)?;
     world.check_instance(instance, trunk.is_some())?;
     super::assign::check_room(eni, 0, (kind.addresses, kind.ipv6))
+}
+
+/// The API reference allows an attach or a detach only for an instance that is running or stopped.
+fn check_status(instance: &Instance) -> Result<(), Refusal> {
+    if matches!(instance.status.as_str(), "Running" | "Stopped") {
+        return Ok(());
+    }
+    let message = format!("The instance {} is {}.", instance.id, instance.status);
+    Err(Refusal::new(
+        400,
+        "InvalidOperation.InvalidEcsState",
+        message,
+    ))
 }
 
 fn check_trunk(world: &World, instance: &str, trunk: Option<&str>) -> Result<(), Refusal> {
@@ -148,6 +159,9 @@ pub(super) fn detach(world: &mut World, request: &Request) -> Result<Value, Refu
         .any(|other| other.trunk.as_deref() == Some(&id))
     {
         return Err(Refusal::eni_state(&id, "a trunk with members"));
+    }
+    if let Some(instance) = &eni.instance {
+        check_status(world.instance(instance)?)?;
     }
     let due_ms = world.now_ms + world.setup.times.detach_ms;
     world.change(&id, |eni| {

@@ -117,3 +117,21 @@ fn what_was_signed_is_what_counts() {
         Some("InvalidAccessKeyId.NotFound")
     );
 }
+
+/// Promise: a script can release an instance with its primary ENI, and launch it again.
+#[test]
+fn instances_come_and_go() {
+    let setup = Setup::built_in();
+    let body = serde_json::to_vec(&setup.instances[0]).expect("JSON");
+    let path = format!("/{}", setup.instances[0].id);
+    let server = Server::new(Simulator::new(setup, 1));
+    let enis = || server.with(|cloud| cloud.enis().count());
+    let before = enis();
+    assert_eq!(server.instances(&Method::DELETE, &path, b"").0, 200);
+    assert_eq!(server.instances(&Method::POST, "", b"").0, 400);
+    assert_eq!(enis(), before - 1);
+    for _ in 0..2 {
+        assert_eq!(server.instances(&Method::POST, "", &body).0, 200);
+        assert_eq!(enis(), before);
+    }
+}

@@ -147,3 +147,60 @@ fn the_audit_can_fail() {
     cloud.world.change(&two, |eni| eni.secondary.push(primary));
     assert!(!cloud.check().is_empty());
 }
+
+/// Promise: a failed zone refuses changes of its ENIs, but still lists them. Other zones work.
+#[test]
+fn a_failed_zone_changes_nothing() {
+    let mut cloud = built_in();
+    let eni = create(&mut cloud, &[]);
+    let id = [("NetworkInterfaceId", eni.as_str())];
+    let new = |vswitch| [("VSwitchId", vswitch), ("SecurityGroupId", "sg-built-in")];
+    cloud
+        .setup()
+        .faults
+        .failed_zones
+        .insert("cn-hangzhou-i".into());
+    assert_eq!(
+        code(&mut cloud, 0, "DeleteNetworkInterface", &id),
+        "ServiceUnavailable"
+    );
+    assert_eq!(
+        code(&mut cloud, 0, "CreateNetworkInterface", &new("vsw-i")),
+        "ServiceUnavailable"
+    );
+    done(&mut cloud, 0, "DescribeNetworkInterfaceAttribute", &id);
+    done(&mut cloud, 0, "CreateNetworkInterface", &new("vsw-j"));
+}
+
+/// Promise: no ENI leaves an instance that is stopping. Its release deletes or detaches each, as `DeleteOnRelease` says.
+#[test]
+fn an_instance_stops_and_is_released() {
+    let mut cloud = built_in();
+    let enis = ["true", "false"].map(|value| create(&mut cloud, &[("DeleteOnRelease", value)]));
+    for eni in &enis {
+        done(&mut cloud, 0, "AttachNetworkInterface", &on(eni, "i-g7"));
+    }
+    cloud.setup().instances[0].status = "Stopping".into();
+    assert_eq!(
+        code(
+            &mut cloud,
+            3000,
+            "DetachNetworkInterface",
+            &on(&enis[0], "i-g7")
+        ),
+        "InvalidOperation.InvalidEcsState"
+    );
+    done(
+        &mut cloud,
+        3000,
+        "DeleteInstance",
+        &[("InstanceId", "i-g7")],
+    );
+    let states = enis.map(|id| {
+        cloud
+            .enis()
+            .find(|eni| eni.id == id)
+            .map(|eni| eni.status.name())
+    });
+    assert_eq!(states, [None, Some("Available")]);
+}
