@@ -7,6 +7,7 @@ use crate::call::{ADDRESSES_PER_CALL, Call, DescribeVSwitches, IPV4_PER_ASSIGN};
 use crate::conductor::SETTLE_MS;
 use crate::eni::Eni;
 use crate::error::Cause;
+use crate::id::EniId;
 use crate::reply::Body;
 use std::net::IpAddr;
 
@@ -19,7 +20,7 @@ pub fn room(trial: &Trial<'_>, family: Family) -> usize {
 }
 
 /// Free addresses that fit on one ENI; at least one.
-fn fitting(trial: &Trial<'_>, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
+pub fn fitting(trial: &Trial<'_>, family: Family, count: usize) -> Checked<Vec<IpAddr>> {
     let addresses = trial.free(family, count)?;
     require(
         (1..=room(trial, family)).contains(&count),
@@ -177,6 +178,26 @@ pub async fn detached(trial: &Trial<'_>, family: Family) -> Checked {
         .shows(&eni, "just the address that stays", &has_one)
         .await?;
     Ok(())
+}
+
+pub async fn full_detach(trial: &Trial<'_>, family: Family) -> Checked {
+    let addresses = fitting(trial, family, room(trial, family))?;
+    let eni = trial.attached(&[]).await?.id;
+    survive_detach(trial, &eni, &addresses).await
+}
+
+/// Assigns at least one address to an attached ENI, detaches it, and unassigns the first.
+pub async fn survive_detach(trial: &Trial<'_>, eni: &EniId, addresses: &[IpAddr]) -> Checked {
+    for batch in addresses.chunks(ADDRESSES_PER_CALL) {
+        trial.call(assign(eni, batch)).await?;
+    }
+    trial.detach(eni, None).await?;
+    trial.call(unassign(eni, &addresses[..1])).await?;
+    let has_the_rest = |eni: &Eni| has_only(eni, &addresses[1..]);
+    trial
+        .shows(eni, "the other addresses", &has_the_rest)
+        .await
+        .map(drop)
 }
 
 pub async fn reservations(trial: &Trial<'_>) -> Checked {

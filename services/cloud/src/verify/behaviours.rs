@@ -281,4 +281,22 @@ pub static BEHAVIOURS: &[Behaviour] = &[
         consequence: "Berth may lose track of its ENIs; use a key for the whole account",
         check: |trial| Box::pin(enis::resource_group(trial)),
     },
+    Behaviour {
+        name: "full-detach-ipv4",
+        assumption: "a full ENI can be detached, keeps its addresses, and gives them up singly",
+        consequence: "a removed node's static addresses may be stuck or lost; start their pods elsewhere before you remove it",
+        check: |trial| Box::pin(addresses::full_detach(trial, V4)),
+    },
+    Behaviour {
+        name: "full-detach-ipv6",
+        assumption: "a full ENI can be detached, keeps its addresses, and gives them up singly",
+        consequence: "a removed node's static addresses may be stuck or lost; start their pods elsewhere before you remove it",
+        check: |trial| Box::pin(addresses::full_detach(trial, V6)),
+    },
+    Behaviour {
+        name: "trunk-detach",
+        assumption: "a trunk can be detached after its members, keeps its addresses, and gives them up singly",
+        consequence: "static addresses on a removed node's trunk may be stuck or lost; use the modes shared and exclusive",
+        check: |trial| Box::pin(trunks::detach(trial)),
+    },
 ];

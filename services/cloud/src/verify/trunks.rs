@@ -1,6 +1,8 @@
 //! The checks of trunks and their members. `behaviours` says what each one expects.
 
+use super::addresses::{fitting, survive_detach};
 use super::enis::finds;
+use super::family::Family;
 use super::trial::{Checked, Problem, Trial, require};
 use crate::call::{Call, CreateNetworkInterface, DescribeNetworkInterfaces as Filter};
 use crate::conductor::Look;
@@ -70,6 +72,12 @@ pub async fn trunk(trial: &Trial<'_>) -> Checked {
         )
         .await?;
     trial.detach(&member.id, Some(&trunk)).await.map(drop)
+}
+
+pub async fn detach(trial: &Trial<'_>) -> Checked {
+    let (trunk, member) = trunk_with_member(trial).await?;
+    trial.detach(&member.id, Some(&trunk)).await?;
+    survive_detach(trial, &trunk, &fitting(trial, Family::V4, 2)?).await
 }
 
 pub async fn members_listed(trial: &Trial<'_>) -> Checked {

@@ -106,6 +106,9 @@ pub const DEVIATIONS: &[(&str, &str, Handler)] = &[
         }
         cloud.handle(call)
     }),
+    ("full-detach", "Detach", drops_addresses),
+    ("full-detach", "Unassign", ignored),
+    ("trunk-detach", "Detach", drops_addresses),
     ("reservations", "List", |_, _| {
         refused("InvalidAction.NotFound")
     }),
@@ -175,15 +178,21 @@ fn partly_done(cloud: &mut Account, call: Request) -> Answer {
 }
 
 fn drops_addresses(cloud: &mut Account, call: Request) -> Answer {
-    let mut unassign = Request {
-        action: "UnassignPrivateIpAddresses".to_owned(),
-        ..call.clone()
-    };
-    let addresses = cloud.simulator.enis().flat_map(|eni| &eni.secondary);
-    unassign
-        .parameters
-        .extend(addresses.map(|address| ("PrivateIpAddress.1".to_owned(), address.to_string())));
-    cloud.handle(unassign);
+    let enis = cloud.simulator.enis();
+    let named = enis.filter(|eni| eni.id == call.parameters["NetworkInterfaceId"]);
+    if let Some(address) = named.flat_map(|eni| eni.addresses()).last() {
+        let (action, parameter) = if address.is_ipv4() {
+            ("UnassignPrivateIpAddresses", "PrivateIpAddress.1")
+        } else {
+            ("UnassignIpv6Addresses", "Ipv6Address.1")
+        };
+        let mut unassign = call.clone();
+        unassign.action = action.to_owned();
+        unassign
+            .parameters
+            .insert(parameter.to_owned(), address.to_string());
+        cloud.handle(unassign);
+    }
     cloud.handle(call)
 }
 

@@ -180,6 +180,7 @@ fn what_cannot_be_tried_is_skipped() {
         let lacks = behaviour.name.ends_with("ipv6")
             || [
                 "trunk",
+                "trunk-detach",
                 "members-listed",
                 "fill-ipv4",
                 "own-vswitch",
