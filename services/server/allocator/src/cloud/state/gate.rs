@@ -5,6 +5,7 @@ use super::inventory::{IDS_PER_CALL, Others};
 use super::{CloudRequest, CloudState, Effect};
 use berth_cloud::Call;
 use berth_cloud::conductor::{Conductor, TAG_CLUSTER};
+use berth_cloud::error::Cause;
 use berth_cloud::id::InstanceId;
 use berth_domain::command::NoteCloud;
 use berth_domain::ledger::CloudGate;
@@ -15,6 +16,7 @@ use std::collections::BTreeSet;
 const GATHER_MS: u64 = 2_000;
 const ELSEWHERE: &str = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not change it; \
     if that instance does not need it, detach it in the cloud console";
+const THROTTLED: &str = "the cloud throttles assigns, so this static address stays on its ENI until the others have arrived; Berth retries by itself";
 
 impl CloudState {
     /// Says why a request must not go out; none = it may.
@@ -26,6 +28,12 @@ impl CloudState {
                     return Some(ELSEWHERE);
                 }
                 let job = conductor.job();
+                if job.claim.is_some()
+                    && job.step == Step::UnassignIpv4
+                    && self.are_arrivals_throttled()
+                {
+                    return Some(THROTTLED);
+                }
                 let node = job.from.as_ref().map_or(job.node, |from| from.node);
                 let is_allowed = self.gate.may_change(node, Some(job.eni));
                 if is_allowed && self.may_lock_addresses(conductor) {
@@ -39,6 +47,15 @@ impl CloudState {
             other => !self.gate.is_closed() || other.call().action().only_looks(),
         };
         (!is_allowed).then_some(CloudGate::CLOSED)
+    }
+
+    /// Whether a static address waits between two ENIs, where anybody in the VPC can take it, because its assign is throttled.
+    fn are_arrivals_throttled(&self) -> bool {
+        self.conducting.values().any(|running| {
+            let job = running.conductor.job();
+            let cause = running.conductor.trouble().map(|error| error.cause);
+            job.claim.is_some() && job.work == Work::Assign && cause == Some(Cause::Throttled)
+        })
     }
 
     /// The instance of the job's node, or the last one of an ENI without a node.

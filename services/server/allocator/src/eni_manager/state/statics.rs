@@ -5,7 +5,7 @@
 
 use super::{Effect, EniManagerState, World};
 use crate::eni_manager::choice::{Move, Source};
-use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed};
+use crate::eni_manager::supply::{Incoming, Intent, Inventory, Planner, Proposed, is_stuck};
 use crate::eni_manager::work::{Add, Phase};
 use crate::eni_model::{Class, Need, NodeSpec, Shortage, Step};
 use crate::term::{Flaw, Standing};
@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 /// Nobody announces the end of the pause after a refusal of the cloud, which takes at least this long.
 const RETRY_MS: u64 = 2_000;
+/// So many static addresses are on their way to one node at once, which is what one call of the cloud takes.
+const IN_TRANSIT_MAX: usize = 10;
 
 type Served = Result<Vec<Step>, Shortage>;
 
@@ -159,10 +161,31 @@ impl EniManagerState {
                 };
                 self.begin_move(vec![claim.id], self.node.id, plan, world, out);
             }
-            _ if has_room => self.take_off(wanted, world, out),
+            _ if has_room && self.in_transit(world) < IN_TRANSIT_MAX => {
+                self.take_off(wanted, world, out)
+            }
             _ => {}
         }
         Ok(())
+    }
+
+    /// How many awaited addresses have begun to move. One that is lost, or stuck in a call, keeps no other waiting.
+    fn in_transit(&self, world: World<'_>) -> usize {
+        let moves = |claim: &Claim| match world.view.standing(claim) {
+            Standing::Moves(id) => world
+                .view
+                .jobs()
+                .any(|job| job.id == id && !is_stuck(job, world.ledger_ms())),
+            Standing::Nowhere if matches!(claim.state, ClaimState::Held { .. }) => {
+                claim.lost.is_none()
+            }
+            _ => self.supply.is_proposed(claim.id),
+        };
+        self.supply
+            .incoming
+            .values()
+            .filter(|incoming| moves(&incoming.claim))
+            .count()
     }
 
     /// None while the cloud would refuse the claim's address on this node.

@@ -413,3 +413,30 @@ fn a_stuck_detach_is_repeated_and_reported() {
     let (calls, said_ms) = detach_until(100_000);
     assert_eq!((calls.len(), said_ms), (1, None));
 }
+
+/// Promise: no static address leaves its ENI while another's assign is throttled. The control: a conflict holds nothing back.
+#[test]
+fn throttled_assigns_hold_unassigns_back() {
+    for (cause, calls) in [(error::Cause::Throttled, 0), (error::Cause::Conflict, 1)] {
+        let mut play = Play::new();
+        let of_claim = |number, work, step| {
+            let job = Job {
+                claim: Some(ClaimId(number)),
+                eni: EniNumber(1),
+                step,
+                ..job(number, work)
+            };
+            [become_of(number, Some(job))]
+        };
+        play.change(&of_claim(4, Work::Assign, Step::AssignIpv4), 0);
+        assert_eq!(play.wake(60_000), ["onto eni-1"]);
+        let answer = (
+            Ticket(4),
+            Err(Error::of("AssignPrivateIpAddresses", cause, "no")),
+        );
+        play.state
+            .on_answer(answer, 60_000, &mut play.troubles, &mut Vec::new());
+        let sent = play.change(&of_claim(5, Work::Unassign, Step::UnassignIpv4), 60_000);
+        assert_eq!(sent.len(), calls, "{sent:?}");
+    }
+}
