@@ -47,8 +47,10 @@ pub const OWNERS: ClusterVersion = ClusterVersion(9);
 /// Guards and repairs for rows' references. A recovered ledger's right to change the cloud. ENIs that outlive their node, and
 /// jobs that assign several claims' addresses. Binds that name their machine. Slots and keys that remember their pod.
 pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
+/// Recoveries that remember an earlier loss of claims. Binds in another zone while a cloud job has the claim's old addresses.
+pub const LOSSES: ClusterVersion = ClusterVersion(11);
 /// A version that no release has. A program applies it when an upgrade is rehearsed.
-pub const REHEARSAL: ClusterVersion = ClusterVersion(11);
+pub const REHEARSAL: ClusterVersion = ClusterVersion(12);
 
 /// What this program applies. Its lower end rises when a release stops reading an old log.
 pub fn applies() -> VersionRange {
@@ -57,7 +59,7 @@ pub fn applies() -> VersionRange {
         highest: if has(Planted::NextVersion) {
             REHEARSAL
         } else {
-            INTEGRITY
+            LOSSES
         },
     }
 }

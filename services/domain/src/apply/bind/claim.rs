@@ -113,7 +113,10 @@ pub(super) fn wanted(
             }
             let vswitch = &context.vswitch(command.vswitch)?.row;
             security_groups::of_claim(vswitch, &claim.security_groups)?;
-            check_arrived(context, claim)?;
+            // A job never ends while its zone is down. It keeps the old addresses from others until then.
+            if context.ledger.version() < crate::version::LOSSES {
+                check_arrived(context, claim)?;
+            }
             check_holder(context, command, claim, ended)?;
             Ok(Wanted::Elsewhere(claim.clone()))
         }

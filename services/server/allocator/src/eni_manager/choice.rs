@@ -105,8 +105,6 @@ pub struct Plan {
     pub requested: Vec<IpAddr>,
     /// Static, or not.
     pub claim: BindClaim,
-    /// This claim gets free addresses before the bind, which the ledger refuses while a cloud job has the old ones.
-    pub moved_claim: Option<ClaimId>,
     /// The facts it was decided on.
     pub facts: Option<FactsVersion>,
 }
@@ -405,7 +403,6 @@ fn places(
         need,
         requested,
         claim,
-        moved_claim: None,
         facts: known.version,
     })
 }

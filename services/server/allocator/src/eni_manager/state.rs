@@ -100,7 +100,7 @@ impl World<'_> {
 
 impl CloudWorld<'_> {
     /// Whether the cloud gives this node nothing of this vSwitch for now.
-    pub(super) fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
+    fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
         let rests = |scope| self.troubles.rests(scope, now_ms).is_some();
         rests(Scope::VSwitch(vswitch))
             || rests(Scope::Pair(node, vswitch))

@@ -4,7 +4,7 @@ use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::*;
-use crate::version::STATIC;
+use crate::version::{LOSSES, STATIC};
 
 /// Promise: a claim's address is taken from a holder by its generation alone; the sandbox is over at once, its late ADD is refused, and
 /// the address is bound anew only after the cloud has it on that ENI no more.
@@ -52,4 +52,41 @@ fn a_deleted_pod_loses_its_address() {
     );
     let bound = cloud.world.bind(elsewhere);
     assert_eq!(bound.claim, Some(claim));
+}
+
+/// Promise: from cluster version 11 on, a pod gets a new address elsewhere while a job has its old one. That stays the job's, and the
+/// claim still counts as made by an ADD. The test above is the control.
+#[test]
+fn a_new_address_does_not_wait_for_the_job() {
+    let mut cloud = Cloudy::new();
+    cloud.world.raise(LOSSES);
+    cloud.in_use(&["10.1.0.5", "10.1.0.6"]);
+    let mut bind = cloud.world.add("a", "10.1.0.6");
+    bind.node = cloud.node;
+    bind.vswitch = cloud.vswitch;
+    bind.eni = Some(name("eni-1", EniId::new));
+    bind.claim = BindClaim::New {
+        name: claim_name("pod-a"),
+        policy: Policy::Never,
+    };
+    let held = cloud.world.bind(bind);
+    let claim = held.claim.expect("static");
+    let made_ms = cloud
+        .world
+        .ledger
+        .claim(claim)
+        .expect("made")
+        .first_add_wall_ms;
+    let generation = held.generation;
+    let job = cloud.begin(Plan::TakeOver { claim, generation });
+
+    let mut elsewhere = cloud.world.add("b", "10.0.0.9");
+    elsewhere.pod.name = name("pod-a", PodName::new);
+    elsewhere.claim = BindClaim::Elsewhere(claim);
+    cloud.world.bind(elsewhere);
+    assert_eq!(cloud.world.ledger.phase(ip("10.1.0.6")), Phase::Releasing);
+    cloud.through(job, [Report::Accepted, Report::Unassigned]);
+    let row = cloud.world.ledger.claim(claim).expect("kept");
+    assert_eq!(row.addresses, [ip("10.0.0.9")]);
+    assert_eq!((row.is_explicit, row.first_add_wall_ms), (false, made_ms));
 }

@@ -15,6 +15,7 @@ use berth_domain::command::BindClaim;
 use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Claim, ClaimState, Node, OnEni};
+use berth_domain::version::LOSSES;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -74,9 +75,6 @@ fn try_decide(
             )?),
         ),
     };
-    if let Some(plan) = elsewhere.as_ref().filter(|plan| plan.moved_claim.is_some()) {
-        return Ok(Decision::Find(plan.clone()));
-    }
     let is_near = elsewhere.is_none();
     let bind = |eni| {
         elsewhere.map_or_else(
@@ -102,6 +100,7 @@ fn try_decide(
     Ok(match &claim.state {
         // An address that changes ENIs need not settle: the cloud cuts its last holder off.
         ClaimState::Held { settled_at_ms, .. } => match world.view.standing(claim) {
+            Standing::Moves(_) if !is_near && world.view.version() >= LOSSES => bind(None),
             Standing::Moves(job) => move_from(Source::Job(job)),
             Standing::Nowhere if need.is_some() => move_from(Source::Nowhere),
             Standing::On(on) if is_near && (on.node != node.id || !suits(&on.eni)) => {

@@ -4,7 +4,6 @@ use super::{Allocations, Decision, Known, Plan, known, places, room};
 use crate::eni_manager::state::World;
 use crate::eni_manager::work::Add;
 use crate::eni_model::ClaimRequirements;
-use crate::term::Standing;
 use berth_domain::command::BindClaim;
 use berth_domain::id::{ClaimName, VSwitchId};
 use berth_domain::outcome::Refusal;
@@ -121,16 +120,6 @@ fn plan(
     let is_near = |id: VSwitchId| check_zone(&claim.name, id, node, world).is_ok();
     plan.candidates
         .retain(|row| row.id != claim.vswitch && is_near(row.id));
-    if let Standing::Moves(_) = world.view.standing(claim) {
-        // That job never ends while its zone is down.
-        plan.moved_claim = Some(claim.id);
-        let is_refused = |id| {
-            world
-                .cloud
-                .is_some_and(|cloud| cloud.refuses(node.id, id, world.now_ms))
-        };
-        plan.candidates.sort_by_key(|row| is_refused(row.id));
-    }
     room::check(add, node, allocations, &plan)?;
     Ok(plan)
 }

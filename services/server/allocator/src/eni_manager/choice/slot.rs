@@ -322,7 +322,6 @@ impl Asked<'_> {
             need,
             requested: Vec::new(),
             claim: claim.clone(),
-            moved_claim: None,
             facts: known.version,
         };
         match room::check(self.add, node, self.allocations, &plan) {

@@ -7,7 +7,7 @@ use crate::eni_manager::work::*;
 use crate::term::message::without;
 use berth_domain::choose::{Barred, Families};
 use berth_domain::command::{self, BindLent, Command, FactsVersion, Proof, Proposal};
-use berth_domain::id::{AttachmentKey, ClaimId, Reason};
+use berth_domain::id::{AttachmentKey, Reason};
 use berth_domain::version::OWNERS;
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
@@ -98,9 +98,6 @@ impl EniManagerState {
                 let failure = choice::named_on_eni::answer(&add, &self.node, &plan, &world);
                 add.answer(Err(failure));
                 None
-            }
-            Decision::Find(plan) if plan.moved_claim.is_some() => {
-                Some(self.find(add, Search { plan, candidate: 0 }, world, out))
             }
             Decision::Find(plan) if let Some(choice) = self.offered(&add, &plan, world) => {
                 Some(self.propose_bind(add, choice, out))
@@ -199,7 +196,6 @@ impl EniManagerState {
             addresses: &world.sessions.recalled_addresses(),
         };
         if ranges.is_none()
-            && plan.moved_claim.is_none()
             && let Some((eni, set)) = self.warm.take(vswitch.id, families, barred, world.facts)
         {
             let choice = chosen(&plan, &vswitch, eni, set.clone(), Found::Warm(set));
@@ -243,29 +239,6 @@ impl EniManagerState {
         };
         let proposal =
             request::proposal(&request.principal, request.trace_id, choice.facts, command);
-        let number = self.propose(&add.key, proposal, (&add.span, add.until_ms), out);
-        add.phase = Phase::Proposed { number, choice };
-        add
-    }
-
-    /// Gives the claim the chosen addresses. The journal's answer runs the ADD again, which then finds the claim in its zone.
-    pub(super) fn propose_move(
-        &mut self,
-        mut add: Box<Add>,
-        claim: ClaimId,
-        choice: Choice,
-        out: &mut Vec<Effect>,
-    ) -> Box<Add> {
-        let command = Command::MoveClaim(command::MoveClaim {
-            claim,
-            vswitch: choice.vswitch,
-            addresses: choice.addresses.clone(),
-        });
-        let request = &add.request;
-        let mut proposal =
-            request::proposal(&request.principal, request.trace_id, choice.facts, command);
-        let why = "the pod is in another zone, and accepts a new address";
-        proposal.reason = Reason::new(why).unwrap_or(proposal.reason);
         let number = self.propose(&add.key, proposal, (&add.span, add.until_ms), out);
         add.phase = Phase::Proposed { number, choice };
         add

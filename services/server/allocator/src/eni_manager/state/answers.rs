@@ -97,7 +97,7 @@ impl EniManagerState {
         }
     }
 
-    /// The ADD again if its claim has moved, or if the ledger refused what was chosen and another choice may do.
+    /// The ADD again if the ledger refused what was chosen and another choice may do.
     fn add_committed(
         &mut self,
         mut add: Box<Add>,
@@ -131,10 +131,6 @@ impl EniManagerState {
                     world.view,
                 ));
             }
-            Ok(Answer {
-                result: Ok(Outcome::Claim { .. }),
-                ..
-            }) => return Some(add),
             Ok(Answer { result: Ok(_), .. }) => add.answer(Err(Failure::Unavailable {
                 reason: "the ledger returned an unexpected result for an address assignment; this is a bug, please report it".into(),
             })),
@@ -285,10 +281,7 @@ impl EniManagerState {
         };
         let found = Found::Promised(set.clone());
         let choice = chosen(&plan, &plan.candidates[candidate], None, set, found);
-        let add = match plan.moved_claim {
-            Some(claim) => self.propose_move(add, claim, choice, out),
-            None => self.propose_bind(add, choice, out),
-        };
+        let add = self.propose_bind(add, choice, out);
         self.put_front(key, add);
     }
 
