@@ -9,7 +9,7 @@ use crate::row::{
     AddressState, Change, ClaimState, Eni, EniState, Job, NO_NODE, OnEni, Recovery, RecoveryKind,
     UNKNOWN_NODES, Work,
 };
-use crate::version::{CLOUD, LIFE_CYCLE};
+use crate::version::{CLOUD, LIFE_CYCLE, LOSSES};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -73,6 +73,7 @@ pub(super) fn decide(
         restored_wall_ms: (ledger.version() >= LIFE_CYCLE)
             .then(|| restored_wall_ms(context, command.kind)),
         copied: None,
+        earlier_loss: ledger.last_loss().filter(|_| ledger.version() >= LOSSES),
     };
     changes.push(Change::Recovery {
         before,

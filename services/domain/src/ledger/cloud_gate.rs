@@ -1,11 +1,15 @@
 //! Which ENIs a recovered ledger may change. It may be a drill's copy, whose rows name the ENIs of a living cluster.
 
 use super::Ledger;
-use crate::id::{EniNumber, NodeId};
+use crate::id::{EniNumber, NodeId, Revision};
+use crate::planted::{self, Planted};
 use crate::row::{Change, Recovery, UNKNOWN_PARAMETERS};
 use crate::version::INTEGRITY;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// By then the audits have corrected the rows that a recovery has brought back.
+const RECENT_MS: u64 = 3_600_000;
 
 /// Each recovery closes the gate, except for the nodes that report. [`crate::command::NoteCloud::TakeOver`] opens it for all.
 ///
@@ -68,6 +72,14 @@ impl CloudGate {
         &self.reported
     }
 
+    /// Whether the last recovery is so recent at this ledger time that the rows may still be behind the cloud.
+    pub fn may_be_behind(&self, now_ms: u64) -> bool {
+        self.recovery
+            .as_ref()
+            .is_some_and(|row| now_ms < row.began_ms + RECENT_MS)
+            && !planted::has(Planted::OldRowsTrusted)
+    }
+
     /// See [`Recovery::inherits`].
     pub fn inherits(&self, eni: EniNumber) -> bool {
         self.recovery.as_ref().is_some_and(|row| row.inherits(eni))
@@ -85,6 +97,11 @@ fn is_own(recovery: Option<&Arc<Recovery>>, eni: Option<EniNumber>) -> bool {
 }
 
 impl Ledger {
+    /// See [`Recovery::last_loss`].
+    pub fn last_loss(&self) -> Option<Revision> {
+        self.recovery()?.last_loss()
+    }
+
     /// Whether this ledger may change an ENI of this node, or without one, create an ENI for it.
     pub fn may_change(&self, node: NodeId, eni: Option<EniNumber>) -> bool {
         self.has_taken_over() || self.has_reported(node) || is_own(self.recovery(), eni)

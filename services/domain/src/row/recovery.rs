@@ -64,6 +64,8 @@ stored! {
         pub restored_wall_ms: Option<u64> = 560 => late,
         /// The revision of the newer copy of claims and settings that was applied. From cluster version 10 on.
         pub copied: Option<Revision> = 820 => (hash_copied),
+        /// The [`Recovery::last_loss`] of the recovery before this one. From cluster version 11 on.
+        pub earlier_loss: Option<Revision> = 840 => (hash_earlier_loss),
     }
 }
 
@@ -122,6 +124,10 @@ stored! {
 
 fn hash_copied(row: &Recovery, to: &mut Writer<'_>) {
     to.marked(82, &row.copied);
+}
+
+fn hash_earlier_loss(row: &Recovery, to: &mut Writer<'_>) {
+    to.marked(84, &row.earlier_loss);
 }
 
 impl ReportedBind {
@@ -209,6 +215,14 @@ impl Recovery {
     /// Whether the ENI's row is older than this recovery, and so may be out of date.
     pub fn inherits(&self, eni: EniNumber) -> bool {
         eni.0 < self.began.0
+    }
+
+    /// When the last recovery began that may have lost claims. One from the operator's copy loses none, but brings none back either.
+    pub fn last_loss(&self) -> Option<Revision> {
+        match self.copied {
+            Some(_) => self.earlier_loss,
+            None => Some(self.began),
+        }
     }
 
     /// Whether it no longer waits for silent nodes at this ledger time.

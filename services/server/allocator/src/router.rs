@@ -25,7 +25,7 @@ pub(crate) use message::Observe;
 pub use message::{
     Admin, FactsUsable, NodeError, NodeGone, ObserveCloud, PutBack, Scheduled, Turn,
 };
-pub use parking::VacatePrimaries;
+pub use parking::VacateAddresses;
 
 use crate::capacity::InstanceTypes;
 use crate::cloud::{self, Provision};

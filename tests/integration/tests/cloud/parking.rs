@@ -277,3 +277,47 @@ async fn a_claim_that_changes_an_address_warns() {
         made.good();
     }
 }
+
+/// Promise: a range with warm addresses of a node's ENI can be excluded, although the node fetches others. The control: a pod's cannot.
+#[tokio::test(flavor = "multi_thread")]
+async fn warm_addresses_give_way_to_an_exclusion() {
+    let world = World::usual(1, TYPE, "shared").await;
+    let pool = v1::SetNodePoolRequest {
+        min_idle: 4,
+        ..World::pool(&["pods"], "shared")
+    };
+    world.client.set_node_pool(pool).await.expect("set");
+    let pods = world
+        .come([(1, "web-0".to_owned()), (1, "web-1".to_owned())])
+        .await;
+    world.settle().await;
+    let endpoints = world.cluster.endpoints();
+    let exclude = |range: &str| {
+        berthctl::call(
+            &endpoints,
+            &[
+                "vswitch",
+                "set",
+                "pods",
+                "--add-exclude",
+                range,
+                "--timeout=100s",
+            ],
+        )
+    };
+    for address in crate::pods::addresses(pods) {
+        assert!(exclude(&address).refused().contains("still in use"));
+    }
+    let warm = world
+        .in_cloud()
+        .into_values()
+        .flatten()
+        .max()
+        .expect("some");
+    let range = format!("{warm}-10.1.15.252");
+    assert!(exclude(&range).refused().contains("Berth is returning"));
+    world
+        .until("the range is excluded", async || exclude(&range).exit == 0)
+        .await;
+    world.agree().await;
+}

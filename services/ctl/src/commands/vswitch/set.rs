@@ -25,7 +25,8 @@ Examples:
 
 Only the options that you give change. A change that would take an address away from a pod or a claim is refused, and the
 error names the holder. Warm addresses on nodes are released automatically. After you change the gateway, the old gateway
-address stays excluded until you remove it with --remove-exclude.";
+address stays excluded until you remove it with --remove-exclude. Warm addresses on ENIs go back to the cloud first, so
+the error asks you to try again. An attached ENI's primary address stays until that ENI is deleted.";
 
 /// Change a vSwitch's CIDRs, exclusions, cooling period, masquerading, announcement or description, even while it is in use
 #[derive(Debug, Args)]

@@ -243,6 +243,7 @@ fn the_chain_of_a_recovery_is_golden() {
         closed: Some(Revision(1_000_009)),
         restored_wall_ms: None,
         copied: None,
+        earlier_loss: None,
     };
     let stray = Stray {
         key: Arc::new(key("a")),

@@ -8,8 +8,7 @@ mod inventory;
 mod judge;
 mod kind;
 
-pub(crate) use adoption::may_lack_claims;
-pub use adoption::{Adoptions, adoption};
+pub use adoption::{Adoptions, adoption, unknown_addresses};
 pub use inventory::Inventory;
 pub(super) use inventory::STOPPED;
 pub(crate) use judge::judge;

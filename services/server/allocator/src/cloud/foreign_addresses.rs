@@ -22,15 +22,23 @@ pub struct ForeignAddresses {
     pub tries_all: bool,
 }
 
-/// What the ledger does not know yet; empty lists = nothing.
-pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
+/// Those of the addresses that the vSwitch could hand out.
+pub(super) fn free_among<'a>(
+    ledger: &Ledger,
+    vswitch: VSwitchId,
+    addresses: impl Iterator<Item = &'a IpAddr>,
+) -> Vec<IpAddr> {
     let is_free = |at: &&IpAddr| {
         let state = ledger.address_state(**at);
         matches!(state, None | Some(AddressState::Free { .. }))
     };
-    let row = ledger.vswitch(seen.vswitch);
+    let row = ledger.vswitch(vswitch);
     let is_ours = |at: &&IpAddr| row.is_some_and(|row| row.contains(**at) && !row.excludes(**at));
-    let come = seen.theirs.iter().filter(is_ours).filter(is_free);
+    addresses.filter(is_ours).filter(is_free).copied().collect()
+}
+
+/// What the ledger does not know yet; empty lists = nothing.
+pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let has_gone = |(at, state): &(IpAddr, AddressState)| {
         *state == AddressState::Foreign
             && !seen.theirs.contains(at)
@@ -39,7 +47,7 @@ pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let gone = ledger.addresses(seen.vswitch).filter(has_gone);
     NoteForeign {
         vswitch: seen.vswitch,
-        come: come.copied().collect(),
+        come: free_among(ledger, seen.vswitch, seen.theirs.iter()),
         gone: gone.map(|(at, _)| at).collect(),
     }
 }

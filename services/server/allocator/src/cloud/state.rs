@@ -32,7 +32,7 @@ use audit::Audits;
 use berth_cloud::Call;
 use berth_cloud::budget::{self, Budget, Lane, Level, Limits, Ticket};
 use berth_cloud::call::Action;
-use berth_cloud::conductor::{Conductor, Moment};
+use berth_cloud::conductor::{Conductor, Moment, SETTLE_MS};
 use berth_cloud::error::{self, Error};
 use berth_cloud::id::{CloudVSwitchId, InstanceId, InstanceTypeName};
 use berth_domain::command::{Command, NoteCloud, Proposal};
@@ -247,6 +247,10 @@ impl CloudState {
             calls: BTreeMap::new(),
         };
         state.resume(view, now_ms);
+        if state.gate.may_be_behind(clock.ledger_ms(now_ms)) {
+            // Pods wait for this audit, but an earlier list might lack the last leader's changes.
+            state.audits.hasten(now_ms + SETTLE_MS);
+        }
         state
     }
 
@@ -313,7 +317,7 @@ impl CloudState {
 
     /// Sends what the budget grants, and says when to look again.
     fn send(&mut self, now_ms: u64, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
-        self.audit(now_ms);
+        self.audit(now_ms, troubles);
         self.take_inventory(now_ms);
         self.repair(now_ms, troubles, out);
         self.ask_types(now_ms);

@@ -93,6 +93,7 @@ impl IpAllocator {
         if let Some(blocks) = self.term.troubles.borrow().ipv6_blocks.get(&self.id) {
             self.state.set_blocks(blocks);
         }
+        self.state.set_wanted(&self.term.troubles.borrow().wanted);
         work(&mut self.state, context.now_ms(), &mut out);
         if let Some(free) = self.state.free_sets() {
             self.term.free.borrow_mut().insert(self.id, free);

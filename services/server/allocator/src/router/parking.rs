@@ -3,6 +3,7 @@
 use super::Router;
 use crate::eni_manager::supply::detached::{self, Demand};
 use crate::term::Scope;
+use crate::term::message::Scheduled;
 use berth_actors::{Context, Handler, Reply, Unanswered};
 use berth_domain::address::AddressRange;
 use berth_domain::command::{BeginJob, Command, Plan};
@@ -21,15 +22,13 @@ const WANTED_MS: u64 = 1_800_000;
 pub(super) struct Parking {
     /// When each claim whose address is on no ENI is due; monotonic.
     due_ms: BTreeMap<ClaimId, u64>,
-    /// Each with its monotonic end.
-    wanted: Vec<(AddressRange, u64)>,
     /// The plan that is being made, or its proposals that are not answered yet. The next plan must see their jobs.
     under_way: usize,
 }
 
-/// An administrator wants these addresses, so detached ENIs that have one as their spare primary address are replaced.
+/// An administrator wants these addresses. Nodes return the warm ones, and detached ENIs that have one as their spare primary address are replaced.
 #[derive(Debug)]
-pub struct VacatePrimaries(pub Vec<AddressRange>);
+pub struct VacateAddresses(pub Vec<AddressRange>);
 
 pub(super) struct Plans {
     term: u64,
@@ -52,22 +51,27 @@ impl Router {
         }
         let view = leading.term.view.borrow();
         let before = std::mem::take(&mut leading.housekeeping.parking.due_ms);
-        let wanted = &mut leading.housekeeping.parking.wanted;
-        wanted.retain(|(_, until_ms)| now_ms < *until_ms);
+        let is_vacating = {
+            let mut troubles = leading.term.troubles.borrow_mut();
+            if troubles.unaudited.is_none()
+                && view
+                    .cloud_gate()
+                    .may_be_behind(leading.term.clock.ledger_ms(now_ms))
+            {
+                return;
+            }
+            troubles.wanted.retain(|(_, until_ms)| now_ms < *until_ms);
+            !troubles.wanted.is_empty()
+        };
         let mut demand = Demand {
             now_ms,
-            wanted: wanted.iter().map(|(range, _)| *range).collect(),
             ledger_ms: leading.term.clock.ledger_ms(now_ms),
             ..Demand::default()
         };
         for claim in view.exposed() {
             let next_ms = now_ms + PARK_AFTER_MS;
             // No pod comes for a claim that only changes its detached ENI.
-            let first_ms = if demand.wanted.is_empty() {
-                next_ms
-            } else {
-                now_ms
-            };
+            let first_ms = if is_vacating { now_ms } else { next_ms };
             let mut due_ms = before.get(&claim.id).copied().unwrap_or(first_ms);
             let is_awaited = leading.term.watchers.borrow().contains_key(&claim.name);
             let pair = Scope::Pair(NO_NODE, claim.vswitch);
@@ -142,10 +146,13 @@ impl Handler<Plans> for Router {
     }
 }
 
-impl Handler<VacatePrimaries> for Router {
-    fn handle(&mut self, VacatePrimaries(ranges): VacatePrimaries, context: &mut Context<Self>) {
+impl Handler<VacateAddresses> for Router {
+    fn handle(&mut self, VacateAddresses(ranges): VacateAddresses, context: &mut Context<Self>) {
         if let Some(leading) = self.leading() {
-            let wanted = &mut leading.housekeeping.parking.wanted;
+            for actor in leading.term.pooled.borrow().values() {
+                actor.deliver(Scheduled);
+            }
+            let wanted = &mut leading.term.troubles.borrow_mut().wanted;
             wanted.retain(|(range, _)| !ranges.contains(range));
             wanted.extend(
                 ranges

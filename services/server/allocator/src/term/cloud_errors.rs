@@ -4,7 +4,8 @@ mod classes;
 
 use super::Drift;
 use berth_cloud::budget::Level;
-use berth_domain::id::{EniId, EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
+use berth_domain::address::AddressRange;
+use berth_domain::id::{EniNumber, Generation, JobId, NodeId, SecurityGroup, VSwitchId};
 use berth_domain::row::{Cause, Job, NO_NODE, Work};
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,8 +53,10 @@ pub struct CloudErrors {
     /// ENIs that have lost their tags, and are not Berth's to change.
     pub(crate) left_alone: BTreeSet<EniNumber>,
     pub(crate) drift: Drift,
-    /// ENIs that may hold the address of a claim that a recovery has lost. None before the term's first audit.
-    pub(crate) with_unknown_addresses: Option<BTreeSet<EniId>>,
+    /// The attached ENIs that every audit so far has skipped. None before the first audit of this term and recovery.
+    pub(crate) unaudited: Option<BTreeSet<EniNumber>>,
+    /// The addresses that an administrator wants off the ENIs, each range until a monotonic time.
+    pub(crate) wanted: Vec<(AddressRange, u64)>,
     /// ENIs that Berth cannot put into their pool's security groups, and why.
     pub(crate) outdated: BTreeMap<EniNumber, String>,
     /// Binds whose machines are off, of those that were asked about.
@@ -244,6 +247,16 @@ impl CloudErrors {
     /// Why a pod in this vSwitch would have no network; none = it would have one.
     pub(crate) fn bad_vswitch(&self, vswitch: VSwitchId) -> Option<&str> {
         self.drift.vswitches.get(&vswitch).map(String::as_str)
+    }
+
+    pub(crate) fn is_audited(&self, eni: EniNumber) -> bool {
+        self.unaudited
+            .as_ref()
+            .is_some_and(|enis| !enis.contains(&eni))
+    }
+
+    pub(crate) fn is_wanted(&self, address: IpAddr) -> bool {
+        self.wanted.iter().any(|(range, _)| range.contains(address))
     }
 
     pub(crate) fn set_off(&mut self, binds: BTreeSet<Holder>) {

@@ -1,6 +1,7 @@
 //! What the last audit found unfit for new pods.
 
 use berth_domain::id::{EniNumber, SecurityGroup, VSwitchId};
+use berth_domain::row::Eni;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -20,6 +21,8 @@ pub struct Drift {
     pub enis: BTreeMap<EniNumber, Flaw>,
     /// Addresses that are no longer on their ENI.
     pub missing: BTreeMap<IpAddr, EniNumber>,
+    /// The addresses that may belong to claims which a recovery has lost, by their ENI's id.
+    pub unknown: BTreeMap<String, Vec<IpAddr>>,
     /// vSwitches in which a pod would have no network, and why.
     pub vswitches: BTreeMap<VSwitchId, String>,
     /// The security groups of rules and claims that no ENI can have, and why.
@@ -47,6 +50,13 @@ impl Drift {
             .iter()
             .filter(move |(_, on)| **on == eni)
             .map(|(at, _)| *at)
+    }
+
+    /// Whether deleting the ENI would give up an address that may be a lost claim's.
+    pub fn has_unknown(&self, eni: &Eni) -> bool {
+        eni.id
+            .as_ref()
+            .is_some_and(|id| self.unknown.contains_key(id.as_str()))
     }
 
     /// Whether Berth deletes the ENI as soon as no pod uses it.

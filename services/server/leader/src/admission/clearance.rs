@@ -6,9 +6,11 @@ use super::{AdmissionGate, Requester, return_of};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::{SETTLE_MS, settled_at_ms};
-use berth_domain::command::{Command, Header, Proposal, Reclaim};
+use berth_domain::command::{Command, Header, NoteForeign, Proposal, Reclaim};
 use berth_domain::outcome::Answer;
 use berth_domain::row::{AddressState, NO_NODE, Phase};
+use berthd_allocator::cloud::LastAudit;
+use berthd_allocator::cloud::compare::unknown_addresses;
 use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::collections::BTreeSet;
@@ -93,11 +95,16 @@ impl AdmissionGate {
             None => BTreeSet::new(),
         };
         let mut clearance = Clearance::default();
-        let reclaims = addresses
+        let mut reclaims: Vec<_> = addresses
             .iter()
             .filter_map(|at| clearance.clear(&mut copy, *at, &own_cooling, &proposal))
             .map(|reclaim| step_of(&proposal, Command::Reclaim(reclaim)))
             .collect();
+        for note in self.unknown_among(&copy, &addresses).await {
+            let step = step_of(&proposal, Command::NoteForeign(note));
+            try_on(&mut copy, step.clone(), 0);
+            reclaims.push(step);
+        }
         let cleared = copy.revision();
         // Without a new revision it is refused, or the repeat of an earlier request.
         if let Some(answer) =
@@ -112,7 +119,28 @@ impl AdmissionGate {
             .await
     }
 
-    /// A copy of the ledger, if one of these addresses is warm or cools.
+    /// The notes that free those addresses which are withheld on detached ENIs for a lost claim. Whoever names one makes that claim again.
+    async fn unknown_among(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
+        if !addresses.iter().any(|at| may_be_unknown(ledger, *at)) {
+            return Vec::new();
+        }
+        let Ok(Ok(Some((mut audit, _)))) = self.dispatcher.router.ask(LastAudit).await else {
+            return Vec::new();
+        };
+        audit.unowned.clear();
+        let unknown = unknown_addresses(ledger, &audit);
+        let free = |at: &IpAddr| {
+            unknown.get(at).filter(|eni| eni.attachment.is_none())?;
+            Some(NoteForeign {
+                vswitch: ledger.vswitch_containing(*at)?.id,
+                come: Vec::new(),
+                gone: vec![*at],
+            })
+        };
+        addresses.iter().filter_map(free).collect()
+    }
+
+    /// A copy of the ledger, if one of these addresses is warm, cools, or may be withheld for a lost claim.
     async fn copy_if_in_the_way(
         &self,
         addresses: Vec<IpAddr>,
@@ -121,15 +149,21 @@ impl AdmissionGate {
             return Ok(None);
         }
         let look = move |ledger: &Ledger| {
-            let mut phases = addresses
+            let is_in_the_way = |at: &IpAddr| {
+                let phase = Phase::of(ledger.address_state(*at).as_ref());
+                matches!(phase, Phase::Idle | Phase::Cooling) || may_be_unknown(ledger, *at)
+            };
+            addresses
                 .iter()
-                .map(|at| Phase::of(ledger.address_state(*at).as_ref()));
-            phases
-                .any(|phase| matches!(phase, Phase::Idle | Phase::Cooling))
+                .any(is_in_the_way)
                 .then(|| Box::new(ledger.clone()))
         };
         self.reads.read(look).await
     }
+}
+
+fn may_be_unknown(ledger: &Ledger, address: IpAddr) -> bool {
+    ledger.last_loss().is_some() && ledger.address_state(address) == Some(AddressState::Foreign)
 }
 
 /// The addresses that a command asks for.

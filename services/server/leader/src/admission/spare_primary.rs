@@ -1,4 +1,4 @@
-//! Frees a detached ENI's spare primary address when it is all that stands in a command's way.
+//! Frees warm addresses on ENIs, and detached ENIs' spare primary addresses, when they are all that stands in a command's way.
 
 use super::{AdmissionGate, clearance};
 use berth_domain::Ledger;
@@ -6,15 +6,18 @@ use berth_domain::address::{AddressRange, address};
 use berth_domain::command::{Command, Note};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{AddressState, NO_NODE};
-use berthd_allocator::router::VacatePrimaries;
+use berthd_allocator::router::VacateAddresses;
 use berthd_replica::failure::Failure;
+use std::net::IpAddr;
 
 const REPLACING: &str =
     "a detached ENI, as its primary address; Berth is replacing that ENI, so try again in a minute";
+const RETURNING: &str =
+    "an ENI, as a warm address; Berth is returning it to the cloud, so try again in a minute";
 
 impl AdmissionGate {
-    /// Lets the router replace such ENIs, and says so in the refusal.
-    pub(super) async fn vacate_primaries(
+    /// Lets the router free such addresses, and says so in the refusal.
+    pub(super) async fn vacate_addresses(
         &self,
         command: &Command,
         refusal: &mut Refusal,
@@ -30,11 +33,12 @@ impl AdmissionGate {
         };
         let command = command.clone();
         let look = move |ledger: &Ledger, _: &_| {
-            wanted(ledger, &command).filter(|ranges| has_only_spares(ledger, ranges))
+            let ranges = wanted(ledger, &command)?;
+            Some((spare_holder(ledger, &ranges)?, ranges))
         };
-        if let Some(ranges) = self.reads.read_stale(look).await? {
-            self.dispatcher.router.deliver(VacatePrimaries(ranges));
-            *text = format!("{subject}{REPLACING}");
+        if let Some((holder, ranges)) = self.reads.read_stale(look).await? {
+            self.dispatcher.router.deliver(VacateAddresses(ranges));
+            *text = format!("{subject}{holder}");
         }
         Ok(())
     }
@@ -72,20 +76,27 @@ fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
     })
 }
 
-/// A command that is refused anyway must not move static addresses.
-fn has_only_spares(ledger: &Ledger, ranges: &[AddressRange]) -> bool {
-    let is_wanted = |at| ranges.iter().any(|range| range.contains(at));
-    let eni = ledger.enis_of(NO_NODE).find(|eni| is_wanted(eni.primary));
-    eni.is_some_and(|eni| {
-        ledger
-            .addresses(eni.vswitch)
-            .all(|(at, state)| match state {
-                AddressState::Idle { node: NO_NODE, .. }
-                | AddressState::Releasing { node: None, .. } => true,
-                AddressState::Free { .. }
-                | AddressState::Cooling { .. }
-                | AddressState::Foreign => true,
-                _ => !is_wanted(at),
-            })
-    })
+/// Says who has the spare addresses in these ranges. None if others are in the way too: a command that is refused anyway must move nothing.
+fn spare_holder(ledger: &Ledger, ranges: &[AddressRange]) -> Option<&'static str> {
+    let is_wanted = |at: IpAddr| ranges.iter().any(|range| range.contains(at));
+    let mut holder = None;
+    for eni in ledger.enis().filter(|eni| is_wanted(eni.primary)) {
+        if eni.node != NO_NODE {
+            return None;
+        }
+        holder = Some(REPLACING);
+    }
+    let vswitches = ledger.vswitches().filter(|row| row.cloud.is_some());
+    let addresses = vswitches.flat_map(|row| ledger.addresses(row.id));
+    for (at, state) in addresses.filter(|(at, _)| is_wanted(*at)) {
+        match state {
+            _ if ledger.claim_with(at).is_some() => return None,
+            AddressState::Idle { .. } | AddressState::Releasing { .. } => {
+                holder = holder.or(Some(RETURNING))
+            }
+            AddressState::Free { .. } | AddressState::Cooling { .. } | AddressState::Foreign => {}
+            _ => return None,
+        }
+    }
+    holder
 }

@@ -82,7 +82,7 @@ impl AdmissionGate {
         loop {
             let mut answer = self.propose_cleared(proposal.clone(), timeout_ms).await?;
             if let Err(refusal) = &mut answer.result {
-                self.vacate_primaries(&proposal.command, refusal).await?;
+                self.vacate_addresses(&proposal.command, refusal).await?;
             }
             tries += 1;
             let (address, state) = match answer.result {

@@ -4,10 +4,11 @@
 //! and so does the open gate.
 
 use super::{Audit, has_groups, is_worked_on};
+use crate::cloud::foreign_addresses;
 use berth_cloud::conductor::{TAG_CLUSTER, TAG_JOB};
 use berth_cloud::eni::{Eni as CloudEni, EniKind as CloudKind, EniStatus};
 use berth_domain::Ledger;
-use berth_domain::command::{AdoptEni, Command, Header, Reclaim};
+use berth_domain::command::{AdoptEni, Command, Header, NoteForeign, Reclaim};
 use berth_domain::id::{EniId, JobId, MacAddress, NodeIdentity, Revision, SecurityGroup};
 use berth_domain::row::{AddressState, Eni, EniKind, EniState, Node};
 use berth_domain::version::OWNERS;
@@ -119,6 +120,7 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     // A member needs its trunk.
     enis.sort_by_key(|eni| eni.kind);
     if ledger.is_recovering() {
+        found.commands = withheld(ledger, audit);
         found.is_pending = !enis.is_empty();
         return found;
     }
@@ -145,7 +147,7 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
             // The other addresses of a detached ENI may be lost claims, or those of a drill's original.
-            if is_kept && (may_lack_claims(ledger) || !ledger.has_taken_over()) {
+            if is_kept && (may_hold_lost_claims(ledger, &eni) || !ledger.has_taken_over()) {
                 command
                     .addresses
                     .retain(|at| *at == eni.primary || ledger.claim_with(*at).is_some());
@@ -160,20 +162,30 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
             found.refused.insert(eni.id.to_string(), why);
         }
     }
+    found.commands.extend(withheld(&trial, audit));
     found.commands.extend(leftovers(&trial, audit));
     found.is_pending |= !found.commands.is_empty();
     found
 }
 
-/// Whether the last recovery may have lost claims. Only the operator's copy has them all.
-pub(crate) fn may_lack_claims(ledger: &Ledger) -> bool {
-    ledger.recovery().is_some_and(|row| row.copied.is_none())
+/// Whether the ENI is older than a recovery that may have lost claims.
+fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
+    ledger
+        .last_loss()
+        .is_some_and(|began| !is_made_since(ledger, eni, began))
 }
 
 /// Whether a job of this very ledger may have made the ENI, and not one from before its last recovery.
 pub(super) fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
+    is_made_since(
+        ledger,
+        eni,
+        ledger.recovery().map_or(Revision(0), |row| row.began),
+    )
+}
+
+fn is_made_since(ledger: &Ledger, eni: &CloudEni, began: Revision) -> bool {
     let job = eni.tags.get(TAG_JOB).and_then(|text| text.parse().ok());
-    let began = ledger.recovery().map_or(Revision(0), |row| row.began);
     let jobs = JobId::of(began, 0).0..JobId::of(Revision(ledger.revision().0 + 1), 0).0;
     jobs.contains(&job.unwrap_or(0))
 }
@@ -195,7 +207,8 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
     };
     let has_claim = eni.addresses().any(|at| ledger.claim_with(at).is_some());
     // An unused orphan of this history is deleted without a row.
-    let is_wanted = has_claim || !may_lack_claims(ledger) && !is_of_this_history(ledger, eni);
+    let is_wanted =
+        has_claim || !may_hold_lost_claims(ledger, eni) && !is_of_this_history(ledger, eni);
     ledger.recovery().is_some()
         && ledger.has_taken_over()
         && (has_uid || audit.orphans.contains_key(&eni.id))
@@ -203,25 +216,34 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
         && is_wanted
 }
 
-/// The ENIs with a secondary address that may belong to a claim that the recovery has lost.
-pub(super) fn with_unknown_addresses(ledger: &Ledger, audit: &Audit) -> BTreeSet<EniId> {
-    if !may_lack_claims(ledger) {
-        return BTreeSet::new();
-    }
+/// The addresses that may belong to claims which a recovery has lost, each with its ENI.
+pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAddr, &'a CloudEni> {
     let rows = rows_by_id(ledger);
-    let has_unknown = |eni: &&CloudEni| {
-        let known = rows
-            .get(eni.id.as_str())
-            .map_or_else(Vec::new, |row| ledger.addresses_on(row));
-        eni.addresses().any(|at| {
-            at != eni.primary
-                && !known.contains(&at)
-                && !audit.moved.contains(&at)
-                && ledger.claim_with(at).is_none()
-        })
-    };
-    let enis = audit.enis.iter().chain(&audit.unowned).filter(has_unknown);
-    enis.filter_map(|eni| EniId::new(eni.id.as_str()).ok())
+    let mut unknown = BTreeMap::new();
+    let enis = audit.enis.iter().chain(&audit.unowned);
+    for eni in enis.filter(|eni| may_hold_lost_claims(ledger, eni)) {
+        let row = rows.get(eni.id.as_str());
+        let known = row.map_or_else(Vec::new, |row| ledger.addresses_on(row));
+        let is_unknown = |at: &IpAddr| !known.contains(at) && ledger.claim_with(*at).is_none();
+        unknown.extend(eni.addresses().filter(is_unknown).map(|at| (at, eni)));
+    }
+    unknown
+}
+
+/// Notes the unknown addresses that are free as foreign, so that no job or new claim chooses them.
+fn withheld(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
+    let unknown = unknown_addresses(ledger, audit);
+    let notes = ledger.vswitches().map(|row| NoteForeign {
+        vswitch: row.id,
+        come: foreign_addresses::free_among(
+            ledger,
+            row.id,
+            unknown.keys().filter(|at| !audit.moved.contains(at)),
+        ),
+        gone: Vec::new(),
+    });
+    notes
+        .flat_map(|note| foreign_addresses::commands(&note))
         .collect()
 }
 

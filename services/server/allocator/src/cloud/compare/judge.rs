@@ -1,6 +1,6 @@
 //! Decides what Berth does about the differences. Pure.
 
-use super::adoption::{Adoptions, adoptions, is_of_this_history, with_unknown_addresses};
+use super::adoption::{Adoptions, adoptions, is_of_this_history, unknown_addresses};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
 use crate::eni_model::named_groups;
 use crate::term::{Drift, Flaw};
@@ -8,7 +8,7 @@ use berth_cloud::eni::{Eni as CloudEni, EniAttachment, EniKind, EniStatus};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_domain::Ledger;
 use berth_domain::command::Command;
-use berth_domain::id::{EniId, EniNumber, SecurityGroup, VSwitchId};
+use berth_domain::id::{EniNumber, SecurityGroup, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Eni, EniState, NO_NODE, Node};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -22,8 +22,6 @@ const HARMS_MAX: usize = 250;
 pub struct Judged {
     pub drift: Drift,
     pub adoptions: Adoptions,
-    /// ENIs that may hold the address of a claim that the recovery has lost.
-    pub with_unknown_addresses: BTreeSet<EniId>,
     /// Orphans that no pod uses, with where on a machine of ours they are. None while the cluster is being restored: nodes
     /// have not said yet what lives on them.
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
@@ -107,7 +105,14 @@ pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
         }
     }
     judged.adoptions = adoptions(ledger, audit);
-    judged.with_unknown_addresses = with_unknown_addresses(ledger, audit);
+    for (address, eni) in unknown_addresses(ledger, audit) {
+        judged
+            .drift
+            .unknown
+            .entry(eni.id.to_string())
+            .or_default()
+            .push(address);
+    }
     judged.unused = unused(ledger, audit);
     judged.unused.retain(|(id, _)| {
         let adopts_it = |command: &Command| matches!(command, Command::RecoverEni(eni) if eni.id.as_str() == id.as_str());

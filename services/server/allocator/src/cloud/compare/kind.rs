@@ -59,8 +59,8 @@ impl Kind {
         match self {
             Self::Orphan => {
                 "on a node, Berth adopts this ENI once the node's agent has reported. An unused one that this ledger created is deleted after ten \
-                 minutes (berthd --orphan-after-s). After a take-over, Berth adopts a detached one if it has a claim's address, or if the \
-                 cluster was rebuilt from the operator's copy. Any other stays, and may hold lost claims' addresses: unless this is a drill and \
+                 minutes (berthd --orphan-after-s). After a take-over, Berth adopts a detached one if it has a claim's address, or if no \
+                 claims were lost since it was made. Any other stays, and may hold lost claims' addresses: unless this is a drill and \
                  the original still runs, use `berthctl eni adopt ENI` or `berthctl eni delete ENI`"
             }
             Self::Vanished => {

@@ -12,13 +12,17 @@ use berth_cloud::eni::{Eni as CloudEni, Tags};
 use berth_cloud::id::EniId as CloudEniId;
 use berth_cloud::reply::Page;
 use berth_domain::id::EniNumber;
-use berth_domain::row::{Eni, Job};
+use berth_domain::row::{Eni, EniState, Job};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Between two audits while the cloud fails.
 const IN_OUTAGE_MS: u64 = 10_000;
+/// Between two audits while pods may wait for one.
+const AWAITED_MS: u64 = 2_000;
+/// Each rebuild adds two values of the tag, and each costs a call. Beyond so many, one list of the region replaces them.
+const OWNERS_MAX: usize = 6;
 
 /// All ENIs whose tag has this value.
 fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
@@ -182,26 +186,68 @@ impl Audits {
 impl CloudState {
     /// Begins an audit if it is time and the cloud takes calls. When nothing goes out but probes it is one: nobody else may have anything to ask,
     /// and only answers show that the cloud is back.
-    pub(super) fn audit(&mut self, now_ms: u64) {
+    pub(super) fn audit(&mut self, now_ms: u64, troubles: &CloudErrors) {
+        let is_awaited = self.gate.may_be_behind(self.clock.ledger_ms(now_ms))
+            && troubles
+                .unaudited
+                .as_ref()
+                .is_none_or(|enis| !enis.is_empty());
         if self.audits.is_out || now_ms < self.audits.next_ms {
             return;
         }
-        self.audits.next_ms = now_ms + PERIODS.audit.every_ms;
-        if self.budget.level() == Level::Careful {
+        self.audits.next_ms = now_ms
+            + if is_awaited {
+                AWAITED_MS
+            } else {
+                PERIODS.audit.every_ms
+            };
+        if self.budget.level() == Level::Careful && !is_awaited {
             return;
         }
         self.audits.is_out = true;
-        let mut owners = self.owners();
-        owners.remove(self.cluster.as_str());
-        let auditing = Auditing {
-            call: of_cluster(self.cluster.as_str()),
-            owners,
-            before: Some(0),
+        let mut auditing = Auditing {
+            call: DescribeNetworkInterfaces::default(),
+            owners: self.owners(),
+            before: None,
             began_ms: now_ms,
             enis: Vec::new(),
             missing: None,
         };
+        if auditing.owners.len() <= OWNERS_MAX {
+            auditing.owners.remove(self.cluster.as_str());
+            auditing.call = of_cluster(self.cluster.as_str());
+            auditing.before = Some(0);
+        }
         self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
+    }
+
+    /// After a recovery, the nodes wait until an audit has compared their ENIs.
+    pub(super) fn note_audited(
+        &self,
+        now_ms: u64,
+        troubles: &mut CloudErrors,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_left = |number: &EniNumber| {
+            !troubles.is_audited(*number)
+                && self.gate.inherits(*number)
+                && self
+                    .enis
+                    .get(number)
+                    .is_some_and(|row| row.state == EniState::InUse)
+        };
+        let left = Some(
+            self.audits
+                .touched
+                .keys()
+                .copied()
+                .filter(is_left)
+                .collect(),
+        );
+        if left != troubles.unaudited && self.gate.may_be_behind(self.clock.ledger_ms(now_ms)) {
+            out.push(Effect::Look(self.pool_of.keys().copied().collect()));
+        }
+        troubles.unaudited = left;
     }
 
     /// All pages of a call have come: those that it did not show are looked for by name, a hundred at a time.

@@ -41,6 +41,13 @@ impl CloudState {
                     self.audits.hasten(now_ms);
                 }
             }
+            Change::Recovery {
+                before,
+                after: Some(after),
+            } if before.as_ref().is_none_or(|row| row.began != after.began) => {
+                troubles.unaudited = None;
+                self.audits.hasten(now_ms + SETTLE_MS);
+            }
             Change::VSwitch {
                 id, after: None, ..
             } => drop(self.vswitches.remove(id)),
@@ -147,7 +154,6 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         let drift = self.audits.accept(judged, &troubles.drift);
-        troubles.with_unknown_addresses = Some(judged.with_unknown_addresses.clone());
         for address in &judged.needed {
             if let Some(eni) = drift.missing.get(address) {
                 self.repairs.want(*eni, Repair::Address(*address));
@@ -160,7 +166,7 @@ impl CloudState {
             if drift != Drift::default() {
                 tracing::warn!(
                     enis = drift.enis.len(),
-                    addresses = drift.missing.len(),
+                    addresses = drift.missing.len() + drift.unknown.values().flatten().count(),
                     vswitches = drift.vswitches.len(),
                     security_groups = drift.groups.len(),
                     "some resources were changed in the cloud, so new pods do not get them; see `berthctl check --cloud`"
@@ -185,6 +191,7 @@ impl CloudState {
         self.identify(out);
         self.watch_groups(&judged.own_groups);
         self.adopt(&judged.adoptions, now_ms, out);
+        self.note_audited(now_ms, troubles, out);
         self.check_carriers(out);
         self.remove_orphans(judged, now_ms);
         out.extend(

@@ -267,6 +267,9 @@ impl CloudState {
         troubles
             .ipv6_blocks
             .insert(vswitch, IpNet::aggregate(&theirs.ipv6_blocks).into());
+        theirs
+            .addresses
+            .extend(troubles.drift.unknown.values().flatten());
         let before = self.surveys.shown.insert(vswitch, theirs.addresses.clone());
         out.push(Effect::ForeignAddresses(ForeignAddresses {
             vswitch,

@@ -220,6 +220,29 @@ fn an_orphan_has_ten_minutes() {
     }
 }
 
+/// Promise: an audit's calls do not grow with the number of rebuilds, and it still finds the first cluster's ENIs.
+#[test]
+fn many_rebuilds_cost_one_list() {
+    let mut state = state_of(&identified(0));
+    state.formers = (0..365)
+        .filter_map(|night| ClusterId::new(&format!("night-{night}")).ok())
+        .collect();
+    let eni = CloudEni {
+        tags: tags_of_cluster(&state.cluster_row.cloud_owner(&state.formers[0])),
+        ..orphan(EniStatus::Available)
+    };
+    let mut troubles = CloudErrors::default();
+    state.on_wake(20_000, &mut troubles, &mut Vec::new());
+    let ticket = *state.sent.keys().next().expect("a call");
+    let body = Body::Enis(Page {
+        items: vec![eni.clone()],
+        next: None,
+    });
+    let answer = (ticket, Ok(Reply { call: None, body }));
+    state.on_answer(answer, 20_000, &mut troubles, &mut Vec::new());
+    assert!(state.audits.is_orphan(&eni.id));
+}
+
 /// Promise: an audit is whole beyond the thousand ENIs that the cloud shows by tags, and others' ENIs do not count.
 #[test]
 fn an_audit_shows_more_than_a_thousand() {

@@ -36,11 +36,18 @@ impl EniManagerState {
     /// Why no new pod may use this ENI.
     pub(super) fn defect(&self, eni: &Eni, world: World<'_>) -> Option<String> {
         let (troubles, id) = (world.cloud?.troubles, eni.id.as_ref()?);
+        let gate = world.view.cloud_gate();
+        let is_unchecked = gate.inherits(eni.number)
+            && gate.may_be_behind(world.ledger_ms())
+            && !troubles.is_audited(eni.number);
         let what = match (
             troubles.drift.enis.get(&eni.number),
             troubles.outdated.get(&eni.number),
         ) {
             (Some(flaw), _) => flaw.words().to_owned(),
+            _ if is_unchecked => {
+                "has not been compared with the cloud since the recovery".to_owned()
+            }
             _ if !self.has_old_groups(eni, world) => {
                 return troubles.bad_vswitch(eni.vswitch).map(str::to_owned);
             }
@@ -185,17 +192,16 @@ impl EniManagerState {
         work.any(|work| matches!(work, Work::Add(add) if matches!(add.phase, Phase::Parked(_))))
     }
 
-    /// Whether a broken ENI is a claim's own, and still keeps others in the VPC from its address. It then stays until its pod starts.
+    /// Whether an ENI is detached and not deleted: it is broken but keeps others in the VPC from its claim's address, or may hold a lost claim's.
     pub(super) fn guards_claim(&self, eni: EniNumber, world: World<'_>) -> bool {
         let (Some(row), Some(cloud)) = (self.supply.enis.get(&eni), world.cloud) else {
             return false;
         };
         let mut held = world.view.standing_on(self.node.id);
-        matches!(
-            cloud.troubles.drift.enis.get(&eni),
-            Some(Flaw::Detached | Flaw::Regrouped)
-        ) && self.released(world).is_none()
-            && held.any(|(claim, _)| claim.addresses.contains(&row.primary))
+        let drift = &cloud.troubles.drift;
+        let has_claim = matches!(drift.enis.get(&eni), Some(Flaw::Detached | Flaw::Regrouped))
+            && held.any(|(claim, _)| claim.addresses.contains(&row.primary));
+        (has_claim || drift.has_unknown(row)) && self.released(world).is_none()
     }
 
     fn carries_members(&self, eni: &Eni) -> bool {

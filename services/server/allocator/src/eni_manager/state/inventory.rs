@@ -11,16 +11,23 @@ use berth_domain::row::{Eni, EniKind, EniState};
 use berth_domain::version::LIFE_CYCLE;
 use berth_domain::version::OWNERS;
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Added to each vSwitch's count. That lags, so it may rank the vSwitches, but only the IpAllocator's answer shows that one is exhausted.
 const PLENTY: u64 = 1 << 32;
 
 impl EniManagerState {
-    /// None = the node is in no pool, or the server has no cloud.
+    /// None = the node is in no pool, the server has no cloud, or no audit has followed a recovery yet.
     pub(super) fn inventory(&self, world: World<'_>) -> Option<Inventory> {
         let spec = world.spec_of(&self.node)?;
         let cloud = world.cloud?;
+        // A job could choose addresses that the lost cluster has put on ENIs, and keep those ENIs from being adopted.
+        if cloud.troubles.unaudited.is_none()
+            && world.view.cloud_gate().may_be_behind(world.ledger_ms())
+        {
+            return None;
+        }
         let rests = |scope| cloud.troubles.rests(scope, world.now_ms).is_some();
         let rows = self.supply.enis.values();
         let (mut enis, details): (Vec<_>, Vec<_>) =
@@ -134,6 +141,8 @@ impl EniManagerState {
             usage.status = Status::Closed;
         }
         self.mark_drift(&mut usage, &mut eni, cloud.troubles, world);
+        let is_wanted = |at: &&IpAddr| cloud.troubles.is_wanted(**at);
+        eni.missing.extend(eni.warm.iter().filter(is_wanted));
         eni.is_ready &= world
             .view
             .cloud_gate()

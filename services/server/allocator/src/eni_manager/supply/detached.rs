@@ -8,7 +8,7 @@ use super::{Action, CREATES_MAX, Intent, Inventory, Planner};
 use crate::eni_model::{AddressKind, Need, Step};
 use crate::term::{CloudErrors, Flaw, Scope};
 use berth_domain::Ledger;
-use berth_domain::address::{AddressRange, Family};
+use berth_domain::address::Family;
 use berth_domain::choose::all_free;
 use berth_domain::command::Plan;
 use berth_domain::id::{ClaimId, VSwitchId};
@@ -30,8 +30,6 @@ pub(crate) struct Demand {
     pub due: Vec<ClaimId>,
     /// The vSwitches of all claims that are on no ENI. An empty ENI stays there.
     pub vswitches: BTreeSet<VSwitchId>,
-    /// The addresses that an administrator wants, which no spare primary address may have.
-    pub wanted: Vec<AddressRange>,
     pub errors: CloudErrors,
     /// Monotonic.
     pub now_ms: u64,
@@ -45,7 +43,7 @@ impl Demand {
     }
 
     fn wants(&self, address: IpAddr) -> bool {
-        self.wanted.iter().any(|range| range.contains(address))
+        self.errors.is_wanted(address)
     }
 }
 

@@ -41,7 +41,7 @@ pub(in crate::eni_manager) struct EniDetail {
     pub warm: Vec<IpAddr>,
     /// Static addresses whose pods are away, claim by claim.
     pub parked: Vec<Vec<IpAddr>>,
-    /// Addresses that the cloud no longer has on it.
+    /// Addresses that the cloud no longer has on it, and warm ones that an administrator wants.
     pub missing: Vec<IpAddr>,
     /// Addresses that a delayed call may still take off it, so they must not come back.
     pub left: Vec<IpAddr>,

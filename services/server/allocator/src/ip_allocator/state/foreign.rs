@@ -2,7 +2,7 @@
 
 use super::{Effect, IpAllocatorState};
 use crate::periods::PERIODS;
-use berth_domain::address::{AddressRange, Subnet};
+use berth_domain::address::{AddressRange, Subnet, address, number};
 use berth_domain::row::VSwitch;
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -19,38 +19,42 @@ pub(super) struct Avoidance {
     hidden_conflicts: u32,
     /// Others' IPv6 blocks, in order and without overlaps.
     blocks: Arc<[IpNet]>,
+    /// What an administrator is taking off the ENIs.
+    pub wanted: Vec<AddressRange>,
 }
 
 impl Avoidance {
     /// Where to look first. Holders that no list shows tend to have a block of addresses, so each conflict with one moves the
-    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on. Others' blocks are left out.
+    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on. Others' blocks and wanted ranges are left out.
     pub fn preferred_ranges(&self, row: &VSwitch) -> Option<Vec<AddressRange>> {
         let fraction = u128::from(self.hidden_conflicts).reverse_bits();
         let subnets = row.ipv4.iter().chain(&row.ipv6);
-        let ranges = subnets.flat_map(|subnet| without(tail(subnet, fraction), &self.blocks));
-        (fraction > 0 || !self.blocks.is_empty()).then(|| ranges.collect())
+        let blocks = self.blocks.iter().map(|block| AddressRange {
+            first: block.network(),
+            last: block.broadcast(),
+        });
+        let mut avoided = Vec::from_iter(blocks.chain(self.wanted.iter().copied()));
+        avoided.sort_by_key(|range| number(range.first));
+        let ranges = subnets.flat_map(|subnet| without(tail(subnet, fraction), &avoided));
+        (fraction > 0 || !avoided.is_empty()).then(|| ranges.collect())
     }
 }
 
-/// What these ordered IPv6 blocks leave of a range.
-fn without(range: AddressRange, blocks: &[IpNet]) -> Vec<AddressRange> {
-    let (IpAddr::V6(first), IpAddr::V6(last)) = (range.first, range.last) else {
-        return vec![range];
-    };
+/// What these ordered blocks leave of a range.
+fn without(range: AddressRange, blocks: &[AddressRange]) -> Vec<AddressRange> {
     let mut gaps = Vec::new();
-    let mut from = first.to_bits();
+    let mut from = number(range.first);
+    let last = number(range.last);
     for block in blocks {
-        if let IpNet::V6(block) = block {
-            gaps.push(from..block.network().to_bits().min(last.to_bits()));
-            from = from.max(block.broadcast().to_bits().saturating_add(1));
-        }
+        gaps.push(from..number(block.first).min(last));
+        from = from.max(number(block.last).saturating_add(1));
     }
     // The cloud reserves a vSwitch's last address, so the open end loses nothing.
-    gaps.push(from..last.to_bits());
+    gaps.push(from..last);
     let gaps = gaps.into_iter().filter(|gap| !gap.is_empty());
     gaps.map(|gap| AddressRange {
-        first: Ipv6Addr::from(gap.start).into(),
-        last: Ipv6Addr::from(gap.end - 1).into(),
+        first: address(gap.start),
+        last: address(gap.end - 1),
     })
     .collect()
 }
@@ -92,6 +96,12 @@ impl IpAllocatorState {
 
     pub(crate) fn set_blocks(&mut self, blocks: &Arc<[IpNet]>) {
         self.foreign.blocks = Arc::clone(blocks);
+    }
+
+    pub(crate) fn set_wanted(&mut self, wanted: &[(AddressRange, u64)]) {
+        if self.row.cloud.is_some() {
+            self.foreign.wanted = wanted.iter().map(|(range, _)| *range).collect();
+        }
     }
 
     pub(crate) fn set_hidden_conflicts(&mut self, count: u32) {

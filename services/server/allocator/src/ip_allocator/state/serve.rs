@@ -110,7 +110,15 @@ impl IpAllocatorState {
             && let Some(preferred) = self.foreign.preferred_ranges(&self.row)
         {
             let sets = self.deferred.take_others(pool, waiting, Some(&preferred));
-            if !sets.is_empty() {
+            // A node would return a wanted address at once, unless a pod takes it.
+            let is_for_later = matches!(
+                waiting.who,
+                Requester::Node {
+                    purpose: Purpose::Later,
+                    ..
+                }
+            );
+            if !sets.is_empty() || is_for_later && !self.foreign.wanted.is_empty() {
                 return sets;
             }
         }

@@ -113,7 +113,8 @@ fn only_an_agents_word_lets_berth_adopt() {
         ..Audit::default()
     };
     let drill = judge(&world.ledger, &audit);
-    assert_eq!(drill.adoptions, Adoptions::default());
+    let only_withholds = |commands: &[Command]| matches!(commands, [Command::NoteForeign(_)]);
+    assert!(only_withholds(&drill.adoptions.commands), "{drill:?}");
     assert_eq!(drill.unused, []);
 
     world.done(Command::OpenSession(OpenSession {
@@ -140,7 +141,7 @@ fn only_an_agents_word_lets_berth_adopt() {
 
     audit.unowned.push(plain(16));
     let full = judge(&world.ledger, &audit).adoptions;
-    assert_eq!(full.commands, []);
+    assert!(only_withholds(&full.commands), "{full:?}");
     assert_eq!(Vec::from_iter(full.refused.keys()), ["eni-16"]);
 }
 
@@ -213,8 +214,10 @@ fn deletions(world: &World, audit: Option<&Audit>) -> usize {
         ledger_ms: 3_600_000,
         ..Demand::default()
     };
-    demand.errors.with_unknown_addresses =
-        audit.map(|audit| judge(&world.ledger, audit).with_unknown_addresses);
+    if let Some(audit) = audit {
+        demand.errors.drift.unknown = judge(&world.ledger, audit).drift.unknown;
+        demand.errors.unaudited = Some(BTreeSet::new());
+    }
     let plans = detached::plan(&world.ledger, &demand);
     plans
         .iter()
@@ -241,7 +244,7 @@ fn a_rebuilt_ledger_adopts_what_is_left() {
     assert_eq!(deletions(&world, Some(&audit)), 2);
 }
 
-/// Promise: after the restore of a backup, a known claim gets its ENI, but an unknown address is only listed, and its ENI is not deleted.
+/// Promise: after the restore of a backup, a known claim gets its ENI, but an unknown address is listed and withheld, and its ENI is not deleted.
 /// The control: the ENI goes once that address is gone.
 #[test]
 fn an_unknown_address_is_not_given_up() {
@@ -255,6 +258,10 @@ fn an_unknown_address_is_not_given_up() {
     let is_listed =
         |found: &Difference| found.kind == Kind::Extra && found.address == Some(ip("10.2.0.11"));
     assert!(compare(&world.ledger, &audit).iter().any(is_listed));
+    assert_eq!(
+        world.ledger.address_state(ip("10.2.0.11")),
+        Some(AddressState::Foreign)
+    );
     world.done(Command::DeleteClaim(DeleteClaim {
         claim,
         override_holder: false,

@@ -1,7 +1,6 @@
 //! Builds the planner's input for the detached ENIs of one vSwitch.
 
 use super::Demand;
-use crate::cloud::compare::may_lack_claims;
 use crate::eni_manager::supply::{CREATES_MAX, EniDetail, Inventory, is_stuck, sets};
 use crate::eni_model::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Status, named_groups};
 use crate::term::Scope;
@@ -148,17 +147,10 @@ fn eni(
         eni.warm.retain(|at| eni.missing.contains(at));
     }
     let is_awaited = usage.status == Status::Open && demand.vswitches.contains(&row.vswitch);
-    eni.is_dispensable = !is_spared && !is_awaited && !may_hold_lost_claim(ledger, row, demand);
+    let may_hold_lost_claim =
+        errors.drift.has_unknown(row) || ledger.last_loss().is_some() && errors.unaudited.is_none();
+    eni.is_dispensable = !is_spared && !is_awaited && !may_hold_lost_claim;
     (usage, eni)
-}
-
-/// Whether the cloud may have an address on the ENI that the ledger lacks. Deleting the ENI would give that address up.
-fn may_hold_lost_claim(ledger: &Ledger, eni: &Eni, demand: &Demand) -> bool {
-    let listed = demand.errors.with_unknown_addresses.as_ref();
-    may_lack_claims(ledger)
-        && listed
-            .zip(eni.id.as_ref())
-            .is_none_or(|(listed, id)| listed.contains(id))
 }
 
 /// Whether the ENI may hold the addresses of claims that a recovery has lost.

@@ -83,6 +83,7 @@ pub(super) fn recovery() -> impl Strategy<Value = Recovery> {
             waiting,
             closed,
             restored_wall_ms: (numbers[4] % 3).checked_sub(1),
+            earlier_loss: (numbers[2] % 2 == 1).then_some(Revision(numbers[2])),
             copied: (numbers[3] % 2 == 1).then_some(Revision(numbers[3])),
         },
     )
