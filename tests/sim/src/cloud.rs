@@ -4,6 +4,7 @@
 //! even if its sender has died; its answer finds nobody.
 
 mod console;
+mod forgotten;
 mod truth;
 
 pub use truth::in_words;
@@ -22,6 +23,7 @@ use berth_cloud_sim::setup::{Instance, SecurityGroup, Setup, VSwitch};
 use berth_cloud_sim::{FaultPlan, Request, Simulator};
 use berth_testkit_core::random::Random;
 use berthd_allocator::cloud::{ORPHAN_AFTER_MS, OnAnswer, Provision};
+use forgotten::Forgotten;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -54,6 +56,8 @@ pub struct Cloud {
     /// By the moment at which its caller hears of it.
     answered: Vec<(u64, Heard)>,
     random: Random,
+    /// Decides when instances stop and zones fail.
+    outages: Random,
     plan: plan::Cloud,
     moment_ms: u64,
     /// Lives of servers that are over.
@@ -63,6 +67,7 @@ pub struct Cloud {
     pub calls: u64,
     /// The servers were lost, and the new ledger has not caught up with the cloud yet.
     pub is_ahead: bool,
+    forgotten: Forgotten,
 }
 
 struct Sent {
@@ -90,6 +95,8 @@ impl Cloud {
             travelling: Vec::new(),
             answered: Vec::new(),
             random,
+            outages: Random::new(seed ^ 0x7a6f_6e65),
+            forgotten: Forgotten::default(),
             plan: plan.clone(),
             moment_ms,
             ended: BTreeSet::new(),

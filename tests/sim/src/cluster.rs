@@ -29,11 +29,14 @@ use berth_proto::v1::LedgerPosition;
 use berth_raft::driver::seat::Seat;
 use berth_store::history::HistoryReader;
 use berth_testkit_core::random::Random;
+use berthd_allocator::cloud::compare::Audit;
 use berthd_replica::codec::{Entry, decode_entry};
 use berthd_replica::machine::{Effect, LedgerMachine};
 use berthd_replica::planted::{self, Planted};
 use bytes::Bytes;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use tokio::runtime::Runtime;
@@ -73,6 +76,8 @@ pub struct Cluster {
     ahead: BTreeSet<usize>,
     loss: Option<disaster::Loss>,
     cloud: Option<Cloud>,
+    /// The leader's last audit of the cloud, once all is healed.
+    cloud_audit: Rc<RefCell<Audit>>,
     /// What must be true.
     pub oracle: Oracle,
     /// Entries seen and not yet applied by whoever sees them first.
@@ -132,6 +137,7 @@ impl Cluster {
             wire: Wire::new(plan.wire.clone()),
             owners: BTreeMap::new(),
             admin: Admin::new(seed, &plan),
+            cloud_audit: Rc::default(),
             cloud: plan
                 .cloud
                 .as_ref()
@@ -176,6 +182,11 @@ impl Cluster {
         behind
             .flatten()
             .or_else(|| cloud.holds_claims(ledger).err())
+            .or_else(|| {
+                cloud
+                    .reports_undecided(ledger, &self.cloud_audit.borrow())
+                    .err()
+            })
     }
 
     /// A13: attachments that hold addresses and whose sandboxes are gone, and addresses that stay taken without a reason.
@@ -185,10 +196,18 @@ impl Cluster {
             sandbox.is_some_and(|sandbox| sandbox.stage == Stage::Live)
         };
         let has_facts = self.plan.lag.has_facts && !self.source.is_stopped();
+        let undecided = self
+            .cloud
+            .iter()
+            .flat_map(|cloud| cloud.undecided(self.oracle.ledger()));
+        let primaries: Vec<_> = undecided.map(|(eni, _)| eni.primary.into()).collect();
         let held = self.oracle.holding().into_iter();
         held.filter(|key| !is_alive(key))
             .map(|key| key.to_string())
-            .chain(self.oracle.taken_without_reason(&self.fleet, has_facts))
+            .chain(
+                self.oracle
+                    .taken_without_reason(&self.fleet, has_facts, &primaries),
+            )
             .collect()
     }
 

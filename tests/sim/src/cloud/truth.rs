@@ -17,6 +17,8 @@ use std::net::IpAddr;
 impl Cloud {
     /// After a loss of the servers the rules hold again from the first moment in which they all do. A run does not end before that.
     pub fn check(&mut self, ledger: &Ledger) -> Result<(), Violation> {
+        self.keeps_lost_claims(ledger)?;
+        self.is_ahead |= self.has_uncovered(ledger);
         let compared = self.compare(ledger);
         self.is_ahead = self.is_ahead
             && (compared.is_err() || ledger.is_recovering() || !self.is_mirrored(ledger));
@@ -31,6 +33,7 @@ impl Cloud {
             there.is_some_and(|eni| {
                 BTreeSet::from_iter(addresses(eni))
                     .into_iter()
+                    .filter(|at| !self.is_undecided(ledger, eni, *at))
                     .eq(ledger.addresses_on(row))
             })
         })
@@ -38,7 +41,7 @@ impl Cloud {
 
     /// E4: an address that is granted or warm is on its ENI in the cloud, and that on a machine. E5: one that is free, or was never used, is on none of
     /// ours. E6: each of our ENIs is in a row, or a job is making it. E7: see [`claims_are_on_known_enis`]. And the cloud broke none of its own
-    /// quotas.
+    /// quotas. What waits for a person is judged by E10.
     pub fn compare(&self, ledger: &Ledger) -> Result<(), Violation> {
         if let Some(text) = self.simulator.check().into_iter().next() {
             return Err(Violation::new("E4", format!("the cloud: {text}")));
@@ -47,7 +50,11 @@ impl Cloud {
         claims_are_on_known_enis(ledger, &truth)?;
         granted(ledger, &truth)?;
         for (id, eni) in &truth {
-            for address in addresses(eni) {
+            let mut decided = addresses(eni)
+                .filter(|at| !self.is_undecided(ledger, eni, *at))
+                .peekable();
+            let needs_row = decided.peek().is_some();
+            for address in decided {
                 let state = ledger.address_state(address);
                 let is_nowhere = matches!(state, Some(AddressState::Held { on: None, .. }));
                 if is_nowhere || matches!(state, None | Some(AddressState::Free { .. })) {
@@ -55,7 +62,7 @@ impl Cloud {
                     return Err(Violation::new("E5", text));
                 }
             }
-            if is_orphan(ledger, eni) {
+            if needs_row && is_orphan(ledger, eni) {
                 let text = format!("{id} is in no row, and no job makes it");
                 return Err(Violation::new("E6", text));
             }

@@ -115,6 +115,9 @@ impl Cluster {
             self.oracle
                 .follow_rebuild(backup.oracle, &recover_ledger.groups)?;
         } else {
+            if let Some(cloud) = &mut self.cloud {
+                cloud.forget(self.oracle.ledger(), &recover_ledger.ledger);
+            }
             let asked = self.desk.calls().filter_map(claim_to_end).collect();
             self.oracle
                 .begin_anew(backup.oracle, asked, &recover_ledger.groups, &self.fleet)?;

@@ -48,8 +48,22 @@ impl Cluster {
         if !self.is_scripted && self.now.is_multiple_of(CONSOLE_EVERY) {
             let ledger = self.oracle.ledger();
             cloud.retire_instances(&self.fleet, ledger);
-            if self.is_healed && cloud.is_ahead {
-                cloud.give_up_lost_claims(ledger, self.now);
+            if !self.is_healed {
+                cloud.fail_zones();
+            }
+        }
+        if self.is_healed
+            && self.now.is_multiple_of(CONSOLE_EVERY)
+            && !cloud.undecided(self.oracle.ledger()).is_empty()
+        {
+            for server in self.servers.values_mut() {
+                let queries = server.backend().cloud.clone();
+                let last = self.cloud_audit.clone();
+                server.local().spawn_local(async move {
+                    if let Ok(Some((audit, _))) = queries.last_audit().await {
+                        last.replace(audit);
+                    }
+                });
             }
         }
         let wired = cloud.wired();

@@ -6,8 +6,13 @@ use berth_domain::row::{AddressState, NO_NODE, Policy};
 use std::net::IpAddr;
 
 impl Oracle {
-    /// Without facts, no claim has to end.
-    pub fn taken_without_reason(&self, fleet: &Fleet, has_facts: bool) -> Vec<String> {
+    /// Without facts, no claim has to end. The `primaries` are those of ENIs that wait for a person.
+    pub fn taken_without_reason(
+        &self,
+        fleet: &Fleet,
+        has_facts: bool,
+        primaries: &[IpAddr],
+    ) -> Vec<String> {
         let ledger = &self.shadow;
         let addresses = ledger.vswitches().flat_map(|row| ledger.addresses(row.id));
         let has_stray =
@@ -33,7 +38,10 @@ impl Oracle {
                 !has_stray(*address)
             }
             AddressState::Idle { node, .. } | AddressState::Lent { node, .. } => {
-                ledger.node(*node).is_none() && !parks_claims(*address) && !is_spared(state)
+                ledger.node(*node).is_none()
+                    && !parks_claims(*address)
+                    && !is_spared(state)
+                    && !primaries.contains(address)
             }
             AddressState::Cooling { until_ms, .. } => *until_ms < ledger.ledger_time_ms(),
             _ => false,

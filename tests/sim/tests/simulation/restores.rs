@@ -5,7 +5,7 @@ use crate::judge::{finds, holds};
 use crate::plans::{ADDRESSES, small, start_all, with_sessions};
 use berth_domain::command::{Command, CreateClaim};
 use berth_domain::planted::Planted as Ledger;
-use berth_domain::row::Policy;
+use berth_domain::row::{AddressState, Policy};
 use berth_sim::plan::{Comeback, Plan};
 use berth_sim::planted::Bug;
 use berth_sim::script::{Script, Went};
@@ -181,5 +181,67 @@ fn an_unused_claim_is_parked() {
         let backup = script.backup()?;
         script.restore(backup)?;
         recover(script)
+    });
+}
+
+/// Promise (E9): no pod gets an address that has left its ENI since the backup.
+#[test]
+fn an_old_row_waits_for_the_audit() {
+    let bug = Bug::Ledger(Ledger::OldRowsTrusted);
+    let mut plan = with_a_static_pod();
+    // The ADD comes before the audit's answers.
+    plan.cloud.as_mut().expect("a cloud").answer_moments = 30;
+    finds(plan, bug, "E9", |script| {
+        script.start(0, 0)?;
+        script.remove(0)?;
+        script.wait(30)?;
+        let backup = script.backup()?;
+        script.start(0, 1)?;
+        script.remove(0)?;
+        script.restore(backup)?;
+        script.schedule(0, 0);
+        recover(script)
+    });
+}
+
+/// Promise (E10): the address of a claim that the backup lacks is withheld, also after a rebuild from the copy, until a claim names it.
+/// The control is `a_rebuilt_ledger_adopts_what_is_left` of the allocator.
+#[test]
+fn a_lost_claim_can_be_made_again() {
+    let park = |script: &mut Script, pod: u8| {
+        let address = [10, 9, 0, 100 + pod].into();
+        let vswitch = script.ledger().vswitches().next().expect("furnished").id;
+        script.request(
+            &format!("at-{}", script.ledger().revision()),
+            Command::CreateClaim(CreateClaim {
+                name: berth_sim::make::claim_name(pod.into()),
+                vswitch,
+                addresses: vec![address],
+                policy: Policy::Never,
+                security_groups: Vec::new(),
+            }),
+        );
+        script.until_ledger("the parked claim", |ledger| {
+            matches!(
+                ledger.address_state(address),
+                Some(AddressState::Held { on: Some(_), .. })
+            )
+        })
+    };
+    holds(&with_a_static_pod(), |script| {
+        park(script, 0)?;
+        let backup = script.backup()?;
+        park(script, 1)?;
+        park(script, 2)?;
+        for comeback in [Comeback::Restored, Comeback::RebuiltFromNothing] {
+            script.lose_servers(backup.clone(), comeback)?;
+            script.until_ledger("the take-over", |ledger| {
+                ledger.has_taken_over() && !ledger.is_recovering()
+            })?;
+            script.wait(40)?;
+            let state = script.ledger().address_state([10, 9, 0, 101].into());
+            assert_eq!(state, Some(AddressState::Foreign));
+        }
+        park(script, 1)
     });
 }
