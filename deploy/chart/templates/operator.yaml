@@ -247,6 +247,8 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list]
+  # To start a server on the node that has its data, before a spare server takes it.
+  - {apiGroups: [""], resources: [pods/binding], resourceNames: [berth-0, berth-1, berth-2], verbs: [create]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

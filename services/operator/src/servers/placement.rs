@@ -238,6 +238,20 @@ pub fn is_displaced(server: &Server, members: &Members) -> bool {
         .any(|other| server.node() == Some(&other.node) || is_retiring && !is_ready(&server.pod))
 }
 
+/// The node to which the server's pod must be bound now. The scheduler may give it to the spare servers in turn, for ever.
+pub fn node_to_bind<'a>(
+    server: &Server,
+    snapshot: &Snapshot,
+    members: &'a Members,
+) -> Option<&'a str> {
+    let own = members.placements.get(&server.pod.name_any())?;
+    let claimed = snapshot.servers.iter().map(|other| &other.pod);
+    let mut pods = claimed.chain(snapshot.unclaimed.iter().map(|(pod, _)| pod));
+    let is_free = pods.all(|pod| node_of(pod) != Some(&own.node));
+    let is_usable = nodes::is_usable(snapshot.node_named(&own.node)?, &snapshot.template);
+    (own.is_met_by(server) && is_free && is_usable).then_some(&own.node)
+}
+
 /// Whether the server stands on retired data, although the leader has a newer member of its name or a newer cluster.
 pub fn is_outdated(server: &Server, list: &ListMembersResponse, copy: Option<&Summary>) -> bool {
     let retired = server

@@ -2,17 +2,17 @@
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use kube::api::{Patch, PatchParams};
+use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use tracing::info;
 
 use super::apis::{Apis, delete};
-use super::placement::is_displaced;
+use super::placement::{is_displaced, node_to_bind};
 use super::plan::{ClusterState, Server, intruder};
 use super::record::Members;
 use super::snapshot::Snapshot;
 use super::{node_of, volumes};
-use crate::failure::{Failure, within};
+use crate::failure::{CONFLICT, Failure, within};
 
 /// Returns whether a pod is being replaced, so that the next round should come soon.
 pub async fn keep(
@@ -39,6 +39,11 @@ pub async fn keep(
         is_changing |= is_in_the_way || node_of(pod).is_none();
     }
     if is_placing {
+        for server in &snapshot.servers {
+            if let Some(node) = node_to_bind(server, snapshot, state.members) {
+                bind(apis, &server.pod, node).await?;
+            }
+        }
         for server in snapshot
             .servers
             .iter()
@@ -65,6 +70,22 @@ pub async fn keep(
         evict(apis, intruder, &snapshot.servers).await?;
     }
     Ok(is_changing)
+}
+
+/// The scheduler may have been quicker, which is no error.
+async fn bind(apis: &Apis, pod: &Pod, node: &str) -> Result<(), Failure> {
+    let name = pod.name_any();
+    let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name, "uid": pod.uid()}, "target": {"name": node}});
+    let bound: Result<Value, _> =
+        within(
+            apis.pods
+                .create_subresource("binding", &name, &PostParams::default(), &binding),
+        )
+        .await;
+    match bound {
+        Err(failure) if !failure.is(CONFLICT) => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {

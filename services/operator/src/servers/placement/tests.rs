@@ -110,3 +110,26 @@ async fn a_broken_node_keeps_no_server() {
         );
     }
 }
+
+/// Promise: a placed server does not compete with spare servers for its node. Controls: it waits for its folder, and for the old pod's end.
+#[test]
+fn a_placed_server_is_bound_to_its_node() {
+    let mut snapshot = snapshot(vec![server(0, State::Starting, folder(10, &[], 5))], &[]);
+    let old_pod = snapshot.servers[0].pod.clone();
+    snapshot.servers[0].pod.spec = None;
+    let is_bound = |snapshot: &Snapshot, folder: &str| {
+        let mut members = Members::default();
+        members.placements.insert(
+            "berth-0".into(),
+            Placement {
+                node: "n0".into(),
+                folder: folder.into(),
+            },
+        );
+        node_to_bind(&snapshot.servers[0], snapshot, &members) == Some("n0")
+    };
+    assert!(is_bound(&snapshot, "pvc-10"));
+    assert!(!is_bound(&snapshot, "pvc-20"));
+    snapshot.unclaimed.push((old_pod, None));
+    assert!(!is_bound(&snapshot, "pvc-10"));
+}
