@@ -1529,13 +1529,14 @@ rules:
   - {apiGroups: [""], resources: [serviceaccounts], resourceNames: [berth-cleanup, berth-uninstall], verbs: [list, delete]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [roles, rolebindings], resourceNames: [berth-cleanup], verbs: [list, delete]}
   - {apiGroups: [rbac.authorization.k8s.io], resources: [clusterroles, clusterrolebindings], resourceNames: [berth-uninstall], verbs: [list, delete]}
-  # On which node a server's volume is.
+  # On which node a server's volume is, and whether an earlier installation has left one.
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [get]
+    verbs: [get, list]
+  # An admission policy refuses the deletion of any but a server's released volume.
   - apiGroups: [""]
     resources: [persistentvolumes]
-    verbs: [create]
+    verbs: [create, delete]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -1614,10 +1615,10 @@ rules:
       - berth-copy-c-6
       - berth-copy-c-7
     verbs: [get, update]
-  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy], verbs: [get, update]}
-  # A rebuild's lock, and the nodes' objections to it.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-copy, berth-disks], verbs: [get, update]}
+  # A rebuild's lock, the nodes' objections to it, and their folders.
   - {apiGroups: [""], resources: [configmaps], resourceNames: [berth-rebuild], verbs: [get, update, delete]}
-  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get]}
+  - {apiGroups: [events.k8s.io], resources: [events], verbs: [get, list]}
   # One operator must stay while a drain waits for it.
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [create]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [berth-operator], verbs: [get, delete]}
@@ -1676,6 +1677,8 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [list]
+  # To start a server on the node that has its data, before a spare server takes it.
+  - {apiGroups: [""], resources: [pods/binding], resourceNames: [berth-0, berth-1, berth-2], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -1951,6 +1954,8 @@ spec:
           env:
             - name: BERTH_NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: BERTH_VOLUMES
+              value: "/var/lib/berth"
             - name: BERTH_CONFLIST
               value: /etc/berth/network/10-berth.conflist
             - name: BERTH_AGENT_OVERLAY
@@ -2239,6 +2244,8 @@ spec:
               value: /etc/berth-bootstrap/state
             - name: BERTH_COPY_DIR
               value: /etc/berth-copy
+            - name: BERTH_VOLUMES_DIR
+              value: /var/lib/berth-volumes
             - name: BERTH_MIN_VOTERS
               value: "3"
             - name: BERTH_HOSTS_FILE
@@ -2279,12 +2286,15 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/berth}
+            - {name: berth-volumes, mountPath: /var/lib/berth-volumes}
             - {name: tls, mountPath: /etc/berth, readOnly: true}
             - {name: bootstrap, mountPath: /etc/berth-bootstrap, readOnly: true}
             - {name: berth-copy, mountPath: /etc/berth-copy, readOnly: true}
             - {name: hosts, mountPath: /etc/berth-hosts, readOnly: true}
             - {name: backups, mountPath: /var/backups/berth}
       volumes:
+        # All volumes of the node, also those that Kubernetes has forgotten.
+        - {name: berth-volumes, hostPath: {path: "/var/lib/berth", type: DirectoryOrCreate}}
         - name: bootstrap
           downwardAPI:
             items:
@@ -2459,6 +2469,23 @@ spec:
     - expression: "!variables.isRollout || !variables.isReady || params.status.?readyReplicas.orValue(0) >= params.spec.replicas"
       message: another Berth server is not ready, and restarting this one would cost the majority. The rollout continues when that server is ready; see its pod's events and log
 ---
+# The operator replaces a released volume to give its folder to another claim. Its role cannot name such volumes, so this does.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: berth-volumes.berth
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [persistentvolumes]}
+  matchConditions:
+    - name: by-the-operator
+      expression: request.userInfo.username == 'system:serviceaccount:berth:berth-operator'
+  validations:
+    - expression: oldObject.spec.?storageClassName.orValue('') == 'berth' && oldObject.status.phase == 'Released'
+      message: berth-operator may only delete released volumes of the class berth; use another account for other volumes
+---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
@@ -2487,4 +2514,12 @@ metadata:
 spec:
   policyName: berth-rollout.berth
   paramRef: {name: berth, namespace: berth, parameterNotFoundAction: Allow}
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: berth-volumes.berth
+spec:
+  policyName: berth-volumes.berth
   validationActions: [Deny]
