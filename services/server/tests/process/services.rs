@@ -341,11 +341,14 @@ async fn the_age_covers_the_operator() {
     session.report(Report::Service(service("new")));
     node.news().await;
     assert!(node.next().await.age_ms >= Some(HOUR_MS));
-    session.confirm(Instant::now());
+    session.confirm(Instant::now(), Duration::ZERO);
     let is_young = async { while node.next().await.age_ms.expect("an age") >= HOUR_MS {} };
     timeout(PATIENCE, is_young).await.expect("in time");
 
-    session.confirm(Instant::now() - Duration::from_millis(2 * HOUR_MS));
+    session.confirm(
+        Instant::now() - Duration::from_millis(2 * HOUR_MS),
+        Duration::ZERO,
+    );
     let is_withdrawn =
         async { while !(Some(HOUR_MS)..Some(u64::MAX)).contains(&node.next().await.age_ms) {} };
     timeout(PATIENCE, is_withdrawn).await.expect("in time");
