@@ -19,6 +19,7 @@ mod request;
 mod rows;
 mod survey;
 mod types;
+mod withheld;
 
 pub use notices::SlowJob;
 
@@ -157,6 +158,7 @@ pub struct CloudState {
     /// What is out.
     sent: BTreeMap<Ticket, CloudRequest>,
     audits: Audits,
+    withheld: withheld::Withheld,
     inventories: Inventories,
     repairs: Repairs,
     types: Types,
@@ -234,6 +236,7 @@ impl CloudState {
             asked: BTreeMap::new(),
             sent: BTreeMap::new(),
             audits: Audits::new(from_ms),
+            withheld: Default::default(),
             inventories: Inventories::new(from_ms, instance_types.clone()),
             repairs: Repairs::default(),
             types: Types::new(makes_enis.then_some(instance_types)),

@@ -2,7 +2,7 @@
 
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
-use crate::cloud::compare::{Adoptions, Judged, changes_eni};
+use crate::cloud::compare::{Judged, changes_eni};
 use crate::term::{CloudErrors, Drift, Flaw};
 use berth_cloud::Call;
 use berth_cloud::budget::Lane;
@@ -190,7 +190,7 @@ impl CloudState {
         self.regroup_all(None);
         self.identify(out);
         self.watch_groups(&judged.own_groups);
-        self.adopt(&judged.adoptions, now_ms, out);
+        self.adopt(judged, now_ms, out);
         self.note_audited(now_ms, troubles, out);
         self.check_carriers(out);
         self.remove_orphans(judged, now_ms);
@@ -209,12 +209,26 @@ impl CloudState {
     }
 
     /// If a proposal is lost, the next audit repeats it.
-    fn adopt(&mut self, adoptions: &Adoptions, now_ms: u64, out: &mut Vec<Effect>) {
-        for command in &adoptions.commands {
-            if let Command::RecoverEni(eni) = command {
+    fn adopt(&mut self, judged: &Judged, now_ms: u64, out: &mut Vec<Effect>) {
+        let adoptions = &judged.adoptions;
+        let free = adoptions.commands.iter().flat_map(|command| match command {
+            Command::NoteForeign(note) => &note.come[..],
+            _ => &[],
+        });
+        self.withheld.update(
+            judged.drift.unknown.values().flatten(),
+            &free.copied().collect(),
+            now_ms,
+        );
+        let listed_ms = self.audits.last().map_or(0, |(began_ms, _)| *began_ms);
+        for mut command in adoptions.commands.iter().cloned() {
+            if let Command::NoteForeign(note) = &mut command {
+                note.come.retain(|at| self.withheld.is_due(at, listed_ms));
+            }
+            if let Command::RecoverEni(eni) = &command {
                 tracing::info!(eni = %eni.id, "adopting an ENI, or addresses on it, that the ledger lacks");
             }
-            out.push(Effect::propose(command.clone(), JobId(0)));
+            out.push(Effect::propose(command, JobId(0)));
         }
         if adoptions.is_pending {
             self.audits.hasten(now_ms + SETTLE_MS);
