@@ -30,6 +30,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Between two announcements of one that disagrees with another: one side may only be behind.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
+/// A learner never campaigns, so nobody rejects one that has missed the entry of its own removal.
+const LEARNER_ASKS_EVERY: Duration = Duration::from_secs(20);
+
 /// A member that has its data never gives up: the others need it for their majority. It says so often what it waits for.
 pub const REMIND_EVERY: Duration = Duration::from_secs(10);
 
@@ -107,12 +110,27 @@ impl Announcement {
         dialer: &Dialer,
     ) -> Refused {
         loop {
-            disagreed.notified().await;
+            while timeout(LEARNER_ASKS_EVERY, disagreed.notified())
+                .await
+                .is_err()
+            {
+                if self.is_learner(membership).await
+                    && let Err(refused) = self.try_once(membership, registry, dialer).await
+                {
+                    return refused;
+                }
+            }
             if let Err(refused) = self.make(membership, registry, dialer).await {
                 return refused;
             }
             tokio::time::sleep(REPEAT_PAUSE).await;
         }
+    }
+
+    async fn is_learner(&self, membership: &Membership) -> bool {
+        let own = self.local_member.member.0;
+        let list = membership.roll_stale().await;
+        list.is_ok_and(|list| list.status.membership.learners.contains(&own))
     }
 
     fn others(&self, registry: &Registry) -> Vec<Endpoint> {
