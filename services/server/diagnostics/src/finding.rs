@@ -8,6 +8,9 @@ use berth_proto::v1;
 use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
 
+const MESSAGE_BYTES_MAX: usize = 1_500;
+const DETAIL_BYTES_MAX: usize = 512;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub reason: Reason,
@@ -69,12 +72,13 @@ impl Subject {
 }
 
 impl Finding {
+    /// The message may quote a team's annotation, so it is shortened and escaped here.
     pub fn new(reason: Reason, subject: Subject, message: String) -> Self {
         Self {
             reason,
             subject,
             detail: None,
-            message,
+            message: printable(message, MESSAGE_BYTES_MAX),
             workload: None,
             is_from_agent: false,
             acknowledgement: None,
@@ -84,7 +88,7 @@ impl Finding {
     /// Names the peer, range or address, so that an acknowledgement does not cover the subject's others.
     pub fn about(self, detail: impl ToString) -> Self {
         Self {
-            detail: Some(detail.to_string()),
+            detail: Some(printable(detail.to_string(), DETAIL_BYTES_MAX)),
             ..self
         }
     }
@@ -108,6 +112,31 @@ impl Finding {
             .filter(|part| !part.is_empty())
             .fold(self.reason.name().to_owned(), |id, part| id + "/" + part)
     }
+}
+
+/// Escapes what would steer a terminal. A long text loses its middle, because a message ends with what to do.
+fn printable(mut text: String, bytes_max: usize) -> String {
+    // Controls, and the marks that reverse the direction of writing.
+    let is_unsafe = |letter: char| {
+        letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if text.contains(is_unsafe) {
+        let mut escaped = String::with_capacity(text.len());
+        for letter in text.chars() {
+            if is_unsafe(letter) {
+                escaped.extend(letter.escape_default());
+            } else {
+                escaped.push(letter);
+            }
+        }
+        text = escaped;
+    }
+    if text.len() > bytes_max {
+        let start = text.floor_char_boundary(bytes_max / 2);
+        let end = text.ceil_char_boundary(text.len() - bytes_max / 2);
+        text = format!("{} [...] {}", &text[..start], &text[end..]);
+    }
+    text
 }
 
 /// Gives each finding its acknowledgement.
@@ -166,5 +195,23 @@ impl From<Finding> for v1::Trouble {
             name: finding.subject.name,
             message: finding.message,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a team's text steers no terminal and fills no answer, and the remedy stays. Ordinary text is unchanged (control).
+    #[test]
+    fn a_teams_text_is_escaped_and_shortened() {
+        let message = |text: &str| {
+            let message = format!("vSwitch {text} does not exist; correct the annotation");
+            Finding::new(Reason::FailoverBlocked, Subject::default(), message).message
+        };
+        assert!(message("\"büro\"").starts_with("vSwitch \"büro\" does"));
+        assert!(message("\u{1b}[2J\n").starts_with(r"vSwitch \u{1b}[2J\n does"));
+        let long = message(&"ü".repeat(200_000));
+        assert!(long.len() < 2_000 && long.ends_with("correct the annotation"));
     }
 }

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 
 /// With ids and acknowledgements, they fit into one gRPC message.
 const FINDINGS_MAX: usize = 2_000;
+/// On average, for a finding's message and names.
+const BYTES_PER_FINDING: usize = 1_200;
 /// More is of one cause, and nobody reads it.
 const EVENTS_MAX: usize = 1_000;
 const POLICY_EVENTS_MAX: usize = 500;
@@ -102,6 +104,11 @@ fn limited(all: Vec<Finding>, count_max: usize) -> Vec<Finding> {
     }
     ranked.sort_by_key(|(rank, _, _)| *rank);
     ranked.truncate(count_max);
+    let mut bytes = 0;
+    ranked.retain(|(_, _, finding)| {
+        bytes += finding.message.len() + 2 * finding.id().len();
+        bytes <= count_max * BYTES_PER_FINDING
+    });
     ranked.sort_by_key(|(_, place, _)| *place);
     ranked.into_iter().map(|(_, _, finding)| finding).collect()
 }
