@@ -12,6 +12,7 @@ use crate::kernel::{Item, Kernel, Link, Protocol, Selector, octets};
 use crate::model::error::{During, Error};
 use crate::pods::netfilter;
 use crate::pods::plan::{self, POD_TABLE};
+use crate::pods::sources;
 
 /// The chart's name for the bridge of `network.mode=bridge`.
 const BRIDGE: &str = "berth0";
@@ -96,7 +97,7 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
         .iter()
         .any(|link| link.is_berths() || link.is_adopted());
     if !has_pods && remove_items(&mut kernel)? {
-        ManagedTable::remove([netfilter::id(), firewall::id()])?;
+        ManagedTable::remove([netfilter::id(), sources::id(), firewall::id()])?;
     }
     Ok(())
 }
@@ -118,7 +119,7 @@ pub fn remove_pods() -> Result<(), Error> {
         kernel.delete_link(bridge)?;
     }
     lift_proxy_fence()?;
-    ManagedTable::remove([netfilter::id()])
+    ManagedTable::remove([netfilter::id(), sources::id()])
 }
 
 /// Whether there were any.

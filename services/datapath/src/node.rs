@@ -84,6 +84,7 @@ pub struct Node {
     /// A pod runs whose record was lost. It may need anything that pods share.
     has_unrecorded: bool,
     table: ManagedTable,
+    source_table: ManagedTable,
     steering: steering::State,
     foreign_rules: foreign_rules::State,
     limits: Limits,
@@ -127,6 +128,7 @@ impl Node {
             enis: BTreeMap::new(),
             has_unrecorded: false,
             table: ManagedTable::default(),
+            source_table: ManagedTable::default(),
             limits: Limits::default(),
             filters: Filters::default(),
             fast_path: fast_path::State::default(),

@@ -10,4 +10,5 @@ pub mod plan;
 pub mod preflight;
 pub mod ranges;
 pub mod service_source;
+pub mod sources;
 pub mod survey;

@@ -12,10 +12,10 @@ use tracing::warn;
 
 use super::Node;
 use crate::features::policy::denials::Denials;
-use crate::features::policy::{self, Link, Place, Policies, sources};
+use crate::features::policy::{self, Link, Place, Policies};
 use crate::kernel::nftables::{Nftables, Table};
 use crate::kernel::{Kernel, Namespace};
-use crate::model::attachment::{Attachment, MAIN_PREFIX, Mode, Owner, Request, SIDE_PREFIX};
+use crate::model::attachment::{Attachment, MAIN_PREFIX, Owner, Request, SIDE_PREFIX};
 use crate::pods::{detour, links};
 use crate::{Error, PolicyMode};
 use filter::Filter;
@@ -207,7 +207,8 @@ impl Node {
         // The pods first: the node may send only those on the detour that are ready for it.
         let in_pods = self.write_in_pods(Some(mode), only);
         let wanted = self.node_table(mode);
-        self.filters.node.write(wanted).and(in_pods)
+        let sources = self.write_source_check();
+        self.filters.node.write(wanted).and(sources).and(in_pods)
     }
 
     fn remove_filters(&mut self) -> Result<(), Error> {
@@ -227,16 +228,6 @@ impl Node {
         });
         let links: Vec<Link<'_>> = recorded.chain(self.unrecorded_links()).collect();
         let mut table = policies.table(Place::Node, mode, &links);
-        // The overlay's own table checks its pods' sources.
-        let is_unchecked =
-            self.has_unrecorded || self.requests().any(|one| one.mode != Mode::Overlay);
-        if mode == PolicyMode::Enforce && policies.exist() && is_unchecked {
-            table
-                .chains
-                .push(sources::on_node(crate::pods::netfilter::veth_names(
-                    self.requests(),
-                )));
-        }
         let sandboxes = self.filters.pods.values();
         if mode == PolicyMode::Enforce && sandboxes.len() > 0 {
             let side_links = Vec::from_iter(sandboxes.filter_map(SandboxFilter::detour_link));

@@ -13,12 +13,40 @@ use crate::host::bridged::Bridges;
 use crate::kernel::nftables::{Chain, Table};
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::peer_source::PeerSources;
+use crate::pods::sources::SourceCheck;
 use crate::pods::{detour, eni_marks, netfilter, service_source};
 use crate::{Error, Mode, OwnSources, PodRanges, Request};
 
 impl Node {
     /// Most pods change nothing, or one element of a map.
     pub(super) fn write_table(&mut self) -> Result<(), Error> {
+        let sources = self.write_source_check();
+        self.write_pod_table().and(sources)
+    }
+
+    pub(super) fn write_source_check(&mut self) -> Result<(), Error> {
+        let policies = &self.filters.policies;
+        let may_have_policies = policies.exist() || self.has_unrecorded && !policies.is_known();
+        let requests = Vec::from_iter(self.requests());
+        let mut ranges = self.cluster.ranges.clone();
+        let named = self.settings.pod_cidrs.iter();
+        ranges
+            .exclusive
+            .extend(named.filter(|cidr| !self.cluster.ranges.shared.contains(*cidr)));
+        let check = SourceCheck {
+            has_overlay: self.settings.overlay.is_some()
+                || requests.iter().any(|one| one.mode == Mode::Overlay),
+            requests: &requests,
+            ranges,
+            has_unrecorded: self.has_unrecorded,
+            has_policies: self.settings.enforces_policies() && may_have_policies,
+            has_other_network: !self.settings.beside_cidrs.is_empty(),
+        };
+        let wanted = check.table();
+        self.source_table.write(wanted)
+    }
+
+    fn write_pod_table(&mut self) -> Result<(), Error> {
         let requests: Vec<&Request> = self.requests().collect();
         let peers = self.peers();
         let masquerading = Masquerading::new(&requests, &self.cluster.outside, peers.clone());
@@ -163,6 +191,7 @@ impl Node {
     /// Writes the table, also if another program has flushed it.
     pub(super) fn restore_table(&mut self) -> Result<(), Error> {
         self.table.verify();
+        self.source_table.verify();
         self.write_table()
     }
 

@@ -262,10 +262,53 @@ pub fn sources_cannot_be_forged() {
         assert_eq!(attempts(), [false; 4]);
         for node in &mut world.nodes {
             node.agent.kill();
-            node.nft("delete table inet berth-overlay");
+            node.nft("delete table inet berth-overlay; delete table inet berth-sources");
         }
         assert_eq!(attempts(), [true; 4]);
     });
+}
+
+/// Promise: without any policy, neither a routed pod nor a pod on another network's bridge can use a Berth pod's address. Other sources
+/// pass, and so does everything without Berth's table (controls).
+#[test]
+fn routed_and_foreign_pods_cannot_forge_sources() {
+    let mut world = World::routed(1);
+    let node = &mut world.nodes[0];
+    node.agent.kill();
+    node.agent.set_option("--beside-cidrs", "10.244.0.0/16");
+    node.restart_agent();
+    let [pod, victim, target] = ["pod", "victim", "target"].map(|name| node.run(name));
+    let foreign = Namespace::new("foreign");
+    script(
+        &node.namespace,
+        &format!(
+            "link add cni0 up type veth peer name eth0 netns {}; addr add 10.244.1.1/24 dev cni0; addr add fd00:244::1/64 dev cni0 nodad",
+            foreign.name()
+        ),
+    );
+    script(
+        &foreign,
+        "link set eth0 up; addr add 10.244.1.2/24 dev eth0; addr add fd00:244::2/64 dev eth0 nodad; route add default via 10.244.1.1; \
+         route add default via fd00:244::1",
+    );
+    sysctl(&node.namespace, "ipv4/conf/all/rp_filter=2");
+    let attempts = |sources: &[IpAddr]| {
+        let mut arrived = Vec::new();
+        for sender in [&*pod, &foreign] {
+            for (&source, &address) in sources.iter().zip(&target.addresses) {
+                let flag = if source.is_ipv6() { "nodad" } else { "" };
+                ip(sender, &format!("addr add {source} dev lo {flag}"));
+                arrived.push(arrives(sender, source, &target, address));
+                ip(sender, &format!("addr del {} dev lo", ipnet(source)));
+            }
+        }
+        arrived
+    };
+    assert_eq!(attempts(&[[10, 244, 1, 9].into()]), [true; 2]);
+    assert_eq!(attempts(&victim.addresses), [false; 4]);
+    node.agent.kill();
+    node.nft("delete table inet berth-sources");
+    assert_eq!(attempts(&victim.addresses), [true; 4]);
 }
 
 fn ipnet(address: IpAddr) -> String {

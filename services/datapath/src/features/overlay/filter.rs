@@ -181,17 +181,11 @@ fn strangers() -> Vec<Rule> {
 /// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
 fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
     let drop = [Step::Count, Step::Drop];
-    // rp_filter is loose on many hosts, and IPv6 has none.
-    let forged = [&[Field::HasReversePath.is(&[0; 4])], &drop[..]].concat();
     let tunnels = [false, true].map(|is_ipv6| {
         let away = ranges.mismatches(is_ipv6, Field::Destination { is_ipv6 });
         [to_port, &[Step::family(is_ipv6)], &away, &drop].concat()
     });
-    [forged]
-        .into_iter()
-        .chain(tunnels)
-        .map(Rule::from)
-        .collect()
+    tunnels.map(Rule::from).into()
 }
 
 /// A node that is cut off from the servers may not know that its pod has lost a static address.

@@ -1,12 +1,10 @@
-//! Rules that keep a pod from sending with another's address, and from sending past its filter.
+//! The rules inside a pod whose packets bypass the node. They keep it from sending with another's address, and past its filter.
 
 use std::net::IpAddr;
 
 use super::id;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, TableId};
 use crate::kernel::octets;
-use crate::pods::detour;
-use crate::pods::netfilter::SIDE_LINKS;
 
 const IPV4: u16 = 0x0800;
 const ARP: u16 = 0x0806;
@@ -17,18 +15,6 @@ pub struct Interface {
     pub name: String,
     pub addresses: Vec<IpAddr>,
     pub has_egress_rules: bool,
-}
-
-/// For the node's table. rp_filter is loose on many hosts, and IPv6 has none. It runs between connection tracking and DNAT.
-pub fn on_node(veths: &[&str]) -> Chain {
-    let rules = veths.iter().copied().chain([SIDE_LINKS]).map(|links| {
-        let is_forged = Field::HasReversePath.is(&[0; 4]);
-        let from_pod = Field::InputName.is_named(links);
-        Rule::from([from_pod, is_forged, Step::Count, Step::Drop])
-    });
-    let answers = Rule::from([detour::is_answer(), vec![Step::Accept]].concat());
-    let rules = [answers].into_iter().chain(rules).collect();
-    Chain::filter("sources", Hook::Prerouting, -150, rules)
 }
 
 pub fn id_in_pod() -> TableId {

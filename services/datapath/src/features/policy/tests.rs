@@ -96,9 +96,6 @@ fn the_nodes_tables_are_golden() {
     );
     policies.trust_fast_path();
     let mut enforced = table(&policies, Place::Node, PolicyMode::Enforce);
-    enforced
-        .chains
-        .push(sources::on_node(&[crate::pods::netfilter::POD_LINKS]));
     enforced.chains.extend(crate::pods::detour::for_policies(
         &["bside-db".into()],
         &[parse("10.88.0.5")],
