@@ -1245,6 +1245,11 @@ spec:
                   x-kubernetes-validations:
                   - message: must be none, link or bgp
                     rule: self.matches('(?i)^ *(none|link|bgp)? *$')
+                autoAssign:
+                  description: Whether pods that name no vSwitch get its addresses. Defaults to
+                    true, but to false for a new subnet that is announced, not masqueraded or named
+                    by a PodNetworking beside a pod network.
+                  type: boolean
                 cidr:
                   description: The IPv4 subnet. It can change to any CIDR that contains all addresses
                     in use.

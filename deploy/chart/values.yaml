@@ -9,9 +9,12 @@
 #       zone: default              # `default` spans all zones; otherwise a value of the node label topology.kubernetes.io/zone
 #       exclude: [10.144.0.9-20]   # never assigned
 #       fencing: Overlay           # the default of a new subnet; or Manual, or Lease (../docs/fencing.md)
+#       namespaces: [shop, bank]   # only their pods get its addresses; default: all
+#       cooling: 30s               # the default; how long a released address stays unused
 #       masqueradeExempt: [10.0.0.0/8]   # these destinations see the pods' own addresses
 #     - cidr: 198.51.100.128/28    # for pods that hosts outside the cluster know by their addresses (../docs/allowlist.md)
 #       name: office
+#       autoAssign: false          # only pods that name it get its addresses; the default for an announced range
 #       announce: link             # none (the default), link or bgp
 #       interface: eth1            # for link; default: the one whose network holds the subnet, or else the uplink
 #       routers: [198.51.100.1]    # its packets leave through this one; default: a directly connected eBGP peer, or the node's routes

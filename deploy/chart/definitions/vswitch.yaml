@@ -40,6 +40,7 @@ spec:
       maxItems: 256
       items: {type: string, maxLength: 63, pattern: "^[a-z0-9-]+$"}
       description: Restricts the subnet to pods in these namespaces. An empty list allows all namespaces.
+    autoAssign: {type: boolean, description: "Whether pods that name no vSwitch get its addresses. Defaults to true, but to false for a new subnet that is announced, not masqueraded or named by a PodNetworking beside a pod network."}
     cooling: {type: string, description: "How long a released address stays unused before it is assigned again. Defaults to 30s."}
     fencing: {type: string, enum: [Manual, Lease, Overlay], description: "When a static address may be moved from an unreachable node to another node. Manual waits until the node is confirmed dead; Lease moves it once the node's lease has expired; Overlay also moves an evicted pod's address once all other nodes drop its packets. A new vSwitch gets Overlay with the chart, and else Manual. An existing one keeps its fencing."}
     masquerade: {type: boolean, description: "Whether hosts outside the cluster see the node's address in place of the pod's. Defaults to false if the subnet is announced, and else to the Helm value network.masquerade."}

@@ -1,7 +1,7 @@
-{{/* The subnets' keys for masquerading and announcing, as text; empty if no subnet has one. */}}
+{{/* The subnets' keys that older operators do not apply, as text; empty if no subnet has one. */}}
 {{- define "berth.outside" }}
 {{- range $subnet := .Values.subnets }}
-  {{- with pick $subnet "masquerade" "masqueradeExempt" "announce" "interface" "routers" }}{{ $subnet.name | default "pods" }}{{ toJson . }}{{ end }}
+  {{- with pick $subnet "masquerade" "masqueradeExempt" "announce" "interface" "routers" "autoAssign" }}{{ $subnet.name | default "pods" }}{{ toJson . }}{{ end }}
 {{- end }}
 {{- end }}
 

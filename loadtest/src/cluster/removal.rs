@@ -133,6 +133,7 @@ async fn delete_claims(client: &Client, is_ours: impl Fn(&str, &str) -> bool) ->
             change: change(),
             name: row.name.clone(),
             override_holder: false,
+            claim_id: 0,
         };
         gone(client.delete_claim(request).await, "claim", &row.name)
     };

@@ -100,6 +100,7 @@ async fn report_endpoint(
             vxlan_port: VXLAN_PORT,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         }),
         ..Default::default()
     };

@@ -1224,6 +1224,10 @@ pub struct NodeEndpoint {
     /// The MACs of those links, as "02:00:00:00:00:07". The servers keep the first 32, from cluster version 8 on.
     #[prost(string, repeated, tag = "4")]
     pub macs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// From the servers: if set, the MAC of the node's tunnel follows from its first address and this number. Of two nodes with one address,
+    /// the one with the higher number gets the packets. An agent sends 0 to say that it supports this.
+    #[prost(uint64, optional, tag = "5")]
+    pub tunnel_epoch: ::core::option::Option<u64>,
 }
 /// Addresses that are bound on one node, or that it keeps warm or was lent.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1549,6 +1553,9 @@ pub struct OpenSessionRequest {
     /// From the last OpenSessionResponse. Servers that have lost the node register it again with this.
     #[prost(message, optional, tag = "560")]
     pub registration: ::core::option::Option<NodeRegistration>,
+    /// The agent is ending, and asks for a lease that lasts until its successor runs. It must not open the session again afterwards.
+    #[prost(bool, tag = "900")]
+    pub long_lease: bool,
 }
 /// How a node outside a pool is registered.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1645,6 +1652,10 @@ pub struct OpenSessionResponse {
     /// As in RenewSessionResponse.
     #[prost(message, repeated, tag = "680")]
     pub block: ::prost::alloc::vec::Vec<BlockOrder>,
+    /// The session has a long lease, from cluster version 11 on; 0 = it has none. The agent that has asked for it may use this in place of
+    /// `fence_after_ms` for one renewal. Its successor ends the long lease by sending `fenced_revision`.
+    #[prost(uint32, tag = "900")]
+    pub long_lease_ms: u32,
 }
 /// What the agent may do while no leader answers. Complete each time; absent = nothing.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -4850,6 +4861,12 @@ pub struct CreateVSwitchRequest {
     /// Of a routed one only.
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<Outside>,
+    /// See VSwitch; from cluster version 11 on. Absent = true, unless it is announced or not masqueraded beside a pod network.
+    #[prost(bool, optional, tag = "900")]
+    pub auto_assign: ::core::option::Option<bool>,
+    /// See VSwitch. The limit holds from the first moment.
+    #[prost(string, repeated, tag = "901")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteVSwitchRequest {
@@ -4960,6 +4977,12 @@ pub struct VSwitch {
     /// Absent = it has no such settings.
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<Outside>,
+    /// Whether pods that name no vSwitch get its addresses. Absent for a cloud's vSwitch, whose pools decide.
+    #[prost(bool, optional, tag = "900")]
+    pub auto_assign: ::core::option::Option<bool>,
+    /// What its settings cost, in a sentence each.
+    #[prost(string, repeated, tag = "901")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -5147,6 +5170,9 @@ pub struct SetVSwitchRequest {
     /// Without update_mask, absent = as it is. The mask may name "outside", or single fields such as "outside.announce".
     #[prost(message, optional, tag = "480")]
     pub outside: ::core::option::Option<Outside>,
+    /// See VSwitch; from cluster version 11 on. Absent = as it is. Name it in update_mask, so that older servers refuse it.
+    #[prost(bool, optional, tag = "900")]
+    pub auto_assign: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetNodePoolRequest {
@@ -5610,6 +5636,9 @@ pub struct DeleteClaimRequest {
     /// An audited word that the old holder is gone.
     #[prost(bool, tag = "3")]
     pub override_holder: bool,
+    /// If not 0, only the claim with this id is deleted, and only once no pod uses it. Another claim of that name counts as not found.
+    #[prost(uint64, tag = "900")]
+    pub claim_id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReleaseClaimRequest {
@@ -5720,6 +5749,9 @@ pub struct ListClaimsResponse {
     pub next_page_token: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub revision: u64,
+    /// 0 from older servers.
+    #[prost(uint32, tag = "900")]
+    pub cluster_version: u32,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -9,7 +9,7 @@ mod firewall;
 pub mod flows;
 pub mod health;
 mod overlay;
-mod peers;
+pub mod peers;
 pub mod policy;
 pub mod preflight;
 pub mod reverse_path;

@@ -1,20 +1,20 @@
 //! The agent's part in moving a static address whose pod may still run. It blocks its own node's sandboxes when the servers say so.
-//! For fencing `overlay`, it probes silent nodes, and confirms that it drops their old pods' packets.
+//! It probes silent nodes, and for fencing `overlay` it confirms that it drops their old pods' packets.
 
 mod block;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use berth_datapath::{Announce, DEVICE, GATEWAY_IPV4, Mode, Overlay, Path, Problem, Settings};
+use berth_datapath::{Announce, Mode, Problem, Settings};
 use berth_proto::v1::{BlockOrder, FenceReport, TunnelledNetwork};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
 use crate::cluster::{Cluster, routes};
-use crate::kernel::{Kernel, neighbour};
+use crate::features::peers;
+use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::session::Session;
@@ -53,7 +53,7 @@ impl Fencing {
     /// Looks every second and after each change of a link, and renews the session when there is news.
     pub async fn run(&'static self, session: &'static Session) {
         let mut changed = self.kernel.links.changed();
-        while is_vxlan_only(&self.cluster.settings) {
+        while self.cluster.is_needed() {
             if spawn_blocking(|| self.look()).await.unwrap_or(false) {
                 session.renew_soon();
             }
@@ -93,9 +93,14 @@ impl Fencing {
 
     /// One round. Returns whether the servers should hear of it now.
     fn look(&self) -> bool {
-        let can_drop = self.cluster.mirror().is_current;
+        let is_witness = is_vxlan_only(&self.cluster.settings);
+        let can_drop = is_witness && self.cluster.mirror().is_current;
         // The probes come last, so that a confirmation never travels with a probe from before its fence.
-        let dropped = routes::dropped(self.cluster);
+        let dropped = if is_witness {
+            routes::dropped(self.cluster)
+        } else {
+            Vec::new()
+        };
         let witnessed = FenceReport {
             can_drop,
             dropped,
@@ -110,7 +115,7 @@ impl Fencing {
         has_news
     }
 
-    /// Whether each suspect answers ARP through the tunnel. The health check often suspects a node before the leader does.
+    /// Whether each suspect's machine answers. The health check often suspects a node before the leader does.
     fn probe(&self) -> HashMap<String, bool> {
         let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
         let problems = self.cluster.problems.borrow().clone();
@@ -118,30 +123,7 @@ impl Fencing {
         if suspects.is_empty() {
             return HashMap::new();
         }
-        let paths = self
-            .cluster
-            .routes()
-            .overlay
-            .as_ref()
-            .map(Overlay::paths)
-            .unwrap_or_default();
-        let mut names = Vec::new();
-        let mut targets = Vec::new();
-        for (id, peer) in &self.cluster.mirror().state.nodes {
-            if let Some(Path::Tunnel(mac)) = paths.get(id)
-                && suspects.contains(&peer.name)
-            {
-                names.push(peer.name.clone());
-                targets.push((GATEWAY_IPV4, Some(mac.0)));
-            }
-        }
-        // A probe that cannot be sent says nothing.
-        let answers =
-            neighbour::ping(DEVICE, Ipv4Addr::UNSPECIFIED, &targets, 0).unwrap_or_default();
-        names
-            .into_iter()
-            .zip(answers.iter().map(Option::is_some))
-            .collect()
+        peers::answers(self.cluster, &suspects)
     }
 
     /// The networks and subnets whose pods all show their addresses only inside VXLAN, by the settings that this node has.

@@ -1,6 +1,7 @@
 //! Keeps the node's session: `state` decides, this calls. One renewal at a time, so that an answer always belongs to what was armed
 //! for it. A pod that has just come does not wait for the next renewal: one is sent for it.
 
+mod long_lease;
 pub mod recovery;
 pub mod report;
 
@@ -13,7 +14,7 @@ use berth_proto::v1::{
     RefusalCode, ReleaseRequest, RenewSessionRequest, RenewSessionResponse,
 };
 use prost::Message;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tonic::Code;
@@ -48,11 +49,12 @@ pub struct Keepalive {
 }
 
 impl Keepalive {
-    /// Keeps the session, for ever. Each of `asked` hears when a renewal is confirmed that began after it was asked.
-    pub async fn run(self, mut asked: RenewalRequests) {
+    /// Keeps the session until `stop`. Each of `asked` hears when a renewal is confirmed that began after it was asked.
+    pub async fn run(self, mut asked: RenewalRequests, mut stop: oneshot::Receiver<()>) {
         let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
         let mut warnings = Vec::new();
-        loop {
+        // A renewal that is under way ends first, so that it cannot open a fence that the long lease has armed.
+        while stop.try_recv() == Err(TryRecvError::Empty) {
             waiting.retain(|one| !one.is_closed());
             let step = self
                 .parts
@@ -64,13 +66,15 @@ impl Keepalive {
                 Step::Wait(ms) => tokio::select! {
                     () = sleep(Duration::from_millis(ms)) => {}
                     Some(one) = asked.recv() => waiting.push(one),
+                    _ = &mut stop => break,
                 },
                 Step::Open(fenced_revision) => self.open(fenced_revision).await,
                 Step::Renew(grant) => {
                     while let Ok(one) = asked.try_recv() {
                         waiting.push(one);
                     }
-                    if self.renew(grant, &mut warnings).await {
+                    let is_extra = self.parts.session.state.borrow().is_early(boot_time_ms());
+                    if self.renew(grant, is_extra, &mut warnings).await {
                         for one in waiting.drain(..) {
                             // Whoever asked may have given up.
                             let _ = one.send(());
@@ -79,13 +83,14 @@ impl Keepalive {
                 }
             }
         }
+        self.take_long_lease(&mut warnings).await;
     }
 
     async fn open(self, fenced_revision: u64) {
         self.parts.pods.update(Attachments::expect_list);
         self.parts.session.warm_pool.expect_list();
         let sent_ms = boot_time_ms();
-        let outcome = self.ask(fenced_revision).await;
+        let outcome = self.ask(fenced_revision, false).await;
         let now_ms = boot_time_ms();
         let change: Box<dyn FnOnce(&mut State)> = match outcome {
             Ok(response) => {
@@ -95,7 +100,9 @@ impl Keepalive {
                     fence_after_ms: response.fence_after_ms.into(),
                 };
                 let revision = response.revision;
-                let has_fenced = self.take_over(response).await;
+                // The servers end the last run's long lease when they hear that this list is fenced.
+                let has_long_lease = response.long_lease_ms > 0;
+                let has_fenced = self.take_over(response).await || has_long_lease;
                 // A few bytes into the kernel's memory: from here on the next boot knows this one.
                 self.parts.session.boot.note(sent_ms);
                 spawn_blocking(move || self.parts.session.boot.sync());
@@ -157,7 +164,11 @@ impl Keepalive {
     }
 
     /// As the first identity that the servers have for this node.
-    async fn ask(self, fenced_revision: u64) -> Result<OpenSessionResponse, Error> {
+    async fn ask(
+        self,
+        fenced_revision: u64,
+        long_lease: bool,
+    ) -> Result<OpenSessionResponse, Error> {
         let client = self.parts.session.client.within(PATIENCE);
         let mut identities = self.parts.session.identity.identities.iter().peekable();
         loop {
@@ -167,6 +178,7 @@ impl Keepalive {
                 boot_id: self.parts.session.identity.boot_id.clone(),
                 can_fence: self.parts.kernel.fences.is_some(),
                 fenced_revision,
+                long_lease,
                 machine: self.parts.session.identity.machine.clone(),
                 former: Some(self.parts.session.boot.former()),
                 secondary_only: self.parts.session.identity.secondary_only,
@@ -236,8 +248,8 @@ impl Keepalive {
     }
 
     /// Whether it was confirmed. `warnings`: the servers', as they were said last.
-    async fn renew(self, grant: Grant, warnings: &mut Vec<String>) -> bool {
-        let (absent, living, sent_at_ms) = self.arm(grant).await;
+    async fn renew(self, grant: Grant, is_extra: bool, warnings: &mut Vec<String>) -> bool {
+        let (absent, living, sent_at_ms) = self.arm(grant, is_extra).await;
         let (returned, returned_revision) = self.parts.session.warm_pool.expect_list();
         let announced = self.parts.kernel.links.summary().statics;
         let (endpoint, network_problems) = self.parts.cluster.for_renewal();
@@ -302,7 +314,10 @@ impl Keepalive {
                 }
                 let news = spawn_blocking(move || self.confirm(response));
                 // A panic has left the fences closed; the next renewal opens them.
-                let news = news.await.unwrap_or_default();
+                let news = News {
+                    is_extra,
+                    ..news.await.unwrap_or_default()
+                };
                 self.parts
                     .session
                     .state
@@ -375,15 +390,16 @@ impl Keepalive {
             open_again: response.open_again,
             all_fenced,
             has_reply: returns || is_asked || has_blocked || !ended.is_empty(),
+            is_extra: false,
         }
     }
 
     /// Lets the fences' time run, and looks which sandboxes are gone without a DEL, and which are there. Then writes down that a renewal is sent, and
     /// when.
-    async fn arm(self, grant: Grant) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
+    async fn arm(self, grant: Grant, is_extra: bool) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
         let looked = spawn_blocking(move || {
             if let Some(fences) = &self.parts.kernel.fences {
-                fences.arm(grant.fence_after_ms, grant.renew_every_ms(), boot_time_ms());
+                fences.arm(grant.fence_after_ms, is_extra);
             }
             let held = self.parts.pods.attachments().with_sandbox();
             let (gone, living): (Vec<_>, Vec<_>) = held.iter().partition(|(_, one)| one.is_gone());

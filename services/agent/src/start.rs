@@ -9,6 +9,8 @@ use berth_datapath::Host;
 use berth_proto::v1::allocator_server::AllocatorServer;
 use berth_telemetry::{Format, Guard};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tonic::transport::Server;
 use tracing::{info, warn};
 
@@ -44,6 +46,8 @@ use crate::{cleanup, delivery, state_dir};
 const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
+/// With the drain, it fits the chart's grace period of ten seconds.
+const LONG_LEASE_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -173,7 +177,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let hangups = futures::stream::poll_fn(move |context| hangup.poll_recv(context));
     tokio::spawn(berth_client::renew(certificates, hangups));
     spawn_features(parts, metrics, arguments);
-    spawn_tasks(parts, arguments, asked);
+    let (end_session, session_ends) = oneshot::channel();
+    let keepalive = spawn_tasks(parts, arguments, asked, session_ends);
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     let serving = Server::builder()
         .add_service(AllocatorServer::new(Service { parts, metrics }))
@@ -190,6 +195,16 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     info!("stopping; running pods keep running, and the session resumes at the next start");
     stop.send_replace(true);
     let drained = tokio::time::timeout(DRAIN_WITHIN, serving).await;
+    drop(end_session);
+    if parts
+        .kernel
+        .fences
+        .as_ref()
+        .is_some_and(|fences| !fences.is_empty())
+    {
+        // The keepalive warns if it gets no long lease.
+        let _ = tokio::time::timeout(LONG_LEASE_WITHIN, keepalive).await;
+    }
     if let Err(reason) = parts.session.warm_pool.close() {
         warn!(%reason, "cannot save the list of warm addresses; after a restart, some are unusable until the agent reaches the servers. \
             Check the disk that holds --state-dir");
@@ -335,8 +350,13 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
     }
 }
 
-/// Keeps the session, and looks after the node's pods.
-fn spawn_tasks(parts: &'static Parts, arguments: &Arguments, asked: RenewalRequests) {
+/// Keeps the session, and looks after the node's pods. Returns the task that ends after `stop`.
+fn spawn_tasks(
+    parts: &'static Parts,
+    arguments: &Arguments,
+    asked: RenewalRequests,
+    stop: oneshot::Receiver<()>,
+) -> JoinHandle<()> {
     let Parts {
         session,
         pods,
@@ -355,14 +375,16 @@ fn spawn_tasks(parts: &'static Parts, arguments: &Arguments, asked: RenewalReque
         recovery,
     };
     let mut takeover = Takeover::new(arguments.terway_root.clone(), parts);
-    tokio::spawn(async move {
+    let keepalive = tokio::spawn(async move {
         takeover.wait_for_import().await;
-        tokio::join!(keepalive.run(asked), takeover.run())
+        tokio::spawn(takeover.run());
+        keepalive.run(asked, stop).await;
     });
     tokio::spawn(delivery::run(session, pods, kernel.fences.as_ref()));
     tokio::spawn(parts.announcer.keep_reported());
     tokio::spawn(dad::run(&kernel.dad, session));
     tokio::spawn(parts.scanner.run(parts.links));
+    keepalive
 }
 
 fn client(arguments: &Arguments) -> Result<Client, Error> {

@@ -313,7 +313,7 @@ INLINE int unwrap_syn(struct __sk_buff *skb, const struct packet *packet) {
 }
 
 // What this does not deliver goes to the driver, and passes `from_link` again on the device.
-INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet) {
+INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet, const struct vxlan *vxlan) {
     __be32 node = packet->source.words[3];
     if (parse(skb, ETH_HLEN + TUNNEL_BYTES, bpf_htons(ETH_P_IP), packet) != KIND_WHOLE ||
         (skb->gso_size && !is_merged_tcp(skb, packet)))
@@ -321,7 +321,8 @@ INLINE int from_tunnel(struct __sk_buff *skb, struct packet *packet) {
     const struct pod *pod = bpf_map_lookup_elem(&pods, &packet->destination);
     const struct route *route = bpf_map_lookup_elem(&routes, &packet->source);
     if (!pod || pod->mode != MODE_OVERLAY || !route || route->path == PATH_DIRECT ||
-        route->node.words[3] != node || (packet->may_open && bpf_map_lookup_elem(&pods, &packet->source)))
+        route->node.words[3] != node || !is_same_mac(route->mac, vxlan->source_mac) ||
+        (packet->may_open && bpf_map_lookup_elem(&pods, &packet->source)))
         return TC_ACT_UNSPEC;
     if (is_syn(packet))
         return unwrap_syn(skb, packet);
@@ -344,7 +345,7 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
     if (kind == KIND_UNKNOWN)
         return TC_ACT_UNSPEC;
     if (kind == KIND_WHOLE && is_plain_vxlan(skb, &packet, &vxlan))
-        return from_tunnel(skb, &packet);
+        return from_tunnel(skb, &packet, &vxlan);
     const struct pod *to = bpf_map_lookup_elem(&pods, &packet.destination);
     if (!to)
         return TC_ACT_UNSPEC;

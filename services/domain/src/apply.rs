@@ -7,6 +7,7 @@ mod adopt;
 mod adopt_eni;
 mod advance_job;
 mod ahead;
+mod auto_assign;
 mod begin_job;
 mod bgp_peer;
 mod bind;
@@ -41,6 +42,7 @@ mod reclaim;
 mod recover;
 mod recover_eni;
 mod recovering;
+mod refuse_boot;
 mod register_member;
 mod register_node;
 mod rehearse;
@@ -125,6 +127,7 @@ pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
     timely(context, &proposal.command)?;
     request::once(context, proposal, |context| {
         let mut decision = decide_command(context, proposal)?;
+        auto_assign::set_defaults(context, &proposal.command, &mut decision.changes);
         integrity::enforce(context, &mut decision.changes)?;
         tenants::check(context, &proposal.command, &decision.changes)?;
         Ok(decision)
@@ -170,6 +173,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::OpenSession(command) => open_session::decide(context, command),
         Command::ExpireSession(command) => expire_session::decide(context, command),
         Command::SetFence(command) => set_fence::decide(context, command),
+        Command::RefuseBoot(command) => refuse_boot::decide(context, command),
         Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::SetNodeGroups(command) => set_node_groups::decide(context, command),
         Command::SetNodeIdentity(command) => set_node_identity::decide(context, command),

@@ -48,7 +48,8 @@ pub use pod_networking::{DeletePodNetworking, SetPodNetworking};
 pub use pool::{DeleteNodePool, SetNodeGroups, SetNodePool};
 pub use release::{Proof, Release};
 pub use session::{
-    ExpireSession, FenceChange, OpenSession, SetFence, SetNodeEndpoint, SetNodeIdentity, SetNodeUid,
+    ExpireSession, FenceChange, OpenSession, RefuseBoot, SetFence, SetNodeEndpoint,
+    SetNodeIdentity, SetNodeUid,
 };
 pub use withhold::Withhold;
 
@@ -134,6 +135,8 @@ stored! {
         SetNodeUid(command: SetNodeUid) = 59 hashed 43,
         /// A node's machine has another machine id now.
         SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
+        /// Records that a boot is another machine's, so that no later leader takes it for a reboot.
+        RefuseBoot(command: RefuseBoot) = 591 hashed 191,
         /// Changes a node's fences.
         SetFence(command: SetFence) = 680 hashed 168,
         /// Warm addresses become the agent's of their node, or are warm as before.
@@ -538,6 +541,7 @@ pub const NAMES: &[&str] = &[
     "set-node-endpoint",
     "set-node-identity",
     "set-node-uid",
+    "refuse-boot",
     "set-node-groups",
     "set-revoked",
     "set-node-certificate",
@@ -611,6 +615,7 @@ impl Command {
             Self::SetNodeEndpoint(_) => "set-node-endpoint",
             Self::SetNodeGroups(_) => "set-node-groups",
             Self::SetNodeIdentity(_) => "set-node-identity",
+            Self::RefuseBoot(_) => "refuse-boot",
             Self::SetNodeUid(_) => "set-node-uid",
             Self::SetRevoked(_) => "set-revoked",
             Self::SetNodeCertificate(_) => "set-node-certificate",

@@ -83,7 +83,10 @@ fn has_to_go(ledger: &Ledger, node: &Node, vswitch: &VSwitch, eni: Option<&EniId
         !pool.takes_from(vswitch.id) || eni.is_some_and(|eni| pool.blocked.contains(eni))
     });
     let is_released = eni.is_some() && ledger.cluster_row().is_released;
-    let is_warm = vswitch.is_kept_warm(ledger.vswitches().filter(|row| node.is_in_zone_of(row)));
+    let is_warm = vswitch.is_kept_warm(
+        ledger.version(),
+        ledger.vswitches().filter(|row| node.is_in_zone_of(row)),
+    );
     is_dry || is_closed || is_released || !is_warm || !vswitch.namespaces().is_empty()
 }
 

@@ -249,12 +249,10 @@ impl Mirror {
             id: *id,
             name: peer.name.clone(),
             fenced: fenced_addresses(peer),
-            endpoint: Some(endpoint(
-                &peer.addresses,
-                peer.vxlan_port,
-                &peer.networks,
-                &peer.macs,
-            )),
+            endpoint: Some(NodeEndpoint {
+                tunnel_epoch: peer.tunnel_epoch,
+                ..endpoint(&peer.addresses, peer.vxlan_port, &peer.networks, &peer.macs)
+            }),
         };
         let subnets = self.state.subnets.iter().map(subnet).collect();
         NetworkUpdate {
@@ -317,6 +315,8 @@ pub fn endpoint(
         vxlan_port: vxlan_port.into(),
         networks: networks.iter().map(IpNet::to_string).collect(),
         macs: macs.iter().map(Mac::to_string).collect(),
+        // The servers choose the epoch, once an agent has said that it supports one.
+        tunnel_epoch: Some(0),
     }
 }
 
@@ -345,6 +345,7 @@ fn peer(node: &PeerNode) -> Peer {
             .filter_map(|text| parse::address(text).ok())
             .collect(),
         vxlan_port: endpoint.vxlan_port.try_into().unwrap_or(0),
+        tunnel_epoch: endpoint.tunnel_epoch.filter(|epoch| *epoch != 0),
         macs: endpoint
             .macs
             .iter()

@@ -4,9 +4,9 @@ mod diagnose;
 mod probes;
 mod unrouted;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use berth_datapath::{Overlay, Problem, Uplink};
+use berth_datapath::{Mac, Overlay, Problem, Uplink};
 
 use super::Parts;
 use crate::cluster::{Cluster, Report, mirror};
@@ -80,6 +80,34 @@ pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result
         .into_iter()
         .next()
         .map_or(Ok(()), |problem| Err(problem.message))
+}
+
+/// Whether the machines of these nodes answer ARP, by name. A node that cannot be asked is left out. Blocks.
+pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, bool> {
+    let Ok(uplink) = Uplink::find(&cluster.settings) else {
+        return HashMap::new();
+    };
+    let paths = cluster.routes().overlay.as_ref().map(Overlay::paths);
+    let peers = {
+        let mirror = cluster.mirror();
+        let named = mirror
+            .state
+            .nodes
+            .iter()
+            .filter(|(_, peer)| names.contains(&peer.name));
+        BTreeMap::from_iter(named.map(|(node, peer)| (*node, peer.clone())))
+    };
+    let targets = Facts::of_peers(peers.clone(), &cluster.settings, &uplink, paths).targets();
+    let mut answers = HashMap::new();
+    for (node, answer) in probes::senders(&targets) {
+        let peer = &peers[&node];
+        // On the link, a router's proxy or the address's next host may answer.
+        let is_its_own = |mac: Mac| {
+            targets[&node].mac.is_some() || peer.macs.is_empty() || peer.macs.contains(&mac)
+        };
+        answers.insert(peer.name.clone(), answer.map(Mac).is_some_and(is_its_own));
+    }
+    answers
 }
 
 fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Report) -> Vec<Problem> {

@@ -30,10 +30,10 @@ struct Fence {
     rules: Rules,
     /// The side that the rules name.
     open: Side,
-    /// When its time began, boot-time clock; none = it was never opened, and nothing is sent.
-    open_since_ms: Option<u64>,
-    /// When the other side's time began, for the renewal that is under way.
-    armed_ms: Option<u64>,
+    /// This run of the agent has opened it.
+    was_opened: bool,
+    /// The other side's time runs, for the renewal that is under way.
+    is_armed: bool,
 }
 
 fn is_there(interface: &str) -> bool {
@@ -77,18 +77,18 @@ impl Fences {
         Ok(())
     }
 
-    /// Lets the kernel's time run for a renewal that is not sent yet: for those that were never opened, and those whose time has run for
-    /// as long as there is between two renewals. So a pod that cannot wait for the next one does not cost two transactions for every other pod.
-    pub fn arm(&self, timeout_ms: u64, interval_ms: u64, now_ms: u64) {
+    /// Lets the kernel's time run for a renewal that is not sent yet. An extra renewal is only for the fences that were never opened, so a
+    /// new pod does not cost two transactions for every other pod.
+    pub fn arm(&self, timeout_ms: u64, is_extra: bool) {
         self.all.lock().retain(|key, fence| {
             if !fence.sandbox.is_at_its_path() {
                 return false;
             }
-            fence.armed_ms = None;
-            if fence.open_since_ms.is_some_and(|since_ms| now_ms < since_ms + interval_ms) {
+            fence.is_armed = false;
+            if is_extra && fence.was_opened {
                 return true;
             }
-            if let Err(reason) = fence.arm(timeout_ms, now_ms) {
+            if let Err(reason) = fence.arm(timeout_ms) {
                 warn!(container = key.container_id, %reason, "cannot renew the lease of a pod's static address; its traffic will be blocked \
                     when the lease expires. The agent retries at the next renewal; if this persists, re-create the pod");
             }
@@ -110,7 +110,7 @@ impl Fences {
             .all
             .lock()
             .iter_mut()
-            .filter(|(_, fence)| fence.armed_ms.is_some())
+            .filter(|(_, fence)| fence.is_armed)
         {
             if let Err(reason) = fence.open_armed() {
                 warn!(container = key.container_id, %reason, "cannot apply the renewed lease of a pod's static address; its traffic may be \
@@ -119,13 +119,14 @@ impl Fences {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.all.lock().is_empty()
+    }
+
     /// Whether a renewal has opened all of these: then each has its rules.
     pub fn are_open<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
         let all = self.all.lock();
-        let is_open = |key| {
-            all.get(key)
-                .is_some_and(|fence: &Fence| fence.open_since_ms.is_some())
-        };
+        let is_open = |key| all.get(key).is_some_and(|fence: &Fence| fence.was_opened);
         keys.all(is_open)
     }
 
@@ -237,8 +238,8 @@ impl Fence {
                 sees_frames: false,
             },
             open: Side::A,
-            open_since_ms: None,
-            armed_ms: None,
+            was_opened: false,
+            is_armed: false,
         }
     }
 
@@ -266,17 +267,18 @@ impl Fence {
                 rules.install()
             })
         })??;
-        (self.open, self.open_since_ms) = (Side::A, None);
+        self.open = Side::A;
+        self.was_opened = false;
         Ok(())
     }
 
-    fn arm(&mut self, timeout_ms: u64, now_ms: u64) -> io::Result<()> {
+    fn arm(&mut self, timeout_ms: u64) -> io::Result<()> {
         if self.try_arm(timeout_ms).is_err() {
             // A program in the pod has cleared the rules. They come back closed, and open with the others.
             self.install_again()?;
             self.try_arm(timeout_ms)?;
         }
-        self.armed_ms = Some(now_ms);
+        self.is_armed = true;
         Ok(())
     }
 
@@ -296,7 +298,9 @@ impl Fence {
     fn open_armed(&mut self) -> io::Result<()> {
         let side = self.open.other();
         inside(&self.sandbox.path, || self.rules.open(side))??;
-        (self.open, self.open_since_ms) = (side, self.armed_ms.take());
+        self.open = side;
+        self.was_opened = true;
+        self.is_armed = false;
         Ok(())
     }
 }

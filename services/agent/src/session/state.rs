@@ -29,6 +29,8 @@ pub struct State {
     due_ms: u64,
     /// Not before this, whoever is in a hurry.
     earliest_ms: u64,
+    /// When all fences are renewed next. A renewal in between does not move it, or a fence could get twice as old.
+    scheduled_ms: u64,
     /// The revision of the servers' list, while they have not heard that all in it is fenced.
     unsaid: Option<u64>,
     /// The session is opened once more although it lives: to say that of this revision, or with 0 to hear a newer list.
@@ -62,6 +64,8 @@ pub struct News {
     pub all_fenced: bool,
     /// There is something to say at once: lent addresses that go back, others that are silent now, or whether sandboxes are gone.
     pub has_reply: bool,
+    /// The renewal came ahead of the schedule, and was only for new fences.
+    pub is_extra: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +115,11 @@ impl State {
         }
     }
 
+    /// Whether a renewal now would come ahead of the schedule.
+    pub fn is_early(&self, now_ms: u64) -> bool {
+        now_ms < self.scheduled_ms
+    }
+
     /// Whether it speaks for the node now: not for a moment longer than was granted, also if this process slept meanwhile.
     pub fn right(&self, now_ms: u64) -> Right {
         match self.standing {
@@ -148,6 +157,7 @@ impl State {
         self.unsaid = has_news.then_some(revision);
         self.again = None;
         self.has_opened = true;
+        self.scheduled_ms = 0;
         self.standing = Standing::Open {
             grant,
             confirmed_ms: sent_ms,
@@ -167,7 +177,9 @@ impl State {
             return;
         };
         *confirmed_ms = sent_ms.max(*confirmed_ms);
-        let interval_ms = grant.renew_every_ms();
+        if !news.is_extra {
+            self.scheduled_ms = sent_ms + grant.renew_every_ms();
+        }
         let all_said = self.unsaid.is_none();
         self.again = match news.all_fenced {
             true => self.unsaid.take(),
@@ -179,7 +191,7 @@ impl State {
         }
         // A list that is not dealt with yet is asked for anew only in its time.
         let at_once = has_word || news.open_again && all_said || news.has_reply;
-        self.next(if at_once { 0 } else { sent_ms + interval_ms }, 0);
+        self.next(if at_once { 0 } else { self.scheduled_ms }, 0);
         self.trouble = None;
         self.is_alone = false;
     }

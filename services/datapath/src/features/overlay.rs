@@ -15,11 +15,12 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use rustix::io::Errno;
 
+use crate::Mac;
 use crate::host::other_plugin::OtherPlugin;
 use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
-use crate::model::cluster::{Changes, ClusterState, NodeId, Problem};
+use crate::model::cluster::{Changes, ClusterState, NodeId, Problem, tunnel_mac};
 use crate::pods::plan::{Items, POD_TABLE};
 use crate::{Error, Host, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
@@ -73,7 +74,12 @@ impl Overlay {
             changes.topology || moved.iter().any(|address| plan.ranges.is_shared(*address));
         if is_outdated {
             let new = Plan::new(state, &self.settings, &underlay);
-            if new.subnets != plan.subnets {
+            let has_old_mac = underlay.device.as_ref().is_some_and(|device| {
+                device
+                    .vxlan
+                    .is_some_and(|vxlan| device.mac != own_mac(state, vxlan.local))
+            });
+            if new.subnets != plan.subnets || has_old_mac {
                 return self.reconcile(state, true);
             }
             self.add_all(new.items.difference(&plan.items))?;
@@ -160,7 +166,7 @@ impl Overlay {
         let uplink = Uplink::choose(&mut self.kernel, &self.settings, name)?;
         let subnets = crate::pods::ranges::overlay_subnets(state, &self.settings);
         let may_have_ipv6 = !is_current || subnets.iter().any(|subnet| subnet.addr().is_ipv6());
-        let device = self.device(&uplink, uplink.device_mtu(may_have_ipv6))?;
+        let device = self.device(state, &uplink, uplink.device_mtu(may_have_ipv6))?;
         let early_priorities = plan::early_priorities(&self.host.routing_rules()?);
         let has_unused = subnets.iter().any(|subnet| plan::is_unused(state, *subnet));
         let other_plugin = if has_unused && OtherPlugin::has_links(self.host)? {
@@ -273,8 +279,13 @@ impl Overlay {
         self.device_problem.as_ref()
     }
 
-    /// Makes the device, or makes it again if the node's address or the port has changed.
-    fn device(&mut self, uplink: &Uplink, mtu: u32) -> Result<Option<Link>, Error> {
+    /// Makes the device, or makes it again if the node's address, its tunnel epoch or the port has changed.
+    fn device(
+        &mut self,
+        state: &ClusterState,
+        uplink: &Uplink,
+        mtu: u32,
+    ) -> Result<Option<Link>, Error> {
         let (Some(&local), Some(overlay)) = (uplink.addresses.first(), &self.settings.overlay)
         else {
             let name = uplink.name();
@@ -282,7 +293,7 @@ impl Overlay {
                 "the uplink {name} has no IP address; choose another interface with the agent's --uplink (Helm value network.plugin.uplink)"
             )));
         };
-        let (vni, port, mac) = (VNI, overlay.port, plan::mac(local));
+        let (vni, port, mac) = (VNI, overlay.port, own_mac(state, local));
         let (wanted, kernel) = (Vxlan { vni, port, local }, &mut self.kernel);
         self.device_problem = None;
         let found = kernel.link(DEVICE)?;
@@ -394,4 +405,12 @@ fn remove(kernel: &mut Kernel, item: &Item) -> Result<(), Error> {
         crate::features::firewall::close(to)?;
     }
     kernel.remove(item)
+}
+
+/// The MAC that other nodes expect of this node's device.
+fn own_mac(state: &ClusterState, local: IpAddr) -> Mac {
+    let own = state
+        .own()
+        .filter(|own| own.addresses.first() == Some(&local));
+    tunnel_mac(local, own.and_then(|own| own.tunnel_epoch))
 }

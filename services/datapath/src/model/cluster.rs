@@ -17,6 +17,8 @@ pub struct Peer {
     pub addresses: Vec<IpAddr>,
     /// 0 = it has no overlay.
     pub vxlan_port: u16,
+    /// Set if another machine may have had its address. See [`Peer::tunnel_mac`].
+    pub tunnel_epoch: Option<u64>,
     /// See [`crate::NodeNetworks::lans`].
     pub networks: Vec<IpNet>,
     /// See [`crate::NodeNetworks::macs`]. Empty = its agent or the servers are too old.
@@ -71,6 +73,27 @@ pub struct Problem {
     pub message: String,
     /// The other node's name, if it concerns one.
     pub peer: Option<String>,
+}
+
+impl Peer {
+    /// The MAC of its VXLAN device.
+    pub fn tunnel_mac(&self) -> Option<Mac> {
+        Some(tunnel_mac(*self.addresses.first()?, self.tunnel_epoch))
+    }
+}
+
+/// The MAC follows from the node's address, so nodes need not exchange it. An epoch tells the heir of an address from the old machine.
+pub fn tunnel_mac(node: IpAddr, epoch: Option<u64>) -> Mac {
+    let mut input = match node {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    };
+    input.extend(epoch.into_iter().flat_map(u64::to_be_bytes));
+    if let [a, b, c, d] = input[..] {
+        return Mac([0x02, 98, a, b, c, d]);
+    }
+    let [a, b, c, d, e, ..] = *blake3::hash(&input).as_bytes();
+    Mac([0x06, a, b, c, d, e])
 }
 
 impl ClusterState {
@@ -150,6 +173,11 @@ impl ClusterState {
         all.filter_map(|address| Some((*address, self.holder(*address)?)))
     }
 
+    /// This node, as the others know it.
+    pub fn own(&self) -> Option<&Peer> {
+        self.nodes.values().find(|peer| peer.name == self.own_name)
+    }
+
     /// The other nodes with fenced addresses.
     pub fn fenced_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         let peers = self.nodes.iter().map(|(id, peer)| (*id, peer));
@@ -157,11 +185,10 @@ impl ClusterState {
     }
 
     /// The sources to drop in a fenced node's tunnel packets. Among them are its devices' addresses, behind which kube-proxy may hide
-    /// the old pod. A replacement with the node's address sends packets that look alike, so its own sources are left out.
+    /// the old pod. Before cluster version 11, a replacement with the node's address has its MAC too, so that one's sources are left out.
     pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
-        let is_replacement = |other: &Peer| {
-            other.name != peer.name && other.addresses.first() == peer.addresses.first()
-        };
+        let is_replacement =
+            |other: &Peer| other.name != peer.name && other.tunnel_mac() == peer.tunnel_mac();
         let mut sources = Vec::from_iter(peer.fenced.values().flatten().copied());
         if self.nodes.values().any(is_replacement) {
             let is_in_use = |address: &IpAddr| self.holder(*address).is_some_and(is_replacement);

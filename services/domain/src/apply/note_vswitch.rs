@@ -21,6 +21,10 @@ const NETWORK_RANGES_MAX: usize = 512;
 
 pub(super) fn decide(context: &Context, command: &NoteVSwitch) -> Decided {
     let before = named(context, &command.name)?;
+    if before.cloud.is_some() && matches!(command.note, Note::AutoAssign(_)) {
+        let reason = "is not for a cloud's vSwitch, which serves the node pools that list it; change the pool instead";
+        return Err(invalid("auto_assign", reason));
+    }
     let mut notes = before.notes.clone().unwrap_or_default();
     change(&mut notes, &command.note)?;
     for (field, count, most) in [
@@ -71,11 +75,13 @@ fn change(notes: &mut Notes, note: &Note) -> Result<(), Refusal> {
         namespaces,
         description,
         networks,
+        auto_assign,
     } = notes;
     match note {
         Note::Reserve(new) => reserve(reservations, new)?,
         Note::ReserveAll(all) => all.iter().try_for_each(|new| reserve(reservations, new))?,
         Note::Describe(new) => description.clone_from(new),
+        Note::AutoAssign(is_on) => *auto_assign = Some(*is_on),
         Note::Ranges(new) => set_ranges(networks, new),
         Note::Unreserve(range) => unreserve(reservations, range)?,
         Note::Lapse(wall_ms) => reservations.retain(|one| !one.is_due(*wall_ms)),

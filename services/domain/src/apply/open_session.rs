@@ -47,9 +47,12 @@ fn go_on(context: &Context, command: &OpenSession, before: &Arc<Session>) -> Dec
         true => before.fenced,
         false => Revision(0),
     };
+    // Only a later agent can name a later list, and by then it has given every fence a short lease.
+    let running = before.long_lease.filter(|since| command.fenced < *since);
     let after = Session {
         fences_since: fences_since(context, command, Some(before)),
         fenced,
+        long_lease: command.long_lease.then_some(context.revision).or(running),
         ..(**before).clone()
     };
     let outcome = Outcome::Session(before.epoch);
@@ -92,6 +95,8 @@ fn begin(context: &Context, command: &OpenSession) -> Decision {
         fenced: same_boot.map_or(Revision(0), |row| row.fenced),
         expired: None,
         ended_boots: ended(before.as_deref(), &gone, &command.boot),
+        long_lease: command.long_lease.then_some(context.revision),
+        refused_boots: Vec::from_iter(before.iter().flat_map(|row| row.refused_boots.clone())),
     };
     let mut changes = vec![Change::Session {
         node: command.node,

@@ -17,6 +17,13 @@ pub(super) fn check_boot(context: &Context, node: &Node, boot: &BootId) -> Resul
                 row.boot
             ),
         }),
+        Some(row) if row.refused_boots.contains(boot) => Err(Refusal::SessionOver {
+            node: node.name.clone(),
+            reason: format!(
+                "is another machine (boot ID {}); give this machine its own node name",
+                row.boot
+            ),
+        }),
         _ => Ok(()),
     }
 }

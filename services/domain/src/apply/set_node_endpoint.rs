@@ -44,6 +44,7 @@ mod tests {
                 vxlan_port: 4789,
                 networks: Vec::new(),
                 macs: Vec::new(),
+                tunnel_epoch: None,
             },
         })
     }
@@ -84,6 +85,7 @@ mod tests {
             vxlan_port: 0,
             networks: vec!["192.0.2.0/24".parse().expect("a CIDR")],
             macs: Vec::new(),
+            tunnel_epoch: None,
         };
         let node = world.nodes[0];
         let command = Command::SetNodeEndpoint(SetNodeEndpoint {

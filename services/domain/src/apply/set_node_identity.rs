@@ -74,6 +74,7 @@ mod tests {
             after: None,
             fences: false,
             fenced: Revision(0),
+            long_lease: false,
         }));
         world.refused(set("newer"));
     }

@@ -303,6 +303,7 @@ impl World {
             after: self.ledger.last_session(node).map(|row| row.epoch),
             fences: true,
             fenced,
+            long_lease: false,
         };
         match self.done(Command::OpenSession(command)) {
             Outcome::Session(epoch) => epoch,

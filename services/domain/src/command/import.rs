@@ -1,7 +1,7 @@
 //! What an import brings, all or none: a spreadsheet's subnets, reservations and claims, or a node with its ENIs and pods.
 
 use super::{
-    Adopt, AdoptEni, Command, CreateClaim, CreateVSwitch, NoteForeign, NoteVSwitch, Reclaim,
+    Adopt, AdoptEni, Command, CreateClaim, CreateVSwitch, Note, NoteForeign, NoteVSwitch, Reclaim,
     RegisterNode,
 };
 use crate::Ledger;
@@ -63,6 +63,10 @@ impl Import {
 impl ImportStep {
     pub(super) fn has_overlay_fencing(&self) -> bool {
         matches!(self, Self::CreateVSwitch(create) if create.overlay_fencing)
+    }
+
+    pub(super) fn needs_version_11(&self) -> bool {
+        matches!(self, Self::Note(command) if matches!(command.note, Note::AutoAssign(_)))
     }
 
     pub(super) fn needs_version_8(&self) -> bool {

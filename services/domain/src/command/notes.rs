@@ -41,6 +41,8 @@ stored! {
         } = 4 hashed 4,
         /// Limits the vSwitch to these namespaces; none = lifts the limit.
         Namespaces(namespaces: Vec<Namespace> = 1) = 5 hashed 5,
+        /// Sets whether pods that name no vSwitch get its addresses.
+        AutoAssign(is_on: bool = 1) = 253 hashed 253,
     }
 }
 

@@ -22,6 +22,8 @@ stored! {
         pub fences: bool = 4,
         /// Of the answer whose static addresses with fencing `lease` are all fenced now; 0 = of none. Only one of this session counts.
         pub fenced: Revision = 3,
+        /// The agent is ending, and asks for a lease that lasts until its successor runs.
+        pub long_lease: bool = 6 => late,
     }
 }
 
@@ -33,6 +35,17 @@ stored! {
         pub node: NodeId = 1,
         /// Which; nothing happens if the node has a later one.
         pub epoch: SessionEpoch = 2,
+    }
+}
+
+stored! {
+    /// See [`super::Command::RefuseBoot`]. Takes no revision if the boot is refused already, or has become the node's meanwhile.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RefuseBoot {
+        /// The node whose name the other machine uses.
+        pub node: NodeId = 1,
+        /// The other machine's boot.
+        pub boot: BootId = 2,
     }
 }
 

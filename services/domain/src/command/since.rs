@@ -7,8 +7,8 @@ use super::{BindClaim, Command, ImportStep, Note, Plan, Proof, Repair, Report, V
 use crate::id::{ClaimIdentity, ClaimName};
 use crate::row::{BOUND_AHEAD, EniKind, Outside, Policy};
 use crate::version::{
-    AUDIT, BASE, CARE, CLOUD, ClusterVersion, INTEGRITY, LIFE_CYCLE, MACHINES, OVERLAY, OWNERS,
-    REHEARSAL, STATIC,
+    AUDIT, BASE, CARE, CLOUD, ClusterVersion, INTEGRITY, LIFE_CYCLE, LOSSES, MACHINES, OVERLAY,
+    OWNERS, REHEARSAL, STATIC,
 };
 
 /// The first form, or the one that says what the cloud calls it.
@@ -44,6 +44,11 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
+            Self::RefuseBoot(_) => LOSSES,
+            Self::OpenSession(open) if open.long_lease => LOSSES,
+            Self::SetNodeEndpoint(set) if set.endpoint.tunnel_epoch.is_some() => LOSSES,
+            Self::NoteVSwitch(command) if matches!(command.note, Note::AutoAssign(_)) => LOSSES,
+            Self::Import(import) if import.steps.iter().any(ImportStep::needs_version_11) => LOSSES,
             Self::Repair(Repair::RebuildAddress { .. } | Repair::MendEni { .. }) => INTEGRITY,
             Self::NoteCloud(super::NoteCloud::TakeOver) => INTEGRITY,
             Self::Bind(bind) if bind.machine.is_some() => INTEGRITY,

@@ -504,6 +504,8 @@ fn a10() {
         fenced: Revision(0),
         expired: None,
         ended_boots: vec![name("boot-1", BootId::new)],
+        long_lease: None,
+        refused_boots: Vec::new(),
     };
     let change = Change::Session {
         node: row.node,

@@ -267,6 +267,7 @@ fn without_progress(session: &Session) -> Arc<Session> {
         fenced: Revision(0),
         expired: None,
         ended_boots: Vec::new(),
+        long_lease: None,
         ..session.clone()
     })
 }

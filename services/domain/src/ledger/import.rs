@@ -4,6 +4,7 @@
 use super::Ledger;
 use crate::command::{Command, Import, Proposal};
 use crate::event::EventGroup;
+use crate::id::RequestId;
 use crate::outcome::{Answer, Outcome};
 
 impl Ledger {
@@ -15,6 +16,9 @@ impl Ledger {
     ) -> Answer {
         let empty = Command::Import(Import { steps: Vec::new() });
         let command = std::mem::replace(&mut proposal.command, empty);
+        // A request id names one command, so it belongs to the first step.
+        let no_id = RequestId::new("").expect("the empty id is valid");
+        let mut request_id = Some(std::mem::replace(&mut proposal.request_id, no_id));
         // Only the cluster version can refuse an import without steps.
         let (timely, _) = self.apply_one(proposal.clone());
         let (Command::Import(import), Ok(_)) = (command, &timely.result) else {
@@ -24,6 +28,9 @@ impl Ledger {
         for step in import.steps {
             let (answer, group) = self.apply_one(Proposal {
                 command: step.command(self),
+                request_id: request_id
+                    .take()
+                    .unwrap_or_else(|| proposal.request_id.clone()),
                 ..proposal.clone()
             });
             groups.extend(group);

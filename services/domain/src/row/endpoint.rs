@@ -1,7 +1,7 @@
 //! Where other nodes send the packets for a node's pods.
 
 use crate::event::Writer;
-use crate::id::MacAddress;
+use crate::id::{MacAddress, Revision};
 use crate::outcome::Refusal;
 use crate::stored::stored;
 use ipnet::IpNet;
@@ -20,6 +20,9 @@ stored! {
         pub networks: Vec<IpNet> = 3 => late,
         /// Of its links to them, so that other nodes do not take it for a stranger. From cluster version 8 on.
         pub macs: Vec<MacAddress> = 4 => (hash_macs),
+        /// Set if another machine may have had the first address. It gives the node's tunnel a MAC of its own, and of two nodes with
+        /// one address, the one with the higher epoch gets the packets. From cluster version 11 on.
+        pub tunnel_epoch: Option<Revision> = 5 => (hash_tunnel_epoch),
     }
 }
 
@@ -29,6 +32,10 @@ fn hash_macs(endpoint: &NodeEndpoint, to: &mut Writer<'_>) {
         to.no_text(60);
         to.put(&endpoint.macs);
     }
+}
+
+fn hash_tunnel_epoch(endpoint: &NodeEndpoint, to: &mut Writer<'_>) {
+    to.marked(61, &endpoint.tunnel_epoch);
 }
 
 impl NodeEndpoint {
@@ -62,6 +69,9 @@ impl fmt::Display for NodeEndpoint {
         }
         for mac in &self.macs {
             write!(f, "at {mac} ")?;
+        }
+        if let Some(epoch) = self.tunnel_epoch {
+            write!(f, "in tunnel epoch {epoch} ")?;
         }
         match self.vxlan_port {
             0 => f.write_str("without overlay"),

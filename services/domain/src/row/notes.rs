@@ -24,6 +24,8 @@ stored! {
         pub description: Option<Description> = 250 => (hash_description),
         /// The networks that may use only parts of it, oldest first.
         pub networks: Vec<NetworkRanges> = 252 => (hash_networks),
+        /// Whether pods that name no vSwitch get its addresses. None = they do, from cluster version 11 on.
+        pub auto_assign: Option<bool> = 253 => (hash_auto_assign),
     }
 }
 
@@ -33,6 +35,10 @@ fn hash_description(notes: &Notes, to: &mut Writer<'_>) {
         to.no_text(250);
         to.put(description);
     }
+}
+
+fn hash_auto_assign(notes: &Notes, to: &mut Writer<'_>) {
+    to.marked(253, &notes.auto_assign);
 }
 
 fn hash_networks(notes: &Notes, to: &mut Writer<'_>) {
@@ -125,6 +131,11 @@ impl VSwitch {
     /// The namespaces that it is limited to; empty = it is not limited.
     pub fn namespaces(&self) -> &[Namespace] {
         self.notes.as_ref().map_or(&[], |notes| &notes.namespaces)
+    }
+
+    /// See [`Notes::auto_assign`].
+    pub fn auto_assign(&self) -> Option<bool> {
+        self.notes.as_ref()?.auto_assign
     }
 
     /// Whether this namespace may get its addresses; else the refusal.

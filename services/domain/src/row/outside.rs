@@ -6,6 +6,7 @@ use crate::event::Writer;
 use crate::id::InterfaceName;
 use crate::outcome::Refusal;
 use crate::stored::stored;
+use crate::version::{ClusterVersion, LOSSES};
 use ipnet::IpNet;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -99,27 +100,42 @@ impl Outside {
 impl VSwitch {
     /// Whether nodes keep its addresses warm. They route a warm address before anybody has probed it, which would cut off a host
     /// on the link that has it.
-    pub fn is_kept_warm<'a>(&self, zone: impl IntoIterator<Item = &'a Arc<Self>>) -> bool {
-        self.outside.announce != Announce::Link && !self.is_opt_in(zone)
+    pub fn is_kept_warm<'a>(
+        &self,
+        version: ClusterVersion,
+        zone: impl IntoIterator<Item = &'a Arc<Self>>,
+    ) -> bool {
+        self.outside.announce != Announce::Link && !self.is_opt_in(version, zone)
     }
 
     /// Whether only pods that name it get its addresses. `zone` has all vSwitches that the node can use, this one included.
     ///
-    /// That holds for every announced vSwitch but the pod network itself. No row says which one that is, so size and age decide.
-    pub fn is_opt_in<'a>(&self, zone: impl IntoIterator<Item = &'a Arc<Self>>) -> bool {
-        let size = |row: &Self| row.subnets().map(|subnet| subnet.size()).min();
+    /// Before cluster version 11 no row says it. It then holds for every announced vSwitch that does not look like the pod network.
+    pub fn is_opt_in<'a>(
+        &self,
+        version: ClusterVersion,
+        zone: impl IntoIterator<Item = &'a Arc<Self>>,
+    ) -> bool {
+        if version >= LOSSES {
+            return self.auto_assign() == Some(false);
+        }
+        self.outside.is_announced() && zone.into_iter().any(|other| self.yields_to(other))
+    }
+
+    /// Whether the other vSwitch looks more like the pod network than this one, by limits, size and age.
+    pub(crate) fn yields_to(&self, other: &Self) -> bool {
         let is_for_all = |row: &Self| {
             row.kind == NetworkKind::Routed && row.namespaces().is_empty() && !row.is_managed()
         };
-        let comes_first = |other: &Self| {
-            let is_rival =
-                size(other) == size(self) && other.outside.announce != self.outside.announce;
-            size(other) > size(self)
-                || other.id < self.id && (is_rival || !other.outside.is_announced())
-        };
-        self.outside.is_announced()
-            && zone
-                .into_iter()
-                .any(|other| is_for_all(other) && (!is_for_all(self) || comes_first(other)))
+        let is_rival =
+            other.size() == self.size() && other.outside.announce != self.outside.announce;
+        let comes_first = other.size() > self.size()
+            || other.id < self.id && (is_rival || !other.outside.is_announced());
+        is_for_all(other) && (!is_for_all(self) || comes_first)
+    }
+
+    /// The number of addresses in its smaller subnet.
+    pub(crate) fn size(&self) -> Option<u128> {
+        self.subnets().map(|subnet| subnet.size()).min()
     }
 }

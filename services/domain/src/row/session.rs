@@ -2,6 +2,7 @@
 
 use super::VSwitch;
 use crate::address::NetworkKind;
+use crate::event::Writer;
 use crate::id::{BootId, ClaimId, Generation, NodeId, Revision, SessionEpoch};
 use crate::stored::stored;
 
@@ -28,7 +29,19 @@ stored! {
         pub expired: Option<Revision> = 5,
         /// Boots that are over, oldest first: what comes of them comes too late.
         pub ended_boots: Vec<BootId> = 6,
+        /// The revision at which the agent, as it ended, got a long lease. None once its successor has renewed every fence.
+        pub long_lease: Option<Revision> = 8 => (hash_long_lease),
+        /// The boots of other machines that have used the node's name, oldest first.
+        pub refused_boots: Vec<BootId> = 9 => (hash_refused_boots),
     }
+}
+
+fn hash_long_lease(session: &Session, to: &mut Writer<'_>) {
+    to.marked(8, &session.long_lease);
+}
+
+fn hash_refused_boots(session: &Session, to: &mut Writer<'_>) {
+    to.marked(9, &session.refused_boots);
 }
 
 /// How it is made sure that a static address never has two live holders.

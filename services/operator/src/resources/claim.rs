@@ -110,6 +110,7 @@ impl Spec for IpClaim {
             change: at.change(),
             name: self.name(at),
             override_holder: false,
+            claim_id: 0,
         };
         at.berth.delete_claim(request).await.map(drop)
     }

@@ -24,6 +24,7 @@ pub struct VSwitch {
     ipv6_gateway: String,
     exclude: Option<Vec<String>>,
     namespaces: Option<Vec<String>>,
+    auto_assign: Option<bool>,
     cooling: Option<String>,
     fencing: String,
     #[serde(rename = "cloudID")]
@@ -57,10 +58,11 @@ impl Spec for VSwitch {
                 "zone": row.zone, "cloudID": row.cloud_id, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr,
                 "gateway": row.ipv4_gateway, "ipv6Gateway": row.ipv6_gateway, "exclude": row.exclusions,
                 "cooling": format!("{}ms", row.cooling_ms), "fencing": row.fencing, "namespaces": row.namespaces,
+                "autoAssign": row.auto_assign,
             }),
             status: json!({"zone": row.zone, "cidr": row.ipv4_cidr, "ipv6Cidr": row.ipv6_cidr, "used": counts.bound, "free": free}),
             is_used: counts.bound != "0",
-            warnings: Vec::new(),
+            warnings: row.warnings,
             unservable: None,
         };
         Ok(self.outside.describe(row, &outside, at.status))
@@ -109,7 +111,8 @@ impl VSwitch {
         let created = self.create_with_default_fencing(at, &request).await?;
         self.limit(at).await?;
         // In an upgrade, an older leader ignores these settings here, but refuses them in an update mask.
-        if request.outside.is_some() && created.outside.is_none() {
+        let lacks_auto_assign = self.auto_assign.is_some() && created.auto_assign.is_none();
+        if lacks_auto_assign || request.outside.is_some() && created.outside.is_none() {
             at.berth.set_vswitch(self.to_set(at, request)).await?;
         }
         Ok(())
@@ -226,6 +229,8 @@ impl VSwitch {
             cloud_id: self.cloud_id.clone(),
             fencing: self.fencing.to_lowercase(),
             outside: self.outside.message(at.status),
+            auto_assign: self.auto_assign,
+            namespaces: self.namespaces.clone().unwrap_or_default(),
         })
     }
 
@@ -238,6 +243,7 @@ impl VSwitch {
             ("exclusions", self.exclude.is_none()),
             ("cooling_ms", self.cooling.is_none()),
             ("fencing", self.fencing.is_empty()),
+            ("auto_assign", self.auto_assign.is_none()),
         ];
         let present = absent.into_iter().filter(|(_, is_absent)| !is_absent);
         let paths = present.map(|(path, _)| path.to_owned());
@@ -253,6 +259,7 @@ impl VSwitch {
             cooling_ms: whole.cooling_ms,
             fencing: whole.fencing,
             outside: whole.outside,
+            auto_assign: whole.auto_assign,
             update_mask: Some(FieldMask { paths }),
             ..SetVSwitchRequest::default()
         }

@@ -1,7 +1,8 @@
 //! Explains what a static address waits for before another sandbox of its pod may have it.
 
 use crate::sessions::TimeLeft;
-use berth_domain::id::ClaimName;
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimName, NodeId};
 use berth_domain::row::{Fencing, Session, VSwitch};
 
 /// The current holder of a claim's address.
@@ -19,7 +20,7 @@ pub struct Holder<'a> {
 pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
     let node = holder.node;
     let by_itself = format!(
-        "the old pod's CNI DEL, a reboot of node {node}, or {node} being deleted or marked out of service in Kubernetes"
+        "the old pod's CNI DEL, a reboot of node {node}, or {node} being switched off and then deleted or marked out of service in Kubernetes"
     );
     let by_session = match expiry(vswitch, holder) {
         Some(when) => format!(", or the expiry of the agent's session on {node}{when}"),
@@ -55,6 +56,14 @@ fn is_open_fence(vswitch: &VSwitch, holder: Holder<'_>) -> bool {
 pub fn is_fenced(vswitch: &VSwitch, session: &Session) -> bool {
     let fences = session.fences_since.is_some() && session.expired.is_none();
     fences && vswitch.fencing() == Fencing::Lease
+}
+
+/// Whether the node has static addresses with fencing `lease`.
+pub fn has_leases(ledger: &Ledger, node: NodeId) -> bool {
+    ledger.node_allocations(node).any(|row| {
+        let vswitch = ledger.vswitch(row.vswitch);
+        row.claim.is_some() && vswitch.is_some_and(|row| row.fencing() == Fencing::Lease)
+    })
 }
 
 fn expiry(vswitch: &VSwitch, holder: Holder<'_>) -> Option<String> {

@@ -10,20 +10,23 @@
 //! | while a pod waits: the cloud, an expired lease, or [the overlay](overlay) | |
 //!
 //! An open session vetoes all that Kubernetes says, because a Node can be deleted or tainted while its pods run. Sessions are in the
-//! ledger, so the veto also binds a new leader that has not heard the agent yet.
+//! ledger, so the veto also binds a new leader that has not heard the agent yet. A machine that [still answers](liveness) has a veto too.
 
 mod failover;
+mod liveness;
 mod overlay;
 mod rows;
 #[cfg(test)]
 mod tests;
 mod witnesses;
 
+pub use overlay::failover_warning;
 pub use rows::Rows;
 
+use crate::machine::{Machine, Relation, Sighting};
 use crate::sessions::Sessions;
 use berth_domain::command::FactsVersion;
-use berth_domain::id::{ClaimName, NodeName};
+use berth_domain::id::{ClaimName, MachineId, NodeName};
 use berth_domain::lending::VM_POD_PREFIX;
 use berth_domain::row::{Allocation, ClaimState, Fencing, Node};
 use berth_proto::v1::NodeFact;
@@ -72,7 +75,7 @@ pub(crate) enum Verdict {
     Stays,
     /// The holder stays, because this condition of fencing `overlay` is not met.
     Unmet(String),
-    /// The proof counts once the node's agent has blocked the sandbox, or has lost its session.
+    /// The proof counts once the node's agent has blocked the sandbox, or has lost its session and its machine is off.
     Vetoed(Proof),
     /// The node's agent is to block the sandbox. Only its confirmation counts, not the end of its session.
     Block(Proof),
@@ -175,7 +178,7 @@ impl<'a> Judge<'a> {
             self.by_time(case, has_veto)
         };
         match proof {
-            Some(proof) if has_veto => Verdict::Vetoed(proof),
+            Some(proof) if has_veto || self.may_still_send(case) => Verdict::Vetoed(proof),
             Some(proof) => Verdict::Gone(proof),
             None if !case.is_awaited => by_fence,
             None if self.can_detach(case) => Verdict::Detach,
@@ -320,7 +323,7 @@ impl<'a> Judge<'a> {
                 is_ready: true,
                 boot,
             } if !is_same_boot && !boot.is_empty() && !row.boot.as_str().is_empty() => {
-                (OTHER_BOOT_FOR_MS, format!("node {name} has rebooted"))
+                (OTHER_BOOT_FOR_MS, self.by_other_boot(case)?)
             }
             _ if !is_same_boot && self.has_rebooted(row) => {
                 (0, format!("node {name} has rebooted"))
@@ -343,6 +346,22 @@ impl<'a> Judge<'a> {
             pod_gone: matches!(*pod, Pod::Deleted(_)),
             lasts_ms,
         })
+    }
+
+    /// What a ready kubelet's other boot shows. Another machine ends nothing while the bind's own machine still calls.
+    fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
+        let Case { row, node, .. } = case;
+        let name = &node.name;
+        let holder = Machine::seen_once(Sighting {
+            machine: row.machine.as_ref().map_or("", MachineId::as_str),
+            boot: row.boot.as_str(),
+        });
+        if !self.kubelet_matches(node, holder, |relation| relation == Relation::OtherMachine) {
+            return Some(format!("node {name} has rebooted"));
+        }
+        let heard = self.sessions.boot_heard_ms_ago(node.id, &row.boot);
+        let is_silent = heard.is_none_or(|ms_ago| ms_ago >= REBOOTED_FOR_MS);
+        is_silent.then(|| format!("another machine has become node {name}"))
     }
 
     /// The node must be silent, because facts that lag also lack a pod that has just started.
@@ -419,30 +438,47 @@ impl<'a> Judge<'a> {
 
     /// Whether Kubernetes no longer hears the machine and boot that the agent spoke for. A replacement may have the node's name.
     fn is_kubelet_silent(&self, node: &Node) -> bool {
-        let name = node.name.small();
-        let is_other_boot = |fact: &NodeFact| {
-            let session = self.rows.session(node.id);
-            !fact.boot_id.is_empty() && session.is_some_and(|row| row.boot.as_str() != fact.boot_id)
-        };
-        self.facts.is_unreachable(name.as_str())
-            || self.facts.node_matches(name.as_str(), is_other_boot)
+        self.facts.is_unreachable(node.name.small().as_str())
+            || self.has_other_kubelet(node)
             || self.is_deleted(node)
+    }
+
+    /// Whether the Node's kubelet is in another boot than the node's last agent.
+    fn has_other_kubelet(&self, node: &Node) -> bool {
+        self.rows.session(node.id).is_some_and(|session| {
+            let known = Machine::of_node(node, Some(session));
+            self.kubelet_matches(node, known, Relation::is_other_boot)
+        })
     }
 
     /// Whether another machine's kubelet has taken over the Node, which nobody has deleted. Its boot is no reboot of this node.
     fn has_namesake(&self, node: &Node) -> bool {
-        let identity = node.identity.as_str();
-        // An identity of another length comes from a cloud or a person, and cannot be compared.
-        let is_namesake = |fact: &NodeFact| {
-            fact.machine_id.len() == identity.len()
-                && fact.machine_id != identity
-                && node.uid.as_ref().is_none_or(|uid| uid.as_str() == fact.uid)
+        let Some(session) = self.rows.session(node.id) else {
+            return false;
         };
-        node.names_its_machine()
-            && self.rows.session(node.id).is_some()
-            && self
-                .facts
-                .node_matches(node.name.small().as_str(), is_namesake)
+        let known = Machine::of_node(node, Some(session));
+        let is_namesake = |fact: &NodeFact| {
+            let relation = known.compare(Sighting::of_kubelet(fact));
+            matches!(
+                relation,
+                Relation::OtherMachine
+                    | Relation::SharesKernel
+                    | Relation::Namesake
+                    | Relation::Superseded
+            ) && node.uid.as_ref().is_none_or(|uid| uid.as_str() == fact.uid)
+        };
+        self.facts
+            .node_matches(node.name.small().as_str(), is_namesake)
+    }
+
+    fn kubelet_matches(
+        &self,
+        node: &Node,
+        known: Machine<'_>,
+        condition: impl Fn(Relation) -> bool,
+    ) -> bool {
+        let is_met = |fact: &NodeFact| condition(known.compare(Sighting::of_kubelet(fact)));
+        self.facts.node_matches(node.name.small().as_str(), is_met)
     }
 
     /// Whether Kubernetes has no Node of this name any more.

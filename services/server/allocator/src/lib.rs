@@ -15,6 +15,7 @@ pub mod hand_over;
 pub mod holder;
 mod imported;
 pub mod ip_allocator;
+pub mod machine;
 pub mod out_of_range;
 pub mod periods;
 pub mod release_policy;

@@ -14,6 +14,7 @@ mod missing;
 mod missing_enis;
 mod network_problems;
 mod outside;
+mod probes;
 mod recalls;
 mod rivals;
 mod state;
@@ -30,6 +31,7 @@ pub use missing::Missed;
 pub use missing_enis::MissingEnis;
 pub use network_problems::NetworkProblem;
 pub use outside::{ESTABLISHED, Expected, OutsideReport, OutsideStatus, Probe};
+pub(crate) use probes::ProbeTarget;
 pub use recalls::Lent;
 pub use rivals::{Claimant, Former, Rival};
 pub(crate) use state::UnconfirmedRelease;
@@ -40,6 +42,7 @@ use berth_actors::Clock;
 use berth_domain::id::{
     AttachmentKey, BootId, Generation, NodeId, NodeName, Revision, SessionEpoch, VSwitchId,
 };
+use berth_domain::row::Session;
 use berthd_replica::failure::Failure;
 use bridges::Bridges;
 use state::SessionsState;
@@ -125,6 +128,13 @@ impl Sessions {
     pub fn due(&self, open: impl Iterator<Item = SessionEpoch>) -> Vec<SessionEpoch> {
         let now_ms = self.clock.now_ms();
         self.state().due(open, now_ms, self.times)
+    }
+
+    /// Takes over from the ledger whether a session has a long lease. That may lag by seconds, because no session is so short.
+    pub(crate) fn follow_lease(&self, session: &Session) {
+        let now_ms = self.clock.now_ms();
+        let is_long = session.long_lease.is_some();
+        self.state().set_long_lease(session.epoch, is_long, now_ms);
     }
 
     /// All nodes whose certificates are revoked or have expired, with their open sessions. They cannot speak, so their silence
@@ -263,6 +273,11 @@ impl Sessions {
     /// Forgets a boot whose node has passed to another one.
     pub fn settle(&self, before: &BootId) {
         self.state().settle(before);
+    }
+
+    /// The boots that are certainly other machines than this one, for the ledger.
+    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
+        self.state().known_clones(speaks)
     }
 
     /// Other machines that use the node name of this boot.

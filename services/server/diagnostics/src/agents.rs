@@ -33,6 +33,13 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
         found.extend(problems.iter().map(|one| of_problem(&node.name, one)));
     }
     let judge = Judge::new(ledger, backend.reads.facts(), &backend.sessions.sessions);
+    for (node, message) in judge.former_holders() {
+        found.push(Finding::new(
+            Reason::FormerHolderAnswers,
+            Subject::node(node),
+            message,
+        ));
+    }
     for (node, message) in judge.failover_blockers(ledger) {
         found.push(Finding::new(
             Reason::FailoverBlocked,

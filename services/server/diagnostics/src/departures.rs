@@ -23,7 +23,7 @@ pub(crate) fn excuse(ledger: &Ledger, facts: &Facts, finding: Finding) -> Option
     let message = match facts.departure(ledger, node) {
         None => return Some(finding),
         Some(Departure::Deleted) => format!(
-            "node {node} is silent, and its Node is deleted or out of service; wait two minutes, and Berth frees its pods' addresses"
+            "node {node} is silent, and its Node is deleted or out of service; switch its machine off, wait two minutes, and Berth frees its pods' addresses"
         ),
         Some(Departure::Drained) => format!(
             "node {node} is drained and silent; if its machine does not come back, run `kubectl delete node {node}`"

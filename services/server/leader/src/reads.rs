@@ -136,7 +136,7 @@ impl Reads {
         &self.0.versions
     }
 
-    pub(crate) fn pod_facts(
+    pub fn pod_facts(
         &self,
         cluster: &ClusterName,
         namespace: &Namespace,

@@ -21,6 +21,8 @@ use berth_domain::id::*;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Certificate, Node, Session};
 use berth_domain::version::MACHINES;
+use berthd_allocator::hand_over::has_leases;
+use berthd_allocator::machine::{Machine, Relation, Sighting};
 use berthd_allocator::sessions::{Claimant, Contested, Former, Sessions};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -42,6 +44,8 @@ pub struct Opening {
     pub fences: bool,
     /// The agent fences the binds that it was sent at this revision; 0 = none.
     pub fenced: Revision,
+    /// The agent is ending, and asks for a long lease.
+    pub long_lease: bool,
     /// An identity that survives reboots, if the machine has one.
     pub machine: Option<NodeIdentity>,
     /// The boot before this one, as the machine remembers it.
@@ -65,6 +69,8 @@ pub(crate) struct Known {
     pub is_open: bool,
     /// The node has had no session since a recovery. That ends the sessions of living agents too, so it proves no silence.
     is_restored: bool,
+    /// It has static addresses with fencing `lease`.
+    has_leases: bool,
     /// It has no machine yet, and the one that asks can be it.
     finds_its_machine: bool,
     /// None = an administrator has registered it.
@@ -91,14 +97,19 @@ impl Opening {
         }
     }
 
-    /// Whether the node can be this machine, by what both say.
-    fn is_of(&self, node: &Node) -> bool {
-        let is_it = |said: &NodeIdentity| {
+    /// What this machine is to the node's, by what both say. A node that is known by its name takes any machine's own id.
+    fn relation(&self, known: &Known) -> Relation {
+        let node = &known.node;
+        let is_comparable = |said: &&NodeIdentity| {
             let is_its_own =
                 node.name.is_said(said.as_str()) || self.machine.as_ref() == Some(said);
-            *said == node.identity || node.is_known_by_name() && is_its_own
+            !(node.is_known_by_name() && is_its_own)
         };
-        self.identity.as_ref().is_none_or(is_it)
+        let identity = self.identity.as_ref().filter(is_comparable);
+        Machine::of_agent(node, known.last.as_deref()).compare(Sighting {
+            machine: identity.map_or("", NodeIdentity::as_str),
+            boot: self.boot.as_str(),
+        })
     }
 }
 
@@ -116,13 +127,18 @@ impl Registration {
             Some(known) => known,
             None => self.join_unknown(opening).await?,
         };
-        self.check_boot(&known, opening)?;
+        let relation = opening.relation(&known);
+        self.check_boot(&known, opening, relation)?;
         if known.last.is_none() {
             self.check_first_agent(&known.node, opening).await?;
         }
         let is_wiped = self.is_wiped(&known, opening);
         let is_wiped = is_wiped.map_err(|failure| self.or_locked_out(&known.node, failure))?;
-        if !opening.is_of(&known.node) && !self.is_its_instance(&known, opening) {
+        let is_another = matches!(
+            relation,
+            Relation::OtherMachine | Relation::SharesKernel | Relation::Namesake
+        );
+        if is_another && !self.is_its_instance(&known, opening) {
             let is_reimaged = self.is_reimaged(&known.node, opening).await;
             if is_reimaged.map_err(|failure| self.or_locked_out(&known.node, failure))? {
                 let register = self.registration_from_facts(opening, None).await?;
@@ -200,6 +216,7 @@ impl Registration {
                 last: ledger.last_session(node.id).cloned(),
                 is_open: ledger.open_session(node.id).is_some(),
                 is_restored: ledger.session(node.id).is_none(),
+                has_leases: has_leases(ledger, node.id),
                 finds_its_machine: ledger.version() >= MACHINES
                     && node.is_known_by_name()
                     && machine.as_ref().is_some_and(is_free),

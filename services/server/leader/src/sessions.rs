@@ -15,11 +15,11 @@ use crate::guard::LedgerGuard;
 use crate::reads::Reads;
 use crate::registration::{Joined, Opening, Registration, uid_change};
 use berth_domain::Ledger;
-use berth_domain::command::{Command, FenceChange, OpenSession, SetFence};
+use berth_domain::command::{Command, FenceChange, OpenSession, RefuseBoot, SetFence};
 use berth_domain::id::*;
 use berth_domain::outcome::{Outcome, Refusal};
 use berth_domain::row::{Allocation, FencedBind, Node, NodeEndpoint, Stray, VSwitch};
-use berth_domain::version::OWNERS;
+use berth_domain::version::{LOSSES, OWNERS};
 use berthd_allocator::sessions::{Expected, FenceReport, Missed, Rival, Sessions, TimeLeft, Times};
 use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
@@ -36,6 +36,7 @@ use std::sync::Arc;
 pub struct Opened {
     pub node: Arc<Node>,
     pub epoch: SessionEpoch,
+    pub has_long_lease: bool,
     /// What is bound on the node, each with its vSwitch and the name of its claim.
     pub allocations: Vec<(Arc<Allocation>, Arc<VSwitch>, Option<ClaimName>)>,
     /// Its pods that the ledger could not adopt after a restore. The agent must keep them too.
@@ -84,7 +85,7 @@ pub struct Renewed {
     pub doubted: Vec<Arc<Allocation>>,
     /// What is wrong with the node, in a sentence each.
     pub warnings: Vec<String>,
-    /// For [`NodeSessions::store_later`]: the node's endpoint, uid and tunnelled networks, where the ledger has others.
+    /// For [`NodeSessions::store_later`]: the node's endpoint, uid, clones and tunnelled networks, where the ledger has others.
     pub changes: Vec<Command>,
     /// For [`NodeSessions::report_outside`].
     pub expected_outside: Vec<Expected>,
@@ -136,6 +137,7 @@ impl NodeSessions {
         if let Some(own) = last.filter(|row| known.is_open && row.boot == opening.boot) {
             self.keep_alive(own.epoch)?;
         }
+        let long_lease = opening.long_lease && self.reads.read(Ledger::version).await? >= LOSSES;
         let answer = self.admission.propose(proposal(
             &opening.principal,
             opening.trace_id,
@@ -146,6 +148,7 @@ impl NodeSessions {
                 after: last.map(|row| row.epoch),
                 fences: opening.fences,
                 fenced: opening.fenced,
+                long_lease,
             }),
         ));
         let epoch = match answer.await?.result? {
@@ -208,12 +211,18 @@ impl NodeSessions {
         let node = renewal.node.clone();
         let place = self.reads.facts().place(&node);
         let reserved = Arc::clone(&self.reserved);
+        let silent_nodes = self.sessions.silent_nodes();
         let look = move |ledger: &Ledger| -> Result<Found, Failure> {
             let mut found = renewed(ledger, &renewal, &reserved)?;
-            found
-                .0
-                .changes
-                .extend(uid_change(ledger, &renewal.node, &renewal.boot, place));
+            let changes = &mut found.0.changes;
+            let node = registered(ledger, &renewal.node, None)?;
+            changes.extend(endpoint_change(
+                ledger,
+                node,
+                renewal.endpoint.as_ref(),
+                &silent_nodes,
+            ));
+            changes.extend(uid_change(ledger, &renewal.node, &renewal.boot, place));
             Ok(found)
         };
         let (mut renewed, missed, joined) = match planted::has(Planted::RenewedAlone) {
@@ -225,6 +234,14 @@ impl NodeSessions {
             false => self.reads.read(look).await??,
         };
         self.sessions.renewed(&boot, sent_at_ms);
+        let clones = self.sessions.known_clones(&boot);
+        if !clones.is_empty() {
+            let node = node.clone();
+            let refusals = self
+                .reads
+                .read(move |ledger| refusals(ledger, &node, clones));
+            renewed.changes.extend(refusals.await?);
+        }
         if let Some(joined) = &joined {
             self.follow_labels(&node, joined, &mut renewed)?;
         }
@@ -370,6 +387,7 @@ fn opened(
     Ok(Opened {
         node: Arc::clone(registered),
         epoch,
+        has_long_lease: open.is_some_and(|row| row.long_lease.is_some()),
         allocations: ledger.node_allocations(node).filter_map(row).collect(),
         strays: ledger.node_strays(node).cloned().collect(),
         block: block_orders(ledger, node),
@@ -407,7 +425,7 @@ fn renewed(
         (row.generation == *generation && row.node == node).then_some(row)
     });
     let stored = ledger.node(node).map(|row| &row.fences.tunnelled);
-    let mut changes = Vec::from_iter(endpoint_change(ledger, node, renewal.endpoint.as_ref()));
+    let mut changes = Vec::new();
     if stored != Some(&renewal.fences.tunnelled) && ledger.version() >= OWNERS {
         let change = FenceChange::Tunnelled(renewal.fences.tunnelled.clone());
         changes.push(Command::SetFence(SetFence { node, change }));
@@ -426,6 +444,20 @@ fn renewed(
         silent_nodes: Vec::new(),
     };
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))
+}
+
+/// The commands that store the clones which the ledger lacks.
+fn refusals(ledger: &Ledger, node: &NodeName, mut clones: Vec<BootId>) -> Vec<Command> {
+    let session = ledger
+        .node_named(node)
+        .and_then(|node| ledger.open_session(node.id));
+    let Some(session) = session.filter(|_| ledger.version() >= LOSSES) else {
+        return Vec::new();
+    };
+    clones.retain(|boot| !session.refused_boots.contains(boot));
+    let node = session.node;
+    let refuse = |boot| Command::RefuseBoot(RefuseBoot { node, boot });
+    clones.into_iter().map(refuse).collect()
 }
 
 fn block_orders(ledger: &Ledger, node: NodeId) -> Vec<BlockOrder> {

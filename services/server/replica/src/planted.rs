@@ -59,6 +59,8 @@ pub enum Planted {
     FenceUnconfirmed,
     /// Fencing by the overlay takes every node whose agent and kubelet are silent for switched off.
     ProbesIgnored,
+    /// A deleted or tainted Node proves that its pods are gone, although its machine answers probes.
+    HungNodeBelieved,
     /// A pod that names a VM instance as its owner counts as the target of a migration.
     MigrationUnproven,
     /// A migration's address stays with the sandbox that the guest has left.

@@ -173,6 +173,7 @@ async fn a_repeated_deletion_is_done() {
         change: changed(request_id),
         name: made.get_ref().name.clone(),
         override_holder: false,
+        claim_id: 0,
     };
     for _ in 0..2 {
         admin.delete_claim(delete("delete-1")).await.expect("done");

@@ -183,6 +183,7 @@ async fn a_renewal_brings_the_endpoint() {
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         })
     };
     let renew = async |endpoint| {

@@ -327,6 +327,7 @@ impl Worker {
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         });
         self.renewal = Some(v1::RenewSessionRequest {
             endpoint,

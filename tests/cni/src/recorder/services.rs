@@ -190,6 +190,7 @@ impl Sessions for Services {
     ) -> Result<Response<OpenSessionResponse>, Status> {
         let request = request.into_inner();
         let said = request.fenced_revision;
+        let is_ending = request.long_lease;
         let (mut state, revision) = self.hear(Heard::Open(request));
         if state.behaviour.is_older {
             return Err(Status::unimplemented(""));
@@ -199,6 +200,11 @@ impl Sessions for Services {
             epoch: state.epoch,
             ttl_ms: state.behaviour.ttl_ms,
             fence_after_ms: state.behaviour.fence_after_ms,
+            long_lease_ms: if is_ending {
+                5 * state.behaviour.ttl_ms
+            } else {
+                0
+            },
             allocations: state.held.values().cloned().collect(),
             revision,
             lending: None,

@@ -62,6 +62,23 @@ fn a_killed_agents_pod_falls_silent() {
     });
 }
 
+/// Promise: an agent that ends in order leaves the address open for longer, and its successor shortens the lease again (the control).
+#[test]
+fn an_orderly_end_leaves_a_long_lease() {
+    on_a_link(FENCED, |link| {
+        let (_pod, addresses) = link.pod("db-0");
+        link.agent.stop();
+        until("the usual time is over", || link.server.fence_has_fired());
+        assert_eq!(link.answering(&addresses), addresses);
+        let renewals = link.server.renewals();
+        link.agent.restart();
+        until("it is renewed", || link.server.renewals() > renewals + 1);
+        link.agent.kill();
+        until("the time is over", || link.server.fence_has_fired());
+        assert_eq!(link.answering(&addresses), SILENT);
+    });
+}
+
 /// Promise: an uninstall lifts a fence whose lease still runs, because nobody would renew it, but never one whose address may have moved.
 #[test]
 fn a_clean_up_lifts_only_open_fences() {
@@ -73,7 +90,7 @@ fn a_clean_up_lifts_only_open_fences() {
     for (behaviour, has_expired) in [(lasting, false), (FENCED, true)] {
         on_a_link(behaviour, |link| {
             let (pod, _) = link.pod("db-0");
-            link.agent.stop();
+            link.agent.kill();
             until("the time is over", || {
                 !has_expired || !nft(&pod, "list ruleset").contains("elements")
             });

@@ -57,6 +57,7 @@ pub const STATEMENTS: &[Draw] = &[
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         };
         Some(Command::SetNodeEndpoint(SetNodeEndpoint {
             node: rows.node()?.id,
@@ -72,6 +73,13 @@ pub const STATEMENTS: &[Draw] = &[
             after,
             fences: rows.flag(),
             fenced: rows.ledger.revision(),
+            long_lease: rows.flag(),
+        }))
+    },
+    |rows| {
+        Some(Command::RefuseBoot(RefuseBoot {
+            node: rows.node()?.id,
+            boot: text(&rows.word(), BootId::new),
         }))
     },
     |rows| {

@@ -252,6 +252,7 @@ impl Fleet {
             can_report: false,
             is_ahead: false,
             remembered: None,
+            long_lease: false,
         }))
     }
 

@@ -3,7 +3,7 @@
 use super::{Fleet, Stage};
 use crate::make;
 use crate::world::Violation;
-use berth_domain::id::Generation;
+use berth_domain::id::{Generation, Revision};
 use berth_domain::row::{NodeEndpoint, TunnelledNetwork};
 use berth_proto::v1::NodeFact;
 use berth_testkit_core::random::Random;
@@ -26,6 +26,19 @@ pub enum Outage {
     KubeletHangs,
     /// The kubelet and the agent stop, while the kernel answers.
     Frozen,
+    /// The machine is frozen, and somebody deletes its Node.
+    FrozenAndDeleted,
+    /// The machine is frozen, and somebody marks its Node as out of service.
+    FrozenAndTainted,
+}
+
+impl Outage {
+    fn has_living_kernel(self) -> bool {
+        !matches!(
+            self,
+            Self::CutOff | Self::AddressTakenBy(_) | Self::NameTaken
+        )
+    }
 }
 
 /// A machine's part in the overlay. It survives a reboot, as the agent's saved state does.
@@ -56,7 +69,7 @@ impl Fleet {
         let member = &mut self.machines[machine].overlay;
         member.outage = outage;
         member.outage_until = until;
-        member.has_rejoined &= matches!(outage, Outage::KubeletHangs | Outage::Frozen);
+        member.has_rejoined &= outage.has_living_kernel();
     }
 
     fn outage(&self, machine: usize) -> Option<Outage> {
@@ -77,12 +90,7 @@ impl Fleet {
 
     /// Whether anybody answers at the address that the target has reported. No machine probes its own address.
     fn probe(&self, from: usize, target: usize) -> Option<bool> {
-        let is_up = |machine| {
-            matches!(
-                self.outage(machine),
-                None | Some(Outage::KubeletHangs | Outage::Frozen)
-            )
-        };
+        let is_up = |machine| self.outage(machine).is_none_or(Outage::has_living_kernel);
         match self.outage(target) {
             Some(Outage::AddressTakenBy(other)) => (other != from).then(|| is_up(other)),
             _ => Some(is_up(target)),
@@ -97,11 +105,13 @@ impl Fleet {
         let count = self.machines.len();
         let machine = random.below(count as u64) as usize;
         let until = self.now + random.between(50, 900);
-        let outage = match random.below(6) {
+        let outage = match random.below(8) {
             0 => Outage::AddressTakenBy((machine + 1) % count),
             1 => Outage::NameTaken,
             2 => Outage::KubeletHangs,
             3 => Outage::Frozen,
+            4 => Outage::FrozenAndDeleted,
+            5 => Outage::FrozenAndTainted,
             _ => Outage::CutOff,
         };
         self.fail(machine, outage, until);
@@ -128,13 +138,15 @@ impl Fleet {
             let mut fact = NodeFact {
                 name: make::node_name(number).to_string(),
                 ready: self.outage(number).is_none(),
-                gone: machine.overlay.is_deleted,
+                gone: machine.overlay.is_deleted
+                    || self.outage(number) == Some(Outage::FrozenAndDeleted),
+                out_of_service: self.outage(number) == Some(Outage::FrozenAndTainted),
                 ..NodeFact::default()
             };
             if self.outage(number) == Some(Outage::NameTaken) {
                 fact.ready = true;
                 fact.boot_id = "namesake".into();
-                fact.machine_id = self.identity(number).as_str().replace("machine", "another");
+                fact.machine_id = "f".repeat(32);
             }
             fact
         });
@@ -207,6 +219,7 @@ impl Fleet {
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: Some(Revision(0)),
         })
     }
 

@@ -5,6 +5,7 @@ use crate::call::Body;
 use crate::make;
 use berth_agent::{Allocation, Attachments, Key, Survey};
 use berth_datapath::{Owner, PodLink};
+use berth_domain::id::MachineId;
 use berth_domain::id::{AttachmentKey, NodeIdentity};
 use berth_proto::v1::{LiveSandbox, NodeReportRequest, PodIdentity};
 use berth_testkit_core::random::Random;
@@ -75,8 +76,18 @@ impl Fleet {
 
     /// What a machine is registered as.
     pub fn identity(&self, machine: usize) -> NodeIdentity {
+        let text = if self.has_overlay {
+            self.machine_id(machine).to_string()
+        } else {
+            Self::identity_of(machine, self.machines[machine].incarnation)
+        };
+        NodeIdentity::new(&text).expect("plain") // a word and two numbers
+    }
+
+    /// What the machine's shim reads from /etc/machine-id.
+    pub fn machine_id(&self, machine: usize) -> MachineId {
         let incarnation = self.machines[machine].incarnation;
-        NodeIdentity::new(&Self::identity_of(machine, incarnation)).expect("plain") // a word and two numbers
+        MachineId::new(&format!("{machine:016x}{incarnation:016x}")).expect("plain") // hex digits
     }
 
     /// The same of any machine.

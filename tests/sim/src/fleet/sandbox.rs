@@ -173,7 +173,7 @@ impl Fleet {
                 .then(|| self.annotations(sandbox.pod)),
             plugin: None,
             definition: None,
-            machine: None,
+            machine: Some(self.machine_id(sandbox.node)),
         };
         let ms = random.between(1_200, 12_000).max(self.plan.add_patience_ms);
         let moments = (ms / self.moment_ms).max(random.between(60, 400));
@@ -262,7 +262,7 @@ impl Fleet {
             deadline_ms: 0,
             link_gone: session.filter(|_| is_gone),
             stranger: None,
-            machine: None,
+            machine: Some(self.machine_id(node)),
         };
         wishes.push(Wish {
             body: Body::Del(Box::new(release)),

@@ -44,6 +44,35 @@ fn a_living_agent_has_a_veto() {
     );
 }
 
+/// Promise: a frozen machine's deleted or tainted Node frees no address while a fence is unconfirmed, and the confirmation still moves it.
+#[test]
+fn a_living_kernel_has_a_veto() {
+    for outage in [Outage::FrozenAndDeleted, Outage::FrozenAndTainted] {
+        finds(
+            plan(1),
+            Bug::Server(Planted::HungNodeBelieved),
+            "A2",
+            |script| {
+                let (_, address) = script.start(FIXED, 0)?;
+                script.until_ledger("the overlay", has_overlay)?;
+                script.wait(20)?;
+                script.stall_streams(2, true);
+                script.fail(0, outage, 1_000_000);
+                script.schedule(FIXED, 1);
+                script.until_ledger("the session's end", |ledger| {
+                    ledger
+                        .nodes()
+                        .any(|node| ledger.open_session(node.id).is_none())
+                })?;
+                script.wait(100)?;
+                script.stall_streams(2, false);
+                assert_eq!(script.live(FIXED)?.1, address);
+                Ok(())
+            },
+        );
+    }
+}
+
 /// Promise: a cut-off machine's address moves only when every other machine drops its packets. The fence ends after the machine's return.
 #[test]
 fn every_machine_confirms_the_fence() {

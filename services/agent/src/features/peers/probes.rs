@@ -57,20 +57,8 @@ impl Probes {
     }
 
     fn probe(&mut self, chosen: Vec<NodeId>, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
-        let mut by_link: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
-        for node in chosen {
-            let target = &targets[&node];
-            by_link
-                .entry((&target.interface, target.source))
-                .or_default()
-                .push(node);
-        }
-        for ((interface, source), nodes) in by_link {
-            let asked = Vec::from_iter(
-                nodes
-                    .iter()
-                    .map(|node| (targets[node].address, targets[node].mac)),
-            );
+        for ((interface, source), nodes) in by_link(chosen, targets) {
+            let asked = questions(&nodes, targets);
             match ask(interface, source, asked, mtu) {
                 Ok(outcomes) => nodes
                     .into_iter()
@@ -117,6 +105,34 @@ impl Probes {
         );
         chosen
     }
+}
+
+/// The MAC that has answered one small probe of each target. A probe that cannot be sent says nothing.
+pub fn senders(targets: &BTreeMap<NodeId, Target>) -> Vec<(NodeId, Option<Mac>)> {
+    let mut found = Vec::new();
+    for ((interface, source), nodes) in by_link(targets.keys().copied(), targets) {
+        let answers = neighbour::ping(interface, source, &questions(&nodes, targets), 0);
+        found.extend(nodes.into_iter().zip(answers.unwrap_or_default()));
+    }
+    found
+}
+
+fn by_link(
+    nodes: impl IntoIterator<Item = NodeId>,
+    targets: &BTreeMap<NodeId, Target>,
+) -> BTreeMap<(&str, Ipv4Addr), Vec<NodeId>> {
+    let mut by_link: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
+    for node in nodes {
+        let target = &targets[&node];
+        let link = (target.interface.as_str(), target.source);
+        by_link.entry(link).or_default().push(node);
+    }
+    by_link
+}
+
+fn questions(nodes: &[NodeId], targets: &BTreeMap<NodeId, Target>) -> Vec<(Ipv4Addr, Option<Mac>)> {
+    let question = |node| (targets[node].address, targets[node].mac);
+    nodes.iter().map(question).collect()
 }
 
 fn ask(

@@ -30,6 +30,25 @@ fn it_is_kept_by_renewals() {
     );
 }
 
+/// Promise: a renewal for a new pod does not delay the other pods' next one. A scheduled renewal does (control).
+#[test]
+fn an_extra_renewal_keeps_the_schedule() {
+    for (is_extra, wait_ms) in [(true, 4_000), (false, 15_000)] {
+        let mut session = open(0);
+        assert!(!session.is_early(0));
+        session.renewed(0, News::default());
+        assert!(session.is_early(11_000) && !session.is_early(15_000));
+        session.renewed(
+            11_000,
+            News {
+                is_extra,
+                ..News::default()
+            },
+        );
+        assert_eq!(session.step(false, 11_000), Step::Wait(wait_ms));
+    }
+}
+
 /// Promise: a `fenced_revision` that the servers refused is not sent again, and the next list's is. Control: an unanswered one is.
 #[test]
 fn a_refused_revision_is_dropped() {
@@ -100,6 +119,7 @@ fn the_servers_hear_what_is_fenced() {
         open_again,
         all_fenced,
         has_reply: false,
+        is_extra: false,
     };
     let mut session = State::default();
     session.opened(GRANT, 1_000, 100, true);

@@ -33,6 +33,7 @@ impl Delete {
             change: Some(self.change.to_wire()),
             name: self.name.clone(),
             override_holder: self.override_holder,
+            claim_id: 0,
         };
         let response = session.client().delete_claim(request).await?;
         Ok(Box::new(Done::deleted(

@@ -64,6 +64,9 @@ pub struct Create {
     /// nodes drop its packets [default: manual; with --network vpc, Berth waits for the cloud to unassign the address]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
+    /// Whether pods that name no vSwitch get its addresses [default: true, but false if it is announced or not masqueraded beside a pod network]
+    #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    auto_assign: Option<bool>,
     #[command(flatten)]
     outside: Outside,
     #[command(flatten)]
@@ -82,7 +85,21 @@ impl Create {
         if request.outside.is_some() {
             session.check_outside().await?;
         }
+        let names_auto_assign = request.auto_assign.is_some();
         let made = session.client().create_vswitch(request).await?;
+        if names_auto_assign && made.auto_assign.is_none() {
+            return Err(Error::with_remedy(
+                format!(
+                    "vSwitch {} was created, but the servers are too old for --auto-assign",
+                    made.name
+                ),
+                format!(
+                    "upgrade them, and run `berthctl vswitch set {} --auto-assign BOOL`",
+                    made.name
+                ),
+            ));
+        }
+        // Older servers ignore the limit in the request.
         let made = namespaces.apply(session, made, &change).await?;
         Ok(Box::new(
             description.of_vswitch(session, made, &change).await?,
@@ -109,6 +126,8 @@ impl Create {
             cloud_id: self.cloud_id.unwrap_or_default(),
             fencing: self.fencing.unwrap_or_default(),
             outside: self.outside.into_wire(),
+            auto_assign: self.auto_assign,
+            namespaces: self.namespaces.listed(),
         }
     }
 }

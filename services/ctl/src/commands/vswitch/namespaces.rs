@@ -33,6 +33,10 @@ fn name(text: &str) -> Result<String, &'static str> {
 }
 
 impl Namespaces {
+    pub(super) fn listed(self) -> Vec<String> {
+        field_mask::listed(self.namespaces)
+    }
+
     /// Sets the limit if the option is given; the vSwitch as it is then.
     pub(super) async fn apply(
         self,
@@ -50,7 +54,7 @@ impl Namespaces {
                 ..change.to_wire()
             }),
             vswitch: row.name.clone(),
-            namespaces: field_mask::listed(self.namespaces),
+            namespaces: self.listed(),
         };
         session
             .client()

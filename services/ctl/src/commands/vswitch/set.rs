@@ -64,6 +64,9 @@ pub struct Set {
     /// How a static address leaves an unreachable node; see `berthctl vswitch create --help` [default: unchanged]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
+    /// Whether pods that name no vSwitch get its addresses [default: unchanged]
+    #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    auto_assign: Option<bool>,
     #[command(flatten)]
     outside: Outside,
     #[command(flatten)]
@@ -84,6 +87,7 @@ impl Set {
             ("exclusions", !self.exclusions.is_empty()),
             ("cooling_ms", self.cooling.is_some()),
             ("fencing", self.fencing.is_some()),
+            ("auto_assign", self.auto_assign.is_some()),
         ]);
         named
             .get_or_insert_default()
@@ -103,6 +107,7 @@ impl Set {
             cooling_ms: cooling::to_ms(self.cooling),
             fencing: self.fencing.unwrap_or_default(),
             outside: self.outside.into_wire(),
+            auto_assign: self.auto_assign,
         };
         match request.outside {
             Some(_) => session.check_outside().await?,

@@ -146,6 +146,20 @@ impl Item for v1::VSwitch {
         if !self.namespaces.is_empty() {
             fields.insert(2, ("only for namespaces", self.namespaces.join(", ")));
         }
+        if self.auto_assign == Some(false) {
+            fields.insert(
+                2,
+                (
+                    "auto-assign",
+                    "false: only pods that name it get its addresses".to_owned(),
+                ),
+            );
+        }
+        fields.extend(
+            self.warnings
+                .iter()
+                .map(|warning| ("warning", warning.clone())),
+        );
         let fields = table::fields(&fields);
         match self.counts.is_empty() {
             true => fields,

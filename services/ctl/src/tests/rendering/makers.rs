@@ -47,6 +47,8 @@ fn counts(family: v1::AddressFamily, size: &str, free: &str) -> v1::StateCounts 
 
 fn wire_vswitch() -> v1::VSwitch {
     v1::VSwitch {
+        auto_assign: Some(true),
+        warnings: Vec::new(),
         namespaces: Vec::new(),
         available: word("241"),
         tags: [("team".into(), "shop".into())].into(),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::plan::{Plan, mac};
+use super::plan::Plan;
 use super::{DEVICE_GROUP, VNI};
 use crate::kernel::nftables::{
     Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
@@ -101,7 +101,7 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
 
 /// The key of an address that this node sends through the tunnel.
 fn sender(address: IpAddr, node: &Peer) -> Option<Vec<u8>> {
-    let mac = mac(*node.addresses.first()?);
+    let mac = node.tunnel_mac()?;
     Some([&octets(address)[..], &mac.0, &[0; 2]].concat())
 }
 

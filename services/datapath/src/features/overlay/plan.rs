@@ -10,7 +10,7 @@ use crate::host::networks::LinkKind;
 use crate::host::other_plugin::OtherPlugin;
 use crate::kernel::foreign::ForeignRule;
 use crate::kernel::{Item, Link, Selector, set};
-use crate::model::cluster::{ClusterState, Location, NodeId, Peer};
+use crate::model::cluster::{ClusterState, Location, NodeId, Peer, tunnel_mac};
 use crate::pods::plan::{
     Items, METRIC, POD_TABLE, enable_ipv6, forwarding, is_like, rule, unmarked_from,
 };
@@ -87,20 +87,6 @@ pub struct Plan {
     pub items: Items,
 }
 
-/// The MAC of a node's VXLAN device. It follows from the node's address, so nodes need not exchange it.
-pub fn mac(node: IpAddr) -> Mac {
-    match node {
-        IpAddr::V4(address) => {
-            let [a, b, c, d] = address.octets();
-            Mac([0x02, 98, a, b, c, d])
-        }
-        IpAddr::V6(address) => {
-            let [a, b, c, d, e, ..] = *blake3::hash(&address.octets()).as_bytes();
-            Mac([0x06, a, b, c, d, e])
-        }
-    }
-}
-
 /// The subnets that the overlay carries. One that has the node's own address is a mistake, unless its settings show that it is meant.
 fn subnets(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Vec<IpNet> {
     let uplink = &underlay.uplink;
@@ -142,8 +128,21 @@ impl Plan {
         if let Some(device) = &underlay.device {
             plan.add_device(device, &underlay.uplink);
         }
+        // The kernel has one neighbour for each address, so only its latest heir is reached.
+        let mut epochs = BTreeMap::new();
+        for peer in state
+            .nodes
+            .values()
+            .filter(|peer| peer.tunnel_epoch.is_some())
+        {
+            let latest = epochs.entry(peer.addresses.first()).or_default();
+            *latest = peer.tunnel_epoch.max(*latest);
+        }
         for (id, peer) in &state.nodes {
             if let Some(overlay) = &settings.overlay
+                && epochs
+                    .get(&peer.addresses.first())
+                    .is_none_or(|latest| *latest == peer.tunnel_epoch)
                 && peer.name != state.own_name
                 && peer.vxlan_port == overlay.port
             {
@@ -306,7 +305,14 @@ impl Plan {
                     gateway,
                 }),
                 None => {
-                    Some(self.add_tunnel(underlay.device.as_ref()?.index, outer?, is_ipv6, inner))
+                    let mac = tunnel_mac(outer?, peer.tunnel_epoch);
+                    Some(self.add_tunnel(
+                        underlay.device.as_ref()?.index,
+                        outer?,
+                        mac,
+                        is_ipv6,
+                        inner,
+                    ))
                 }
             }
         });
@@ -314,8 +320,14 @@ impl Plan {
     }
 
     /// `inner`: the node's address in the pods' family.
-    fn add_tunnel(&mut self, link: u32, node: IpAddr, is_ipv6: bool, inner: Option<IpAddr>) -> Hop {
-        let mac = mac(node);
+    fn add_tunnel(
+        &mut self,
+        link: u32,
+        node: IpAddr,
+        mac: Mac,
+        is_ipv6: bool,
+        inner: Option<IpAddr>,
+    ) -> Hop {
         // Only a key for the neighbour entry. IPv4 routes can have an IPv6 gateway.
         let gateway = match node.is_ipv4() && !is_ipv6 {
             true => node,

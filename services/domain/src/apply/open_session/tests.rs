@@ -5,7 +5,7 @@ use crate::invariant;
 use crate::ledger::Ledger;
 use crate::outcome::{Outcome, Refusal};
 use crate::row::{AddressState, ClaimState, Policy, Session};
-use crate::version::{MACHINES, STATIC};
+use crate::version::{LOSSES, MACHINES, STATIC};
 
 /// At cluster version 4, with the vSwitch's fencing.
 fn world(lease: bool) -> World {
@@ -115,6 +115,7 @@ fn a_new_boot_ends_the_older_one() {
         after: None,
         fences: true,
         fenced: Revision(0),
+        long_lease: false,
     };
     let refusal = world.refused(Command::OpenSession(back));
     assert!(refusal.to_string().contains("boot-2"), "{refusal}");
@@ -180,6 +181,7 @@ fn an_expired_session_may_prove_nothing() {
         after: None,
         fences: false,
         fenced: Revision(0),
+        long_lease: false,
     }));
     let epoch = session(&unable, 0).epoch;
     let mut bind = unable.add_static("a", "10.0.0.9");
@@ -350,6 +352,7 @@ fn a_late_opening_ends_nothing() {
         after: None,
         fences: false,
         fenced: Revision(0),
+        long_lease: false,
     };
     world.open(node, "boot-2", Revision(0));
     let mut living = world.add("a", "10.0.0.5");
@@ -388,6 +391,7 @@ fn a_restore_ends_sessions() {
         after: None,
         fences: true,
         fenced: Revision(0),
+        long_lease: false,
     };
     let refusal = world.refused(Command::OpenSession(open));
     assert!(matches!(refusal, Refusal::Recovering { .. }), "{refusal}");
@@ -409,4 +413,56 @@ fn kept_and_forgotten() {
     };
     assert_eq!(world.done(Command::RemoveNode(remove)), Outcome::Done);
     assert!(world.ledger.last_session(world.nodes[0]).is_none());
+}
+
+fn ask_long_lease(world: &World) -> Command {
+    Command::OpenSession(OpenSession {
+        node: world.nodes[0],
+        boot: name("boot-1", BootId::new),
+        after: None,
+        fences: true,
+        fenced: Revision(0),
+        long_lease: true,
+    })
+}
+
+/// Promise: a long lease needs version 11, and ends only when a later agent has fenced a later list.
+#[test]
+fn a_long_lease_lasts_until_the_next_agent_fences() {
+    let (mut world, _) = fenced(true);
+    let node = world.nodes[0];
+    world.refused(ask_long_lease(&world));
+    world.raise(LOSSES);
+    let earlier = world.ledger.revision();
+    world.done(ask_long_lease(&world));
+    for said in [Revision(0), earlier] {
+        world.open(node, "boot-1", said);
+        assert!(session(&world, 0).long_lease.is_some());
+    }
+    world.open(node, "boot-1", world.ledger.revision());
+    assert_eq!(session(&world, 0).long_lease, None);
+}
+
+/// Promise: a refused boot gets no session, also after the node's own reboot. Another boot does (control).
+#[test]
+fn a_refused_boot_stays_refused() {
+    let (mut world, _) = fenced(false);
+    world.raise(LOSSES);
+    let node = world.nodes[0];
+    let boot = name("clone", BootId::new);
+    world.done(Command::RefuseBoot(RefuseBoot {
+        node,
+        boot: boot.clone(),
+    }));
+    let epoch = world.open(node, "boot-2", Revision(0));
+    expire(&mut world, epoch);
+    let refusal = world.refused(Command::OpenSession(OpenSession {
+        node,
+        boot,
+        after: Some(epoch),
+        fences: false,
+        fenced: Revision(0),
+        long_lease: false,
+    }));
+    assert!(refusal.to_string().contains("another machine"), "{refusal}");
 }

@@ -20,6 +20,7 @@ fn set_endpoint(world: &mut World, address: &str) {
         vxlan_port: 0,
         networks: Vec::new(),
         macs: Vec::new(),
+        tunnel_epoch: None,
     };
     world.done(Command::SetNodeEndpoint(SetNodeEndpoint {
         node: world.nodes[0],
@@ -163,7 +164,7 @@ fn announced_ranges_are_opt_in() {
         });
         let all = || world.ledger.vswitches();
         assert!(
-            all().map(|row| row.is_opt_in(all())).eq(expected),
+            all().map(|row| row.is_opt_in(AUDIT, all())).eq(expected),
             "{own:?} beside {cidr} {other:?}"
         );
         assert_eq!(is_recalled(&world), expected[0]);
@@ -207,6 +208,7 @@ fn later_settings_need_version_8() {
         addresses: Vec::new(),
         networks: vec![],
         vxlan_port: 0,
+        tunnel_epoch: None,
     };
     let node = world.nodes[0];
     let commands = [

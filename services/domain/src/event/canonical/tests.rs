@@ -321,6 +321,8 @@ fn the_chain_of_a_session_is_golden() {
         fenced: Revision(11),
         expired: Some(Revision(12)),
         ended_boots: vec![name("boot-1", BootId::new)],
+        long_lease: None,
+        refused_boots: Vec::new(),
     };
     let mut vswitch = (**World::new().ledger.vswitches().next().expect("one")).clone();
     let bytes = |row: &VSwitch| {

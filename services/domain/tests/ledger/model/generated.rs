@@ -459,6 +459,7 @@ impl Generator {
             after: (epoch > 0).then_some(SessionEpoch(epoch + u64::from(d % 16 == 7))),
             fences: d % 8 != 1,
             fenced: Revision(fenced),
+            long_lease: false,
         })
     }
 

@@ -181,6 +181,7 @@ pub fn command(words: &Words, now_ms: u64, ledger: &Ledger) -> Command {
                 .map(|row| row.epoch),
             fences: !words.flag("unable"),
             fenced: Revision(words.number("fenced", 0)),
+            long_lease: false,
         }),
         "expire-session" => {
             let node = node(first, ledger);

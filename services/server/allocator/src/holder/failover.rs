@@ -26,8 +26,26 @@ impl<'a> Judge<'a> {
         let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {
             return None;
         };
-        let node = &self.rows.node(*node)?.name;
+        let row = self.rows.node(*node)?;
+        let node = &row.name;
         match self.awaited(self.rows.static_allocation(key)?, false) {
+            Verdict::Vetoed(proof) if self.is_on(row) => Some(format!(
+                "Switch the machine of node {node} off: although {}, it still answers the other nodes' probes, so the old pod may \
+                 still use the address",
+                proof.reason
+            )),
+            Verdict::Vetoed(proof)
+                if self
+                    .rows
+                    .session(row.id)
+                    .is_none_or(|row| row.expired.is_some()) =>
+            {
+                Some(format!(
+                    "Although {}, its machine may still run. The address moves when the other nodes have probed it in vain, and any lease \
+                 from before a recovery has run out",
+                    proof.reason
+                ))
+            }
             Verdict::Unmet(condition) => Some(format!(
                 "Fencing overlay does not move the address now, because {condition}"
             )),

@@ -5,7 +5,7 @@
 use super::witnesses::tunnel_address;
 use super::{Case, Judge, Obstacle, Pod, Proof, Verdict, has_uid};
 use berth_domain::id::ClusterName;
-use berth_domain::row::{Allocation, Node, VSwitch};
+use berth_domain::row::{Allocation, Fencing, Node, VSwitch};
 use berthd_replica::planted::{self, Planted};
 
 impl Judge<'_> {
@@ -50,6 +50,7 @@ impl Judge<'_> {
             .map_err(|obstacle| obstacle.cause)?;
         if let Some(own) = witnesses.blockers.iter().find(|one| one.node.id == node.id)
             && self.given_up_at(case).is_none()
+            && self.by_node_object(case).is_none()
         {
             return Err(format!(
                 "{}, and Kubernetes has not given the old pod up yet",
@@ -126,6 +127,16 @@ impl Judge<'_> {
 }
 
 pub(super) const USE_TAINT: &str = "when a node has died, switch it off and give it the taint node.kubernetes.io/out-of-service, or delete its Node";
+
+/// Says so if a vSwitch's settings rule out the automatic failover that its fencing stands for.
+pub fn failover_warning(vswitch: &VSwitch) -> Option<String> {
+    let Obstacle { cause, remedy } = check_vswitch(vswitch).err()?;
+    (vswitch.fencing() == Fencing::Overlay).then(|| {
+        format!(
+            "static addresses do not leave a dead node by themselves, because {cause}; {remedy}"
+        )
+    })
+}
 
 fn check_vswitch(vswitch: &VSwitch) -> Result<(), Obstacle> {
     let fault = if vswitch.outside.is_announced() {

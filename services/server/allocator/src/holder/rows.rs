@@ -3,7 +3,8 @@
 use crate::term::LedgerView;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, ClaimId, ClaimName, NodeId, NodeName, VSwitchId};
-use berth_domain::row::{Allocation, Claim, Node, Session, VSwitch};
+use berth_domain::row::{Allocation, Claim, Fencing, Node, Session, VSwitch};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The rows that a verdict depends on.
@@ -12,6 +13,9 @@ pub trait Rows {
     fn has_node(&self, name: &NodeName) -> bool;
     fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
     fn session(&self, node: NodeId) -> Option<&Arc<Session>>;
+    /// Whether a recovery has ended the node's last session.
+    fn has_lost_session(&self, node: NodeId) -> bool;
+    fn has_lease_fencing(&self, address: IpAddr) -> bool;
     fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>>;
     fn claim(&self, name: &ClaimName) -> Option<&Arc<Claim>>;
     fn claim_by_id(&self, id: ClaimId) -> Option<&Arc<Claim>>;
@@ -33,6 +37,15 @@ impl Rows for Ledger {
 
     fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.session(node)
+    }
+
+    fn has_lost_session(&self, node: NodeId) -> bool {
+        self.last_session(node).is_some() && self.session(node).is_none()
+    }
+
+    fn has_lease_fencing(&self, address: IpAddr) -> bool {
+        self.vswitches()
+            .any(|row| row.contains(address) && row.fencing() == Fencing::Lease)
     }
 
     fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>> {
@@ -67,6 +80,15 @@ impl Rows for LedgerView {
 
     fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.session(node)
+    }
+
+    fn has_lost_session(&self, node: NodeId) -> bool {
+        self.had_agent(node) && self.session(node).is_none()
+    }
+
+    fn has_lease_fencing(&self, address: IpAddr) -> bool {
+        self.vswitches()
+            .any(|row| row.contains(address) && row.fencing() == Fencing::Lease)
     }
 
     fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>> {

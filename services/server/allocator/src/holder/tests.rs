@@ -4,7 +4,7 @@ use super::*;
 use crate::sessions::{FenceReport, Times};
 use berth_actors::ManualClock;
 use berth_domain::Ledger;
-use berth_domain::command::{Bind, BindClaim};
+use berth_domain::command::{Bind, BindClaim, Release};
 use berth_domain::command::{
     Command, ExpireSession, FenceChange, Header, OpenSession, SetClusterVersion, SetFence,
     SetNodeEndpoint,
@@ -29,6 +29,8 @@ struct Scene {
     /// How long the leader has served.
     served_s: u64,
     is_expired: bool,
+    /// Somebody has confirmed that the pod is gone.
+    is_released: bool,
     fencing: Fencing,
     /// The last number of each node's address.
     hosts: [u8; 5],
@@ -45,10 +47,15 @@ fn apply(ledger: &mut Ledger, command: Command) {
     applied.answers[0].result.clone().expect("done");
 }
 
+/// Of the node "n7": 32 sevens.
+fn machine_id(name: &str) -> String {
+    name.trim_start_matches('n').repeat(32)
+}
+
 fn register_machine(name: &str, warm_target: u32) -> Command {
     let mut command = register_node(name, warm_target).command;
     if let Command::RegisterNode(register) = &mut command {
-        register.identity = NodeIdentity::new(&format!("machine-{name}")).expect("a name");
+        register.identity = NodeIdentity::new(&machine_id(name)).expect("a name");
     }
     command
 }
@@ -101,6 +108,7 @@ impl Scene {
             reports: (0..5).map(|at| (at > 0).then(|| report.clone())).collect(),
             served_s: 25,
             is_expired: false,
+            is_released: false,
             fencing: Fencing::Overlay,
             hosts: [1, 2, 3, 4, 5],
             facts_age_ms: 0,
@@ -137,6 +145,7 @@ impl Scene {
                 vxlan_port: 4789,
                 networks: Vec::new(),
                 macs: Vec::new(),
+                tunnel_epoch: None,
             };
             apply(
                 &mut ledger,
@@ -151,6 +160,7 @@ impl Scene {
                     after: None,
                     fences: self.fencing == Fencing::Lease,
                     fenced: Revision(0),
+                    long_lease: false,
                 }),
             );
         }
@@ -188,7 +198,27 @@ impl Scene {
             owners: None,
             machine: None,
         };
+        let key = (*bind.key).clone();
         apply(ledger, Command::Bind(bind));
+        if self.is_released {
+            let generation = ledger.allocation(&key).expect("bound").generation;
+            let release = Release {
+                key: key.clone(),
+                node,
+                boot: BootId::new("boot-1").expect("a name"),
+                invoked_at_ms: 1,
+                generation: Some(generation),
+                proof: berth_domain::command::Proof::Admin,
+                pod_gone: false,
+            };
+            let change = FenceChange::Add {
+                key,
+                generation,
+                by_overlay: false,
+            };
+            apply(ledger, Command::SetFence(SetFence { node, change }));
+            apply(ledger, Command::Release(release));
+        }
         if self.is_expired {
             let epoch = ledger.session(node).expect("open").epoch;
             apply(
@@ -240,7 +270,9 @@ impl Scene {
                 .report(FactsReport { version, report })
                 .expect("taken");
         }
-        question(&Judge::new(&ledger, &facts, &sessions), &ledger)
+        let judge = Judge::new(&ledger, &facts, &sessions);
+        sessions.set_silent_nodes(judge.silent_nodes());
+        question(&judge, &ledger)
     }
 }
 
@@ -306,7 +338,11 @@ fn an_open_session_has_a_veto() {
         for is_tainted in [false, true] {
             expect(verdict, |scene| {
                 scene.served_s = 0;
-                scene.reports.fill(None);
+                if is_expired {
+                    scene.fencing = Fencing::Manual;
+                } else {
+                    scene.reports.fill(None);
+                }
                 scene.is_expired = is_expired;
                 scene.nodes[0].out_of_service = is_tainted;
                 scene.nodes[0].gone = !is_tainted;

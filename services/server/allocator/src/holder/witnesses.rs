@@ -44,14 +44,6 @@ impl<'a> Judge<'a> {
         self.witnesses.get_or_init(|| self.find_witnesses())
     }
 
-    /// The names of the nodes that the others are to probe.
-    pub(crate) fn silent_nodes(&self) -> Vec<NodeName> {
-        let silent = self
-            .real_nodes()
-            .filter(|node| tunnel_address(node).is_some() && self.is_agent_silent(node));
-        silent.map(|node| node.name.clone()).collect()
-    }
-
     fn find_witnesses(&self) -> Witnesses<'a> {
         let mut nodes = Vec::from_iter(self.real_nodes());
         nodes.sort_by_key(|node| node.id);
@@ -106,7 +98,7 @@ impl<'a> Judge<'a> {
                 .node_matches(node.name.small().as_str(), |fact| fact.out_of_service)
     }
 
-    fn real_nodes(&self) -> impl Iterator<Item = &'a Node> {
+    pub(super) fn real_nodes(&self) -> impl Iterator<Item = &'a Node> {
         self.rows
             .nodes()
             .map(|node| &**node)
@@ -132,6 +124,8 @@ impl<'a> Witnesses<'a> {
         }
         let remedy = if confirming >= 2 {
             "start the nodes that are off, or delete their Nodes"
+        } else if total >= 3 {
+            "start the nodes that are off, or replace them"
         } else {
             "run at least three nodes"
         };
@@ -178,7 +172,7 @@ impl Blocker<'_> {
             ),
             Cause::NotProbedBy(witness) => Obstacle::new(
                 format!("node {witness} has not probed node {name} yet"),
-                "if this lasts for a minute, delete the Nodes of machines that are gone",
+                "if this lasts for a minute, delete the Nodes of machines that are off",
             ),
             Cause::AnswersProbesOf(witness) => Obstacle::new(
                 format!(

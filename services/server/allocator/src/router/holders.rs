@@ -10,7 +10,7 @@ use crate::holder::{Judge, Proof, Verdict};
 use crate::term::Holder;
 use berth_domain::command::{Command, FenceChange, Release, SetFence};
 use berth_domain::id::ClaimName;
-use berth_domain::row::{Allocation, ClaimState, FencedBind, Fencing, Node};
+use berth_domain::row::{Allocation, ClaimState, FencedBind, Node};
 use berth_domain::version::OWNERS;
 
 impl TermActors {
@@ -50,14 +50,7 @@ impl TermActors {
             return sessions.note_recovery();
         }
         let judge = Judge::new(&*view, &self.term.facts, sessions);
-        let needs_probes = view
-            .vswitches()
-            .any(|row| row.fencing() == Fencing::Overlay);
-        sessions.set_silent_nodes(if needs_probes {
-            judge.silent_nodes()
-        } else {
-            Vec::new()
-        });
+        sessions.set_silent_nodes(judge.silent_nodes());
         let mut fenced = Vec::from_iter(view.nodes().filter(|node| !node.fences.binds.is_empty()));
         fenced.sort_by_key(|node| node.id);
         for node in fenced {

@@ -3,6 +3,7 @@
 //! What a deleted node kept warm is for others too, and one that has joined by itself is forgotten then.
 
 use super::owners::{NOTES_PER_LOOK, late_note};
+use crate::hand_over;
 use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict, has_uid};
 use crate::sessions::Sessions;
 use berth_client::rebuild::OPERATOR;
@@ -167,15 +168,20 @@ impl Evidence {
     /// because a person's old backup may not know which vSwitches have leases.
     fn report_timeout_ms(&self, ledger: &Ledger) -> u64 {
         let orderer = ledger.recovery().map(|row| row.ordered_by.as_str());
-        if orderer != Some(OPERATOR) || self.facts.nodes_missing_ms() < NODE_GONE_ALONE_MS {
-            NODE_GONE_ALONE_MS
-        } else if ledger
+        let is_own = orderer == Some(OPERATOR);
+        let has_leases = ledger
             .vswitches()
-            .any(|row| row.fencing() == Fencing::Lease)
-        {
+            .any(|row| row.fencing() == Fencing::Lease);
+        let mut waiting = ledger.recovery().into_iter().flat_map(|row| &row.waiting);
+        let times = self.sessions.times();
+        if has_leases && (!is_own || waiting.any(|id| hand_over::has_leases(ledger, *id))) {
+            // The ledger that knew of a long lease may be lost.
+            times.with_long_lease().life_ms().max(NODE_GONE_ALONE_MS)
+        } else if !is_own || self.facts.nodes_missing_ms() < NODE_GONE_ALONE_MS {
+            NODE_GONE_ALONE_MS
+        } else if has_leases {
             // A missing Node does not show when the old servers last renewed a lease. `never_to_report` adds the rest of a longer one.
-            let ttl_ms = self.sessions.times().ttl_ms;
-            ttl_ms.clamp(REPORTED_WITHIN_MS, NODE_GONE_ALONE_MS)
+            times.ttl_ms.clamp(REPORTED_WITHIN_MS, NODE_GONE_ALONE_MS)
         } else {
             REPORTED_WITHIN_MS
         }
@@ -220,6 +226,7 @@ impl Evidence {
             && judge.is_runtime_silent(node)
             && !node.zone.is_load_test()
             && judge.is_deleted(node)
+            && !judge.may_have_live_pods(ledger, node)
     }
 
     /// Kubernetes has the node no more, nobody speaks for it, and it has joined by itself, or addresses wait there for pods that cannot come. Those of a
@@ -236,6 +243,7 @@ impl Evidence {
             && (node.joined || keeps())
             && ledger.strays().all(|row| row.node != node.id)
             && judge.is_deleted(node)
+            && !judge.may_have_live_pods(ledger, node)
     }
 
     fn suspects(

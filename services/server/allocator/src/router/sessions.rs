@@ -44,8 +44,10 @@ impl TermActors {
     fn end_silent_sessions(&self) {
         let sessions = &self.term.sessions;
         let view = self.term.view.borrow();
+        for session in view.open_sessions() {
+            sessions.follow_lease(session);
+        }
         let due = sessions.due(view.open_sessions().map(|session| session.epoch));
-        let times = sessions.times();
         for epoch in due {
             let Some(session) = view.open_sessions().find(|row| row.epoch == epoch) else {
                 continue;
@@ -54,9 +56,13 @@ impl TermActors {
                 node: session.node,
                 epoch,
             };
+            let times = match session.long_lease {
+                Some(_) => sessions.times().with_long_lease(),
+                None => sessions.times(),
+            };
             let reason = format!(
                 "the agent did not renew its session for {} s",
-                (times.ttl_ms + times.drift_ms) / 1_000
+                times.life_ms() / 1_000
             );
             let memory = sessions.clone();
             let reply = Reply::call(move |committed: Result<Committed, Unanswered>| {
@@ -100,6 +106,7 @@ impl TermActors {
                     vxlan_port: 0,
                     networks: networks.copied().collect(),
                     macs: macs.cloned().collect(),
+                    tunnel_epoch: None,
                 },
             });
             let name = &node.name;

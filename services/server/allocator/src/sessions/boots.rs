@@ -116,6 +116,11 @@ impl Boots {
             .then(|| other.id.clone())
     }
 
+    pub fn last_heard_ms(&self, node: NodeId, id: &BootId) -> Option<u64> {
+        let mut boots = self.nodes.get(&node)?.iter();
+        boots.find(|boot| boot.id == *id)?.last_ms
+    }
+
     /// For how long its successor was heard of; none = this boot may be the node's.
     pub(crate) fn over_for(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
         let boots = self.nodes.get(&node)?;

@@ -6,9 +6,6 @@ use berth_domain::row::TunnelledNetwork;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// A renewal has room for so many probes. With more silent nodes, the overlay moves nothing.
-const PROBED_MAX: usize = 250;
-
 /// The message of this name, decoded.
 #[derive(Clone, Debug, Default)]
 pub struct FenceReport {
@@ -25,7 +22,7 @@ pub struct FenceReport {
 /// An agent's last report.
 #[derive(Debug)]
 pub(super) struct LastReport {
-    report: Arc<FenceReport>,
+    pub report: Arc<FenceReport>,
     /// Since when all reports have had this `can_drop`.
     since_ms: u64,
 }
@@ -43,7 +40,7 @@ impl Sessions {
         state
             .fences
             .insert(session, LastReport { report, since_ms });
-        state.silent_nodes.clone()
+        state.silent_nodes.keys().cloned().collect()
     }
 
     pub(crate) fn fence_report(&self, session: SessionEpoch) -> Option<Arc<FenceReport>> {
@@ -59,12 +56,6 @@ impl Sessions {
         self.state().fences.get(&session).is_some_and(is_lasting)
     }
 
-    pub(crate) fn set_silent_nodes(&self, mut nodes: Vec<NodeName>) {
-        nodes.sort();
-        nodes.truncate(PROBED_MAX);
-        self.state().silent_nodes = nodes;
-    }
-
     /// Whether a renewal is overdue. Only the time in which this leader served counts.
     pub(crate) fn is_overdue(&self, session: SessionEpoch) -> bool {
         self.left(session).is_some() && !self.speaks(session)
@@ -73,7 +64,15 @@ impl Sessions {
     /// Records that a recovery is open now.
     pub(crate) fn note_recovery(&self) {
         let now_ms = self.clock.now_ms();
-        self.state().reopened_by_ms = now_ms + self.times.ttl_ms / 3;
+        let mut state = self.state();
+        state.reopened_by_ms = now_ms + self.times.ttl_ms / 3;
+        state.recovered_at_ms = state.served_ms(now_ms).unwrap_or(0);
+    }
+
+    /// Whether a long lease from before the last recovery may still run. A new leader counts from its own beginning.
+    pub fn may_have_old_leases(&self) -> bool {
+        let served_ms = self.served_ms().unwrap_or(0);
+        served_ms < self.state().recovered_at_ms + self.times.with_long_lease().life_ms()
     }
 
     /// Whether a living agent may still lack a session, because a recovery has ended all of them.

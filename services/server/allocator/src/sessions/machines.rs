@@ -2,6 +2,7 @@
 
 use super::Sessions;
 use super::boots::Call;
+use crate::machine::{Machine, Relation, Sighting};
 use berth_domain::id::{BootId, MachineId, NodeId, SessionEpoch};
 use berth_domain::row::{Allocation, Node};
 use berthd_replica::failure::Failure;
@@ -24,16 +25,28 @@ impl Sessions {
         node: &Node,
         boot: &BootId,
         machine: Option<&MachineId>,
-        holders: impl Iterator<Item = (&'a BootId, &'a Option<MachineId>)> + Clone,
+        holders: impl Iterator<Item = (&'a BootId, &'a Option<MachineId>)>,
     ) -> Result<(), Failure> {
-        let is_new = |_: &&MachineId| holders.clone().all(|(other, _)| other != boot);
-        let Some(machine) = machine.filter(is_new) else {
+        let seen = Sighting {
+            machine: machine.map_or("", MachineId::as_str),
+            boot: boot.as_str(),
+        };
+        let mut others = Vec::new();
+        for (boot, machine) in holders {
+            let holder = Sighting {
+                machine: machine.as_ref().map_or("", MachineId::as_str),
+                boot: boot.as_str(),
+            };
+            match Machine::seen_once(holder).compare(seen) {
+                Relation::OtherMachine => others.push(holder.machine),
+                relation if relation.is_same_boot() => return Ok(()),
+                _ => {}
+            }
+        }
+        let Some(other) = others.into_iter().min() else {
             return Ok(());
         };
-        let others = holders.filter_map(|(_, other)| other.as_ref());
-        let Some(other) = others.filter(|other| *other != machine).min() else {
-            return Ok(());
-        };
+        let machine = seen.machine;
         let name = &node.name;
         let why = format!(
             "node {name}: two machines use this name. Machine {machine} is refused while the pods of machine {other} have addresses; \
@@ -45,10 +58,15 @@ impl Sessions {
     }
 
     /// Waits for the agent of a session that a recovery has ended. Returns whether it has been silent for a whole session since the first call.
-    pub fn await_agent(&self, session: SessionEpoch) -> bool {
+    pub fn await_agent(&self, session: SessionEpoch, has_leases: bool) -> bool {
         let now_ms = self.served_ms().unwrap_or(0);
+        let wait_ms = if has_leases {
+            self.times.with_long_lease().life_ms()
+        } else {
+            self.times.ttl_ms
+        };
         let awaited = &mut self.state().awaited_since_ms;
-        now_ms >= *awaited.entry(session).or_insert(now_ms) + self.times.ttl_ms
+        now_ms >= *awaited.entry(session).or_insert(now_ms) + wait_ms
     }
 
     /// Starts the time of [`Self::await_agent`] anew.
@@ -93,6 +111,12 @@ impl Sessions {
         self.state()
             .boots
             .overtaken_by(node, call, self.clock.now_ms())
+    }
+
+    /// How long ago this leader heard the node's runtime in this boot.
+    pub(crate) fn boot_heard_ms_ago(&self, node: NodeId, boot: &BootId) -> Option<u64> {
+        let heard_ms = self.state().boots.last_heard_ms(node, boot)?;
+        Some(self.clock.now_ms().saturating_sub(heard_ms))
     }
 
     /// The finding's text, if a second machine has lately used the node's name.

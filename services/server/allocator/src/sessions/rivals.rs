@@ -109,6 +109,13 @@ impl Rivals {
         row.is_some_and(|row| row.is_another)
     }
 
+    /// The boots that have asked while the node's own was still heard.
+    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
+        let rows = self.rows.get(speaks).into_iter().flatten();
+        let clones = rows.filter(|(_, row)| row.is_another);
+        clones.map(|(boot, _)| boot.clone()).collect()
+    }
+
     /// Another boot speaks for the node now.
     pub fn settle(&mut self, speaks: &BootId) {
         self.rows.remove(speaks);

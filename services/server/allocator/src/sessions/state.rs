@@ -7,6 +7,7 @@ use super::machines::Namesake;
 use super::missing::{Gone, Missed, Missing};
 use super::network_problems::Reported;
 use super::outside::OutsideStatus;
+use super::probes::SilentNode;
 use super::recalls::Recalls;
 use super::rivals::{Claimant, Former, Rival, Rivals};
 use super::unconfirmed::Unconfirmed;
@@ -74,9 +75,11 @@ pub struct SessionsState {
     pub(super) agent_versions: BTreeMap<SessionEpoch, String>,
     pub(super) fences: BTreeMap<SessionEpoch, LastReport>,
     /// The nodes that agents are to probe.
-    pub(super) silent_nodes: Vec<NodeName>,
+    pub(super) silent_nodes: BTreeMap<NodeName, SilentNode>,
     /// By this monotonic time, all living agents have a session again after a recovery.
     pub(super) reopened_by_ms: u64,
+    /// The served time at which a recovery was last seen open.
+    pub(super) recovered_at_ms: u64,
 }
 
 /// A machine may not speak for the node of a session, or not yet.
@@ -102,6 +105,7 @@ struct LastSeen {
     excused_until_ms: u64,
     /// The ledger is being told that it has ended.
     is_ending: bool,
+    has_long_lease: bool,
     renewal: Renewal,
 }
 
@@ -140,12 +144,22 @@ impl Times {
         }
     }
 
+    /// The times of a session whose agent has ended in order. Five minutes by default, as for BGP's graceful restart.
+    pub const fn with_long_lease(self) -> Self {
+        Self {
+            ttl_ms: self.ttl_ms * 5,
+            fence_after_ms: self.ttl_ms * 5,
+            drift_ms: self.drift_ms,
+        }
+    }
+
     /// An agent that lives and reaches the servers renews its session three times before it fences; the last may take some seconds.
     fn renewed_within_ms(self) -> u64 {
         (self.fence_after_ms + self.drift_ms) / 3
     }
 
-    fn life_ms(self) -> u64 {
+    /// How long the leader waits for a renewal.
+    pub fn life_ms(self) -> u64 {
         self.ttl_ms + self.drift_ms
     }
 }
@@ -166,7 +180,16 @@ impl LastSeen {
             at_ms,
             excused_until_ms: 0,
             is_ending: false,
+            has_long_lease: false,
             renewal: Renewal::None,
+        }
+    }
+
+    fn times(&self, usual: Times) -> Times {
+        if self.has_long_lease {
+            usual.with_long_lease()
+        } else {
+            usual
         }
     }
 
@@ -180,6 +203,7 @@ impl LastSeen {
         match (former.of(speaks), self.renewal) {
             // Nobody else can know the last renewal: who had copied the node's disk before has an older one.
             (Some(at_ms), Renewal::Written(last_ms)) if at_ms >= last_ms => 0,
+            _ if self.has_long_lease => self.times(times).life_ms(),
             (Some(_), _) | (None, Renewal::Unwritten) => times.renewed_within_ms(),
             (None, _) if *former == Former::Unsaid => times.renewed_within_ms(),
             // A machine that was set up anew, or another one.
@@ -291,6 +315,10 @@ impl SessionsState {
         }
     }
 
+    pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
+        self.rivals.known_clones(speaks)
+    }
+
     /// Another boot speaks for the node than this one.
     pub fn settle(&mut self, before: &BootId) {
         self.rivals.settle(before);
@@ -326,7 +354,7 @@ impl SessionsState {
             return Vec::new();
         };
         let at_ms = clock.look(now_ms);
-        let life_ms = times.life_ms();
+        let life_ms = |heard: &LastSeen| heard.times(times).life_ms();
         self.rivals.look(at_ms);
         for session in self.locked_out.values().flatten() {
             let heard = self.heard.entry(*session).or_insert(LastSeen::at(at_ms));
@@ -335,7 +363,7 @@ impl SessionsState {
         let open: BTreeSet<SessionEpoch> = open.collect();
         // One that was heard of lately may be so new that the view has not got it yet.
         let is_known = |session: &SessionEpoch, heard: &LastSeen| {
-            open.contains(session) || !heard.is_ending && at_ms < heard.at_ms + life_ms
+            open.contains(session) || !heard.is_ending && at_ms < heard.at_ms + life_ms(heard)
         };
         self.heard.retain(|session, heard| is_known(session, heard));
         self.missing.keep(|session| open.contains(&session));
@@ -356,12 +384,19 @@ impl SessionsState {
         let mut due = Vec::new();
         for session in open {
             let heard = self.heard.entry(session).or_insert(LastSeen::at(at_ms));
-            if !heard.is_ending && at_ms >= heard.silent_since_ms() + life_ms {
+            if !heard.is_ending && at_ms >= heard.silent_since_ms() + life_ms(heard) {
                 heard.is_ending = true;
                 due.push(session);
             }
         }
         due
+    }
+
+    pub fn set_long_lease(&mut self, session: SessionEpoch, has_long_lease: bool, now_ms: u64) {
+        if let Some(clock) = self.clock {
+            let heard = LastSeen::at(clock.at(now_ms));
+            self.heard.entry(session).or_insert(heard).has_long_lease = has_long_lease;
+        }
     }
 
     pub fn keep(&mut self, session: SessionEpoch) {
@@ -376,7 +411,7 @@ impl SessionsState {
         let silent_ms = at_ms.saturating_sub(heard.silent_since_ms());
         Some(TimeLeft {
             heard_ms_ago: at_ms.saturating_sub(heard.at_ms),
-            expires_in_ms: times.life_ms().saturating_sub(silent_ms),
+            expires_in_ms: heard.times(times).life_ms().saturating_sub(silent_ms),
         })
     }
 
@@ -439,7 +474,8 @@ impl SessionsState {
     ) -> Option<UnconfirmedRelease> {
         let session = self.doubted.session(generation)?;
         let at_ms = self.clock?.at(now_ms);
-        let silent_at_ms = self.heard.get(&session)?.at_ms + times.fence_after_ms + times.drift_ms;
+        let heard = self.heard.get(&session)?;
+        let silent_at_ms = heard.at_ms + heard.times(times).fence_after_ms + times.drift_ms;
         (at_ms < silent_at_ms).then(|| UnconfirmedRelease {
             session,
             silent_in_ms: silent_at_ms - at_ms,

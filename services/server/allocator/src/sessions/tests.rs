@@ -43,6 +43,26 @@ fn a_silent_session_ends() {
     assert_eq!(state.hear(A, 110_600), Some(true));
 }
 
+/// Promise: expiry, a forced release and a boot without proof all wait a long lease out. A short one ends after 75 s (control).
+#[test]
+fn a_long_lease_is_waited_out() {
+    let times = Times::default();
+    let mut state = SessionsState::leading(0);
+    state.set_long_lease(A, true, 0);
+    state.mark_unconfirmed(A, Generation(9), 0);
+    assert_eq!(watch(&mut state, &[A, B], 0, 314_000), [(75_000, B)]);
+    assert!(state.doubted(Generation(9), 314_000, times).is_some());
+    let old = BootId::new("boot-1").expect("a name");
+    let claimant = Claimant {
+        boot: BootId::new("boot-2").expect("a name"),
+        identity: None,
+        former: Former::Boot(old.clone(), 1),
+    };
+    let follows = state.follow((&old, Some(A)), &claimant, 314_000, times);
+    assert_eq!(follows, Err(Contested::For(315_000)));
+    assert_eq!(watch(&mut state, &[A], 315_000, 320_000), [(315_000, A)]);
+}
+
 /// Promise: the session of a locked-out node does not end, and has its full time once the node may speak again.
 #[test]
 fn a_locked_out_nodes_silence_ends_nothing() {

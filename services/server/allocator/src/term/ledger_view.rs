@@ -43,6 +43,8 @@ pub struct LedgerView {
     enis: BTreeMap<EniNumber, Arc<Eni>>,
     jobs: BTreeMap<JobId, Arc<Job>>,
     sessions: BTreeMap<NodeId, Arc<Session>>,
+    /// The nodes that had a session when the term began, also from before a recovery.
+    had_agent: BTreeSet<NodeId>,
     claims: HashMap<ClaimId, Arc<Claim>>,
     /// Ledger time since which each claim has its holder, or had its last one.
     bound_at_ms: HashMap<ClaimId, u64>,
@@ -110,6 +112,10 @@ impl LedgerView {
         let nodes = ledger.nodes();
         let sessions = nodes.filter_map(|node| Some((node.id, ledger.session(node.id)?)));
         view.sessions = sessions.map(|(id, row)| (id, Arc::clone(row))).collect();
+        view.had_agent = ledger
+            .sessions_from(NodeId(0))
+            .map(|row| row.node)
+            .collect();
         let templates = ledger.claim_templates();
         view.claim_templates = templates
             .map(|row| (row.name.clone(), Arc::clone(row)))
@@ -214,6 +220,10 @@ impl LedgerView {
     /// The last session of a node's agent, open or not.
     pub fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.sessions.get(&node)
+    }
+
+    pub(crate) fn had_agent(&self, node: NodeId) -> bool {
+        self.had_agent.contains(&node)
     }
 
     /// All sessions that are open, by node.

@@ -329,6 +329,14 @@ pub struct Change {
 }
 
 impl Change {
+    /// For a command that comes before the one that the request's id belongs to.
+    pub fn for_earlier_step(&self) -> Self {
+        Self {
+            request_id: RequestId::new("").expect("the empty id is valid"),
+            reason: self.reason.clone(),
+        }
+    }
+
     /// The command that makes it.
     pub fn proposal(self, caller: &Caller, command: Command) -> Proposal {
         Proposal {

@@ -82,6 +82,11 @@ impl Sessions for SessionsService {
             epoch: opened.epoch.0,
             ttl_ms: milliseconds(times.ttl_ms),
             fence_after_ms: milliseconds(times.fence_after_ms),
+            long_lease_ms: if opened.has_long_lease {
+                milliseconds(times.with_long_lease().fence_after_ms)
+            } else {
+                0
+            },
             allocations: allocations(&opened),
             revision: opened.revision.0,
             lending: Some(lending(&opened.lent)),
@@ -203,6 +208,7 @@ fn opening(caller: &Caller, request: &OpenSessionRequest) -> Decoded<Opening> {
         boot: name("boot_id", &request.boot_id, BootId::new)?,
         fences: request.can_fence,
         fenced: Revision(request.fenced_revision),
+        long_lease: request.long_lease,
         machine: optional_name("machine", &request.machine, NodeIdentity::new)?,
         secondary_only: request.secondary_only,
         can_report: request.can_report,

@@ -258,6 +258,9 @@ reasons! {
         AgentSilent(Node: Error) alert "BerthCheckFails",
             "the agent of a node whose pods' packets Berth carries has missed two renewals, so its routes and rules may be outdated",
             "start the agent, or delete the node if it is gone";
+        FormerHolderAnswers(Node: Error) alert "BerthCheckFails",
+            "the node has lost a static address that no fence covers, and its machine still answers probes",
+            "switch the machine off, or start its agent";
         FailoverBlocked(Node: Warning) alert "",
             "the node can confirm no fence, so static addresses would not leave another node that dies",
             "start or upgrade its agent, or do what the message says";

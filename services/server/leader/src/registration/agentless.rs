@@ -167,6 +167,7 @@ impl Registration {
             can_report: false,
             is_ahead: false,
             remembered: None,
+            long_lease: false,
         }
     }
 }

@@ -204,7 +204,7 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
     let is_here = |row: &&Arc<VSwitch>| row.cloud.is_none() && row.zone == *zone;
     let here = || ledger.vswitches().filter(is_here);
     let counts = here()
-        .filter(|row| !row.is_opt_in(here()))
+        .filter(|row| !row.is_opt_in(ledger.version(), here()))
         .filter_map(|row| ledger.counts(row.id));
     let pods = |counts: &Counts| counts.families().map(|(_, family)| family.bound).max();
     // Of equals the oldest, as for pods.

@@ -8,23 +8,18 @@ use berth_domain::id::{MachineId, NodeIdentity};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Node, Session};
 use berth_domain::version::LIFE_CYCLE;
+use berthd_allocator::machine::{Relation, is_machine_id};
 use berthd_allocator::sessions::Contested;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
-
-/// As machine-id(5) has it. Anything else was given by a cloud or a person, and never changes.
-fn is_machine_id(identity: &NodeIdentity) -> bool {
-    let text = identity.as_str();
-    text == "uninitialized" || text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
 
 impl Opening {
     /// Whether the node and the machine differ in no instance id.
     fn has_only_machine_ids(&self, node: &Node) -> bool {
         let mut said = self.identity.iter().chain(&self.machine);
         node.pool.is_none()
-            && is_machine_id(&node.identity)
-            && said.all(|id| is_machine_id(id) || node.name.is_said(id.as_str()))
+            && is_machine_id(node.identity.as_str())
+            && said.all(|id| is_machine_id(id.as_str()) || node.name.is_said(id.as_str()))
     }
 
     /// Any of the node's boots will do, because a crash may have lost the note of the last one.
@@ -47,15 +42,25 @@ impl Opening {
 }
 
 impl Registration {
-    /// A boot that has ended and still asks was replaced, whatever the two machines' ids are.
-    pub(super) fn check_boot(&self, known: &Known, opening: &Opening) -> Result<(), Failure> {
-        match &known.last {
-            Some(last) if last.has_ended(&opening.boot) => {
-                self.sessions.refuse(&last.boot, &opening.claimant());
-                Err(replaced(&known.node))
+    /// A boot that has ended and still asks was replaced, and a refused one stays refused, whatever the two machines' ids are.
+    pub(super) fn check_boot(
+        &self,
+        known: &Known,
+        opening: &Opening,
+        relation: Relation,
+    ) -> Result<(), Failure> {
+        let Some(last) = &known.last else {
+            return Ok(());
+        };
+        let failure = match relation {
+            Relation::Superseded => replaced(&known.node),
+            Relation::Namesake if !self.has_new_node(&known.node, opening) => {
+                contest(&known.node, last, Contested::ForEver)
             }
-            _ => Ok(()),
-        }
+            _ => return Ok(()),
+        };
+        self.sessions.refuse(&last.boot, &opening.claimant());
+        Err(failure)
     }
 
     /// A session ends all binds of other boots, so a node's first agent must be on the machine whose shim has made them.
@@ -64,7 +69,10 @@ impl Registration {
         node: &Node,
         opening: &Opening,
     ) -> Result<(), Failure> {
-        let machine = opening.machine.as_ref().filter(|id| is_machine_id(id));
+        let machine = opening
+            .machine
+            .as_ref()
+            .filter(|id| is_machine_id(id.as_str()));
         let Some(machine) = machine.and_then(|id| MachineId::new(id.as_str()).ok()) else {
             return Ok(());
         };

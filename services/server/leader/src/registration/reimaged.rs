@@ -13,6 +13,8 @@ use berth_domain::command::{Command, SetNodeUid};
 use berth_domain::id::{BootId, NodeId, NodeName, NodeUid};
 use berth_domain::row::{Allocation, Node, UNKNOWN_NODES};
 use berth_domain::version::OVERLAY;
+use berthd_allocator::hand_over::has_leases;
+use berthd_allocator::holder::Judge;
 use berthd_allocator::sessions::{Contested, Former};
 use berthd_facts::{Lookup, NodePlace};
 use berthd_replica::failure::Failure;
@@ -71,7 +73,7 @@ impl Registration {
         }
         let may_live = known.is_open
             || self.sessions.is_locked_out(node.id)
-            || known.is_restored && !self.sessions.await_agent(last.epoch);
+            || known.is_restored && !self.sessions.await_agent(last.epoch, known.has_leases);
         let addresses = self.reads.facts().node_addresses(&node.name);
         let obstacle = if heard_uid.is_none() {
             "berth-operator does not report its Node with this machine's boot ID; if this lasts, check the operator and this kubelet".into()
@@ -87,21 +89,33 @@ impl Registration {
         Err(Failure::AnotherMachine { why })
     }
 
+    /// Whether Kubernetes hears this machine under another Node object than the node had.
+    pub(super) fn has_new_node(&self, node: &Node, opening: &Opening) -> bool {
+        let now = uid_of(self.reads.facts().place(&node.name), &opening.boot);
+        let uids = node.uid.as_ref().zip(now.as_ref());
+        node.joined && uids.is_some_and(|(before, now)| before != now)
+    }
+
     /// Whether the machine that asks, which is not the node's, may take its place. Refused while a part of the proof is still to come.
     pub(super) async fn is_reimaged(
         &self,
         node: &Node,
         opening: &Opening,
     ) -> Result<bool, Failure> {
-        let now = uid_of(self.reads.facts().place(&node.name), &opening.boot);
-        let uids = node.uid.as_ref().zip(now.as_ref());
-        if !node.joined || uids.is_none_or(|(before, now)| before == now) {
+        if !self.has_new_node(node, opening) {
             return Ok(false);
         }
         let id = node.id;
         let has_waited = self.sessions.served_ms() >= Some(self.sessions.times().ttl_ms);
+        let long_lease_ms = self.sessions.times().with_long_lease().life_ms();
+        let may_have_lease = self.sessions.served_ms() < Some(long_lease_ms);
+        let facts = self.reads.facts().clone();
+        let sessions = self.sessions.clone();
+        let node_row = node.clone();
         let remains = self.reads.read(move |ledger| Remains {
-            is_silent: ledger.open_session(id).is_none(),
+            is_silent: ledger.open_session(id).is_none()
+                && !(may_have_lease && ledger.session(id).is_none() && has_leases(ledger, id))
+                && !Judge::new(ledger, &facts, &sessions).may_have_live_pods(ledger, &node_row),
             is_recovering: ledger.is_recovering() && !(has_waited && is_awaited(ledger, id))
                 || ledger.strays().any(|row| row.node == id),
             allocations: ledger.node_allocations(id).cloned().collect(),
@@ -136,7 +150,7 @@ impl Remains {
             return Some("the recovery has finished; see `berthctl recover status`".into());
         }
         if !self.is_silent {
-            return Some("the session of the old machine's agent has expired; if that machine still runs, shut it down".into());
+            return Some("the session of the old machine's agent has expired, and that machine is off; if it still runs, shut it down".into());
         }
         let row = self.allocations.iter().find(|row| !has_left(row))?;
         let (namespace, name) = (&row.pod.namespace, &row.pod.name);

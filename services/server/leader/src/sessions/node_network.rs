@@ -3,9 +3,9 @@
 use super::NodeSessions;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, SetNodeEndpoint};
-use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, SessionEpoch};
-use berth_domain::row::{EniKind, NodeEndpoint};
-use berth_domain::version::{AUDIT, LIFE_CYCLE, OVERLAY};
+use berth_domain::id::{MacAddress, NodeId, NodeName, Principal, Revision, SessionEpoch};
+use berth_domain::row::{EniKind, Node, NodeEndpoint};
+use berth_domain::version::{AUDIT, LIFE_CYCLE, LOSSES, OVERLAY};
 use berthd_allocator::sessions::{Expected, NetworkProblem, OutsideReport};
 use berthd_facts::Departure;
 use berthd_replica::request::proposal;
@@ -19,6 +19,7 @@ pub(super) fn endpoint_change(
     ledger: &Ledger,
     node: NodeId,
     reported: Option<&NodeEndpoint>,
+    silent_nodes: &[NodeName],
 ) -> Option<Command> {
     let mut endpoint = reported.filter(|_| ledger.version() >= OVERLAY)?.clone();
     if ledger.version() < AUDIT {
@@ -27,8 +28,47 @@ pub(super) fn endpoint_change(
     if ledger.version() < LIFE_CYCLE {
         endpoint.macs.clear();
     }
+    let has_epochs = endpoint.tunnel_epoch.take().is_some() && ledger.version() >= LOSSES;
+    if has_epochs && endpoint.vxlan_port != 0 {
+        endpoint.tunnel_epoch = tunnel_epoch(ledger, ledger.node(node)?, &endpoint, silent_nodes);
+    }
     let is_new = ledger.node(node)?.endpoint.as_ref() != Some(&endpoint);
     is_new.then_some(Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }))
+}
+
+/// A node gets a new epoch when it takes an address that another machine may have had, or takes it back from a silent one. Every other
+/// node keeps the MAC that all releases derive from its address.
+fn tunnel_epoch(
+    ledger: &Ledger,
+    node: &Node,
+    reported: &NodeEndpoint,
+    silent_nodes: &[NodeName],
+) -> Option<Revision> {
+    let address = reported.addresses.first();
+    let stored = node.endpoint.as_ref();
+    let stored = stored.filter(|own| own.addresses.first() == address);
+    let epoch = stored.and_then(|own| own.tunnel_epoch);
+    let is_rival = |other: &Arc<Node>| {
+        let theirs = other.endpoint.as_ref().filter(|_| other.id != node.id);
+        theirs.is_some_and(|theirs| match theirs.addresses.first() {
+            // A deleted Node's address is withdrawn, so it may have been this one.
+            None => stored.is_none(),
+            first => first == address && theirs.tunnel_epoch >= epoch,
+        })
+    };
+    let has_rival = if stored.is_some() {
+        let mut silent = silent_nodes
+            .iter()
+            .filter_map(|name| ledger.node_named(name));
+        silent.any(is_rival)
+    } else {
+        ledger.nodes().any(is_rival)
+    };
+    if has_rival {
+        Some(ledger.revision())
+    } else {
+        epoch
+    }
 }
 
 /// Of the ENIs that the node's kernel shows, or soon will. None if it is in no pool.

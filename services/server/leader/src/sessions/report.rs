@@ -132,7 +132,7 @@ impl NodeSessions {
         );
         let read = self.reads.read(move |ledger| {
             let node = registered(ledger, &report.node, report.identity.as_ref())?;
-            let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref());
+            let endpoint = endpoint_change(ledger, node, report.endpoint.as_ref(), &[]);
             let is_outvoted = report.is_ahead
                 && ledger.version() >= LIFE_CYCLE
                 && !ledger.accepts_late_report(node);

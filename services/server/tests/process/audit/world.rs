@@ -76,6 +76,7 @@ impl World {
                 after: None,
                 fences: false,
                 fenced: Revision(0),
+                long_lease: false,
             }));
         }
         world

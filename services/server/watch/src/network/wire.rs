@@ -73,6 +73,7 @@ pub fn endpoint(endpoint: &NodeEndpoint) -> v1::NodeEndpoint {
         vxlan_port: endpoint.vxlan_port.into(),
         networks: endpoint.networks.iter().map(ToString::to_string).collect(),
         macs: endpoint.macs.iter().map(ToString::to_string).collect(),
+        tunnel_epoch: endpoint.tunnel_epoch.map(|epoch| epoch.0),
     }
 }
 

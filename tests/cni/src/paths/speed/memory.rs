@@ -269,6 +269,7 @@ async fn join(client: &Client, at: u32) -> Result<(), berth_client::Error> {
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         }),
         ..RenewSessionRequest::default()
     };

@@ -354,6 +354,7 @@ async fn change(
                 change,
                 name: name.clone(),
                 override_holder: false,
+                claim_id: 0,
             };
             admin
                 .delete_claim(timed(request, super::TRY_WITHIN))

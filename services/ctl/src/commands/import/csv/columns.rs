@@ -27,6 +27,7 @@ pub(super) enum Column {
     Network,
     CloudId,
     Fencing,
+    AutoAssign,
     Masquerade,
     MasqueradeExempt,
     Announce,
@@ -72,6 +73,7 @@ const NAMES: &[(Column, &str)] = &[
     (Column::Network, "network"),
     (Column::CloudId, "cloudid"),
     (Column::Fencing, "fencing"),
+    (Column::AutoAssign, "autoassign"),
     // Only with the prefix: another tool's "Interface" or "Announce" means something else.
     (Column::Masquerade, "outsidemasquerade"),
     (Column::MasqueradeExempt, "outsidemasqueradeexempt"),
@@ -108,7 +110,7 @@ const NAMES: &[(Column, &str)] = &[
         Column::Derived,
         "id revision size free idle bound held excluded other state node endsin endsinms awaits awaitsms generation holder holderpod \
          lostto lostsincems releaseatms children utilization depth created lastupdated assigned \
-         available availableipaddresscount availableipv4addresses mastersubnet",
+         available availableipaddresscount availableipv4addresses mastersubnet warnings",
     ),
 ];
 

@@ -100,7 +100,7 @@ fn remote_addresses_go_through_the_tunnel() {
         assert_eq!(hop(&plan, address, 1), None);
         let (link, address) = hop(&plan, address, 3).expect("a route");
         let node = ip("198.51.100.3");
-        let mac = mac(node);
+        let mac = tunnel_mac(node, None);
         assert_eq!(link, 3);
         assert!(plan.items.contains(&Item::Neighbour { link, address, mac }));
         assert!(plan.items.contains(&Item::Fdb { link, mac, node }));
@@ -324,7 +324,7 @@ fn a_second_card_accepts_unmasqueraded_pods() {
     assert!(plan(&state, &underlay, false).items.contains(&loose));
 }
 
-/// Promise: a fence holds when a replacement gets the old node's address, and drops none of the replacement's own sources.
+/// Promise: without an epoch, a fence holds when a replacement gets the old node's address, and drops none of the replacement's own sources.
 #[test]
 fn a_fence_spares_a_replacement() {
     let mut state = cluster();
@@ -351,4 +351,32 @@ fn a_fence_spares_a_replacement() {
         );
         assert_eq!(state.fenced_sources(&old), dropped, "on node {node}");
     }
+}
+
+/// Promise: the heir of an address gets its packets under a MAC of its own, so the old machine stays fenced beside it.
+#[test]
+fn an_heir_has_its_own_mac() {
+    let mut state = cluster();
+    let address = ip("10.88.0.200");
+    let mut old = state.nodes[&2].clone();
+    old.fenced.insert(7, vec![address]);
+    state.nodes.insert(2, old.clone());
+    let heir = state.nodes.entry(3).or_default();
+    heir.addresses.clone_from(&old.addresses);
+    heir.tunnel_epoch = Some(40);
+    let mac = heir.tunnel_mac().expect("an address");
+    assert_ne!(Some(mac), old.tunnel_mac());
+    let location = Location {
+        node: 3,
+        is_static: true,
+        handover: 0,
+    };
+    state.locate(address, Some(location));
+    assert!(state.fenced_sources(&old).contains(&address));
+    let plan = plan(&state, &underlay(), false);
+    assert_eq!(
+        plan.hop(address, 3).map(|hop| hop.path),
+        Some(Path::Tunnel(mac))
+    );
+    assert!(!plan.hops.contains_key(&2));
 }

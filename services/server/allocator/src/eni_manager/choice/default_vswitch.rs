@@ -37,6 +37,13 @@ pub(super) fn of_network(
     };
     let plugin = add.request.plugin.as_ref();
     found.retain(|row| !is_opt_in(row, node, world.view) || is_tied_to(add, row, world.view));
+    if found.is_empty() {
+        return Err(Failure::Missing {
+            what: "vSwitch",
+            name: format!("for pods of node {} that name none", node.name),
+            advice: "open one with `berthctl vswitch set NAME --auto-assign true`, or name one in the annotation berth.io/vswitch".into(),
+        });
+    }
     if found.len() == 1 {
         return Ok(found);
     }
@@ -68,14 +75,20 @@ pub(super) fn of_network(
     Ok(found)
 }
 
-/// See [`VSwitch::is_opt_in`]. It never holds for all vSwitches of a zone.
+/// See [`VSwitch::is_opt_in`].
 pub(super) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
-    row.is_opt_in(view.vswitches().filter(|other| node.is_in_zone_of(other)))
+    row.is_opt_in(
+        view.version(),
+        view.vswitches().filter(|other| node.is_in_zone_of(other)),
+    )
 }
 
 /// See [`VSwitch::is_kept_warm`].
 pub(in crate::eni_manager) fn is_kept_warm(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
-    row.is_kept_warm(view.vswitches().filter(|other| node.is_in_zone_of(other)))
+    row.is_kept_warm(
+        view.version(),
+        view.vswitches().filter(|other| node.is_in_zone_of(other)),
+    )
 }
 
 /// A bridge or a secondary network stays in its subnet when that is announced.
@@ -124,6 +137,9 @@ pub(in crate::eni_manager) fn of_node(
 ) -> Option<Arc<VSwitch>> {
     let mut found = of_zone(node, view).ok()?;
     found.retain(|row| !is_opt_in(row, node, view));
+    if found.is_empty() {
+        return None;
+    }
     let here = allocations.uses().of_all();
     let stays = |row: &Arc<VSwitch>| {
         Some(row.id) == stocked && (here.is_empty() || here.contains_key(&row.id))

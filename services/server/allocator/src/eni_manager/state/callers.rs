@@ -5,9 +5,11 @@ use super::{
     lane_full,
 };
 use crate::eni_manager::work::*;
+use crate::machine::{Machine, Relation, Sighting};
 use crate::sessions::Call;
 use berth_domain::id::{AttachmentKey, BootId, MachineId, NodeName};
 use berth_domain::row::Provenance;
+use berth_domain::row::Session;
 use berth_domain::version::INTEGRITY;
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
@@ -96,11 +98,16 @@ impl EniManagerState {
 
     /// While the node's agent speaks in one boot, a shim in another one is another machine's: its words would end what lives.
     pub(super) fn check_agent(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
-        // A caller that names no boot is believed.
-        let session = world.view.session(self.node.id);
-        let session = session.filter(|_| !boot.as_bytes().is_empty());
-        let session = session.filter(|row| row.expired.is_none() && row.boot != *boot);
-        match session.filter(|row| world.sessions.speaks(row.epoch)) {
+        let seen = Sighting {
+            machine: "",
+            boot: boot.as_str(),
+        };
+        let is_another = |row: &&Arc<Session>| {
+            let relation = Machine::of_node(&self.node, Some(row)).compare(seen);
+            let speaks = row.expired.is_none() && world.sessions.speaks(row.epoch);
+            relation == Relation::Namesake || relation.is_other_boot() && speaks
+        };
+        match world.view.session(self.node.id).filter(is_another) {
             None => Ok(()),
             Some(row) => Err(Failure::AnotherMachine {
                 why: format!(

@@ -165,6 +165,7 @@ pub(super) fn open(play: &mut Play, node: u64) -> SessionEpoch {
         after: None,
         fences: true,
         fenced: Revision(0),
+        long_lease: false,
     };
     match play.apply(Command::OpenSession(open)).result {
         Ok(Outcome::Session(epoch)) => epoch,

@@ -116,9 +116,9 @@ fn a_replacement_is_no_sign_of_life() {
 /// Promise: a namesake's kubelet proves no reboot of a silent machine. Control: the machine's own kubelet does.
 #[test]
 fn a_namesake_proves_no_reboot() {
-    for (machine_id, is_gone) in [("machine-n9", false), ("machine-n0", true)] {
+    for (machine, is_gone) in [("n9", false), ("n0", true)] {
         let mut scene = scene(|scene| scene.is_expired = true);
-        scene.nodes[0].machine_id = machine_id.into();
+        scene.nodes[0].machine_id = machine_id(machine);
         let kubelet = Kubelet::There {
             is_ready: true,
             boot: "boot-2".into(),
@@ -224,5 +224,59 @@ fn one_address_is_one_node() {
             (1..3).for_each(|at| scene.kill(at));
             scene.hosts[2] = host;
         });
+    }
+}
+
+/// Promise: a tainted Node frees nothing while its machine answers or is not probed yet, unless a lease or the overlay covers the address.
+/// Controls: a machine that is off, and an heir that answers in its place.
+#[test]
+fn a_machine_that_answers_has_a_veto() {
+    let cases: [(&str, Change); 7] = [
+        ("Vetoed", |_| {}),
+        ("Vetoed", |scene| {
+            (1..5).for_each(|at| scene.report(at).probes.clear())
+        }),
+        ("Silenced", |scene| scene.fencing = Fencing::Lease),
+        ("Drop", |scene| scene.fencing = Fencing::Overlay),
+        ("Gone", |scene| {
+            (1..5).for_each(|at| _ = scene.report(at).probes.insert("n0".into(), false))
+        }),
+        ("Gone", |scene| scene.hosts[1] = scene.hosts[0]),
+        ("Gone", |scene| {
+            scene.nodes[0].boot_id = "boot-2".into();
+            scene.nodes[0].addresses = vec!["192.0.2.1".into()];
+        }),
+    ];
+    for (verdict, change) in cases {
+        expect(verdict, |scene| {
+            scene.fencing = Fencing::Manual;
+            scene.is_expired = true;
+            scene.nodes[0].out_of_service = true;
+            scene.freeze(0);
+            change(scene);
+        });
+    }
+}
+
+/// Promise: a former holder that still answers is reported. Controls: one that is off, has a lease, or still holds its address.
+#[test]
+fn a_former_holder_that_answers_is_reported() {
+    let cases: [(usize, Change); 4] = [
+        (1, |scene| scene.freeze(0)),
+        (0, |_| {}),
+        (0, |scene| {
+            scene.freeze(0);
+            scene.fencing = Fencing::Lease;
+        }),
+        (0, |scene| {
+            scene.freeze(0);
+            scene.is_released = false;
+        }),
+    ];
+    for (count, change) in cases {
+        let mut scene = Scene::new();
+        scene.is_released = true;
+        change(&mut scene);
+        assert_eq!(scene.ask(|judge, _| judge.former_holders().len()), count);
     }
 }

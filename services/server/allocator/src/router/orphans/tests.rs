@@ -174,6 +174,7 @@ impl World {
             after: None,
             fences: false,
             fenced: Revision(0),
+            long_lease: false,
         };
         match self.apply(Command::OpenSession(open)) {
             Outcome::Session(epoch) => epoch,
@@ -398,6 +399,7 @@ fn a_deleted_and_silent_node_loses_its_endpoint() {
             vxlan_port: 4789,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         },
     }));
     let epoch = world.open("boot-1");

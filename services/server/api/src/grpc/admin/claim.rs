@@ -8,15 +8,22 @@ pub(super) use change::{extend, relocate, transfer};
 use super::chosen::Named;
 use super::pool::{self, groups};
 use super::{AdminService, chosen, give_way, pod_networking, view};
+use crate::grpc::decode::Change;
 use crate::grpc::decode::{self, name};
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::taken_over;
-use berth_domain::command::{Command, CreateClaim, DeleteClaim, Proof, Release};
-use berth_domain::id::{ClaimIdentity, ClaimKey, ClaimName, Namespace, VSwitchId, VSwitchName};
+use berth_domain::command::{
+    Command, CreateClaim, DeleteClaim, FenceChange, Proof, Release, SetFence,
+};
+use berth_domain::id::{
+    ClaimId, ClaimIdentity, ClaimKey, ClaimName, Namespace, VSwitchId, VSwitchName,
+};
 use berth_domain::outcome::{Outcome, Refusal};
+use berth_domain::row::Allocation;
 use berth_domain::row::{ClaimState, VSwitch};
+use berth_domain::version::OWNERS;
 use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::out_of_range;
@@ -240,6 +247,10 @@ pub(super) async fn delete(
 ) -> Result<v1::DeleteResponse, Failure> {
     let change = decode::change(request.change)?;
     let claim = decode::claim_name("name", &request.name)?;
+    if request.claim_id != 0 {
+        return give_way::once_unused(service, caller, change, &claim, ClaimId(request.claim_id))
+            .await;
+    }
     if !request.override_holder
         && let Some(ended) = give_way::to_deleted_claim(service, caller, &change, &claim).await?
     {
@@ -285,6 +296,7 @@ pub(super) async fn release(
     });
     // Without a holder it is done already, perhaps by an earlier try.
     if let Some(holder) = holder.await?.ok_or(missing)? {
+        fence_if_silent(service, caller, &change, &holder).await?;
         let command = Command::Release(Release {
             key: (*holder.key).clone(),
             node: holder.node,
@@ -298,6 +310,37 @@ pub(super) async fn release(
     }
     let left = find(service, name, false).await;
     left.map_err(Failure::after_it_was_done)
+}
+
+/// A silent agent blocks the pod when it returns. Until then, the fence lets `check` report a machine that still answers.
+async fn fence_if_silent(
+    service: &AdminService,
+    caller: &Caller,
+    change: &Change,
+    holder: &Allocation,
+) -> Result<(), Failure> {
+    let backend = service.backend.clone();
+    let node = holder.node;
+    let is_silent = service.backend.reads.read(move |ledger| {
+        ledger.version() >= OWNERS
+            && !ledger.is_recovering()
+            && backend.sessions.is_agent_silent(ledger, node)
+    });
+    if !is_silent.await? {
+        return Ok(());
+    }
+    let fence = Command::SetFence(SetFence {
+        node,
+        change: FenceChange::Add {
+            key: (*holder.key).clone(),
+            generation: holder.generation,
+            by_overlay: false,
+        },
+    });
+    service
+        .propose(caller, change.for_earlier_step(), fence)
+        .await?;
+    Ok(())
 }
 
 pub(super) async fn get(
@@ -326,14 +369,15 @@ pub(super) async fn list(
     }
     let page = service.look(request.stale, move |ledger| {
         let asked = (namespace.as_ref(), request.ending_within_ms);
-        view::claims(ledger, asked, after, size)
+        let (claims, next_page_token, revision) = view::claims(ledger, asked, after, size);
+        v1::ListClaimsResponse {
+            claims,
+            next_page_token,
+            revision,
+            cluster_version: ledger.version().0,
+        }
     });
-    let (claims, next_page_token, revision) = page.await?;
-    Ok(v1::ListClaimsResponse {
-        claims,
-        next_page_token,
-        revision,
-    })
+    page.await
 }
 
 async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v1::Claim, Failure> {
@@ -357,7 +401,7 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
     Ok(shown)
 }
 
-fn missing(claim: &ClaimName) -> Refusal {
+pub(super) fn missing(claim: &ClaimName) -> Refusal {
     let name = claim.to_string();
     Refusal::NotFound {
         what: "claim",

@@ -1,18 +1,21 @@
 //! Ends the claims that are in a Kubernetes object's way. Their pods keep their addresses until their sandboxes end.
 
-use super::{AdminService, pool};
-use crate::grpc::decode::{self, Change};
+use super::{AdminService, claim, pool};
+use crate::grpc::decode::Change;
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::apply::in_use;
-use berth_domain::command::{ClaimNote, Command, NoteClaim};
-use berth_domain::id::{ClaimIdentity, ClaimName, ClaimTemplateName, PodIdentity, VSwitchName};
+use berth_domain::command::{ClaimNote, Command, DeleteClaim, NoteClaim};
+use berth_domain::id::{
+    ClaimId, ClaimIdentity, ClaimName, ClaimTemplateName, PodIdentity, VSwitchName,
+};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Claim, ClaimState};
 use berth_domain::version::OWNERS;
 use berth_proto::v1::{DeclaredState, DeleteResponse};
 use berthd_allocator::out_of_range;
+use berthd_facts::Lookup;
 use berthd_facts::declared::{TEMPLATE, is_young};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
@@ -64,6 +67,64 @@ pub(super) async fn to_deleted_claim(
     let name = name.clone();
     let claims = terminating(service, move |_| vec![name]).await?;
     end(service, caller, change, claims).await
+}
+
+/// Ends the claim that a generated IPClaim has shown, and no other of its name. A pod between two sandboxes still uses it.
+pub(super) async fn once_unused(
+    service: &AdminService,
+    caller: &Caller,
+    change: Change,
+    name: &ClaimName,
+    id: ClaimId,
+) -> Result<DeleteResponse, Failure> {
+    let reads = &service.backend.reads;
+    let own = name.clone();
+    let claim = reads.read(move |ledger| ledger.claim(id).filter(|row| row.name == own).cloned());
+    let claim = claim.await?.ok_or_else(|| claim::missing(name))?;
+    if name.template().is_none() && matches!(claim.state, ClaimState::Bound { .. }) {
+        let own = name.clone();
+        let mut claims = terminating(service, move |_| vec![own]).await?;
+        claims.retain(|row| row.id == id);
+        if let Some(ended) = end(service, caller, &change, claims).await? {
+            return Ok(ended);
+        }
+    }
+    let last_pod = claim
+        .life_cycle
+        .as_ref()
+        .and_then(|life| life.last_pod.as_ref());
+    if let Some(pod) = name
+        .pod()
+        .or(last_pod)
+        .filter(|_| name.template().is_none())
+    {
+        let by = match reads.pod_facts(&name.cluster, &name.namespace, pod) {
+            Lookup::Known(fact, _) if !fact.is_terminating && !fact.no_address => Some(format!(
+                "pod {}/{pod} still exists; delete the pod first",
+                name.namespace
+            )),
+            Lookup::Missing(why) => Some(format!(
+                "pod {}/{pod} may still exist, because berth-operator's reports from Kubernetes {why}; try again shortly",
+                name.namespace
+            )),
+            _ => None,
+        };
+        if let Some(by) = by {
+            let name = name.to_string();
+            return Err(Refusal::InUse {
+                what: "claim",
+                name,
+                by,
+            }
+            .into());
+        }
+    }
+    let command = Command::DeleteClaim(DeleteClaim {
+        claim: id,
+        override_holder: false,
+        policy_fired: false,
+    });
+    service.propose_end(caller, change, command).await
 }
 
 /// Ends the used slots of a deleted IPClaimTemplate, if all their pods are terminating.
@@ -135,11 +196,7 @@ async fn end(
     change: &Change,
     claims: Vec<Arc<Claim>>,
 ) -> Ended {
-    // The request's id belongs to the command that follows.
-    let change = Change {
-        reason: change.reason.clone(),
-        ..decode::change(None)?
-    };
+    let change = change.for_earlier_step();
     let mut last = None;
     for claim in claims {
         let command = Command::NoteClaim(NoteClaim {

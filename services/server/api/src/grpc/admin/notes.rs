@@ -97,12 +97,15 @@ pub(super) async fn set_namespaces(
     request: v1::SetNamespacesRequest,
 ) -> Result<v1::VSwitch, Failure> {
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
-    let namespaces = request
-        .namespaces
+    let limit = namespaces(&request.namespaces)?;
+    note(service, (caller, request.change), vswitch, limit).await
+}
+
+pub(super) fn namespaces(texts: &[String]) -> Decoded<Note> {
+    let names = texts
         .iter()
         .map(|text| quota::namespace_name("namespaces", text.trim()));
-    let limit = Note::Namespaces(namespaces.collect::<Decoded<_>>()?);
-    note(service, (caller, request.change), vswitch, limit).await
+    Ok(Note::Namespaces(names.collect::<Decoded<_>>()?))
 }
 
 pub(super) async fn set_network_ranges(

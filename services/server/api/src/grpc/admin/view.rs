@@ -18,7 +18,7 @@ pub(super) use node::{names, node_id, node_named, nodes};
 pub(super) use pod::pod;
 pub(super) use pod_networking::pod_networking;
 pub(super) use pool::{eni, enis, jobs, pool_named, pools};
-pub(super) use vswitch::{reservation, vswitch_named, vswitches};
+pub(super) use vswitch::{is_auto_assigned, reservation, vswitch_named, vswitches};
 
 use berth_domain::Ledger;
 

@@ -6,13 +6,15 @@ pub(super) mod overlaps;
 mod router;
 mod set;
 
-use super::{AdminService, view};
+use super::{AdminService, notes, view};
 use crate::grpc::decode::{self, Decoded, SubnetFields, name, number, optional_name};
 use crate::grpc::limits;
 use crate::grpc::principal::Caller;
 use berth_domain::Ledger;
 use berth_domain::address::{Family, NetworkKind, Subnet};
-use berth_domain::command::{Command, CreateVSwitch, DeleteVSwitch, SetVSwitch};
+use berth_domain::command::{
+    Command, CreateVSwitch, DeleteVSwitch, Import, ImportStep, Note, NoteVSwitch, SetVSwitch,
+};
 use berth_domain::id::{CloudVSwitchId, VSwitchName, Zone};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Fencing, VSwitch};
@@ -35,15 +37,34 @@ pub(super) async fn create(
         router::at_create(&mut request);
     }
     let names_gateway = overlaps::names_gateway(&request);
+    let mut limits = Vec::from_iter(request.auto_assign.map(Note::AutoAssign));
+    if !request.namespaces.is_empty() {
+        limits.push(notes::namespaces(&request.namespaces)?);
+    }
     let command = cloud::completed(service, request).await?;
     let ledger = service.backend.reads.read(Ledger::clone).await?;
     let in_use = overlaps::InUse::read(service, &ledger).await;
     in_use.check_new(&ledger, &command, names_gateway)?;
     let name = command.name.clone();
-    let command = Command::CreateVSwitch(command);
-    service.propose(caller, change, command).await?;
+    service
+        .propose(caller, change, with_limits(command, limits))
+        .await?;
     let made = find(service, name, false).await;
     made.map_err(Failure::after_it_was_done)
+}
+
+/// One command, so that no pod gets an address before the limits hold.
+fn with_limits(create: CreateVSwitch, limits: Vec<Note>) -> Command {
+    if limits.is_empty() {
+        return Command::CreateVSwitch(create);
+    }
+    let name = create.name.clone();
+    let mut steps = vec![ImportStep::CreateVSwitch(create)];
+    for note in limits {
+        let name = name.clone();
+        steps.push(ImportStep::Note(NoteVSwitch { name, note }));
+    }
+    Command::Import(Import { steps })
 }
 
 /// Without a mask what is not said stays, exclusions and gateways aside.
@@ -79,6 +100,15 @@ pub(super) async fn set(
         .take_if(|new| version < AUDIT && !new.is_set());
     cloud::check_change(service, &row, &command).await?;
     overlaps::check_change(service, &row, &command).await?;
+    if let Some(is_on) = request.auto_assign {
+        let note = Command::NoteVSwitch(NoteVSwitch {
+            name: name.clone(),
+            note: Note::AutoAssign(is_on),
+        });
+        service
+            .propose(caller, change.for_earlier_step(), note)
+            .await?;
+    }
     let (subnets, exclusions) = ([command.ipv4, command.ipv6], command.exclusions.clone());
     let goes = move |at: IpAddr| {
         let mut left = subnets.iter().flatten();

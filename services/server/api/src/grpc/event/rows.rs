@@ -135,7 +135,14 @@ pub(super) fn session(row: &Session) -> String {
     } else {
         "expired"
     };
-    format!("session {}, boot ID {}, {state}", row.epoch, row.boot)
+    let mut text = format!("session {}, boot ID {}, {state}", row.epoch, row.boot);
+    if row.long_lease.is_some() {
+        text += ", with a long lease";
+    }
+    for boot in &row.refused_boots {
+        text += &format!(", refuses boot ID {boot}");
+    }
+    text
 }
 
 /// "100 addresses, 10 static addresses"

@@ -2,6 +2,7 @@
 
 use crate::grpc::decode::{self, Decoded};
 use berth_domain::address::parse;
+use berth_domain::id::Revision;
 use berth_domain::id::{EthernetAddress, MacAddress, NodeName};
 use berth_domain::row::NodeEndpoint;
 use berth_proto::v1;
@@ -32,6 +33,7 @@ pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndp
         vxlan_port: port.try_into().map_err(no_port)?,
         networks: prefixes(&reported.networks).take(NETWORKS_MAX).collect(),
         macs: macs(&reported.macs),
+        tunnel_epoch: reported.tunnel_epoch.map(Revision),
     };
     endpoint.check().map(|()| endpoint)
 }

@@ -89,21 +89,29 @@ fn a_node_outlives_its_machine_ids() {
     });
 }
 
-/// Promise: a clone that ran beside the original does not become the node when that falls silent.
+/// Promise: a clone that ran beside the original does not become the node when that falls silent, not even after a restart of the servers.
 #[test]
 fn a_known_clone_stays_refused() {
     run(async {
-        let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
-        let (_, backend) = cluster.leader().await;
+        let mut cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+        let (member, backend) = cluster.leader().await;
         let (mut kubernetes, first) = original(&backend).await;
         kubernetes.say(node("uid", "boot-2"));
         for sent_at_ms in [2_000, 3_000] {
-            is_refused(&backend, machine("b", "boot-2"), "silent for").await;
+            failure(backend.sessions.open(machine("b", "boot-2")).await);
             let mut renewal = renewal(NAME, first.epoch);
             renewal.sent_at_ms = sent_at_ms;
-            backend.sessions.renew(renewal).await.expect("it lives");
+            let renewed = backend.sessions.renew(renewal).await;
+            for command in renewed.expect("it lives").changes {
+                done(&backend, proposal(command)).await;
+            }
         }
         expire(&backend, &first).await;
+        is_refused(&backend, machine("b", "boot-2"), "already running").await;
+        drop((kubernetes, backend));
+        cluster.end(member).await;
+        cluster.restart(member).await;
+        let (_, backend) = cluster.leader().await;
         is_refused(&backend, machine("b", "boot-2"), "already running").await;
         cluster.shutdown().await;
     });

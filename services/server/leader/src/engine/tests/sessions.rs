@@ -32,6 +32,7 @@ pub(super) fn opening(node: &str, boot: &str) -> Opening {
         can_report: false,
         is_ahead: false,
         remembered: None,
+        long_lease: false,
     }
 }
 
@@ -399,6 +400,58 @@ fn a_second_machine_is_refused() {
         allocate(&backend, own).await;
         let again = open(&backend, "n1", "boot-1").await;
         assert_eq!((again.epoch, again.allocations.len()), (first.epoch, 2));
+        cluster.shutdown().await;
+    });
+}
+
+/// Promise: a node that takes another one's address gets a tunnel epoch, and keeps it. Controls: the first holder, and an older agent.
+#[test]
+fn the_heir_of_an_address_gets_a_tunnel_epoch() {
+    run(async {
+        let cluster = Cluster::begin_with_sessions(1, Times::default()).await;
+        let (_, backend) = cluster.leader().await;
+        furnish(&backend, "10.0.0.0/24", 0, &["n1", "n2", "n3"]).await;
+        let supported = Some(Revision(0));
+        for (name, said, has_epoch) in [
+            ("n1", supported, false),
+            ("n2", supported, true),
+            ("n3", None, false),
+        ] {
+            let opened = backend.sessions.open(opening(name, "boot-1")).await;
+            let mut renewal = renewal(name, opened.expect("a session").epoch);
+            renewal.endpoint = Some(berth_domain::row::NodeEndpoint {
+                addresses: vec![ip("192.0.2.1")],
+                vxlan_port: 4789,
+                networks: Vec::new(),
+                macs: Vec::new(),
+                tunnel_epoch: said,
+            });
+            let renewed = backend.sessions.renew(renewal.clone()).await;
+            for command in renewed.expect("it lives").changes {
+                done(&backend, proposal(command)).await;
+            }
+            let node = super::joining::row(&backend, name)
+                .await
+                .expect("registered");
+            assert_eq!(
+                node.endpoint
+                    .as_ref()
+                    .expect("stored")
+                    .tunnel_epoch
+                    .is_some(),
+                has_epoch,
+                "{name}"
+            );
+            assert_eq!(
+                backend
+                    .sessions
+                    .renew(renewal)
+                    .await
+                    .expect("it lives")
+                    .changes,
+                []
+            );
+        }
         cluster.shutdown().await;
     });
 }

@@ -103,6 +103,7 @@ impl Case {
             vxlan_port: 0,
             networks: Vec::new(),
             macs: Vec::new(),
+            tunnel_epoch: None,
         });
         let renewed = backend.sessions.renew(renewal).await;
         for command in renewed.expect("it lives").changes {

@@ -173,6 +173,7 @@ pub fn command(ledger: &Ledger, step: u64, [kind, first, second]: [u8; 3]) -> Op
                 vxlan_port: 0,
                 networks: Vec::new(),
                 macs: Vec::new(),
+                tunnel_epoch: None,
             },
         }),
         _ => Command::Expire(Expire { limit: 100 }),

@@ -158,6 +158,7 @@ impl World {
                 after: self.ledger.last_session(node).map(|row| row.epoch),
                 fences: false,
                 fenced: Revision(0),
+                long_lease: false,
             }));
         }
         if let Some(command) = self.command(step) {
@@ -181,6 +182,7 @@ impl World {
                     vxlan_port: 4789,
                     networks: Vec::new(),
                     macs: Vec::new(),
+                    tunnel_epoch: None,
                 },
             }),
             Step::Stock(node, host) => Command::Stock(Stock {

@@ -87,6 +87,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
     settings.cooling_ms = cooling_ms(cells)?;
     settings.cloud_id = cells.one(Column::CloudId)?.into();
     settings.fencing = cells.one(Column::Fencing)?.to_lowercase();
+    settings.auto_assign = flag(cells, Column::AutoAssign, "auto_assign")?;
     settings.outside = outside(cells)?;
     let request = Box::new(v1::ImportSubnetRequest {
         row: 0,
@@ -194,15 +195,19 @@ fn cooling_ms(cells: &mut Cells) -> Result<u64, String> {
     }
 }
 
+/// None if the cell is empty.
+fn flag(cells: &mut Cells, column: Column, name: &str) -> Result<Option<bool>, String> {
+    match cells.one(column)? {
+        "" => Ok(None),
+        text => boolean::parse(text)
+            .map(Some)
+            .map_err(|next| format!("{name} is {text:?}; {next}")),
+    }
+}
+
 /// None if the row has no such cell.
 fn outside(cells: &mut Cells) -> Result<Option<v1::Outside>, String> {
-    let masquerade = match cells.one(Column::Masquerade)? {
-        "" => None,
-        text => Some(
-            boolean::parse(text)
-                .map_err(|next| format!("outside.masquerade is {text:?}; {next}"))?,
-        ),
-    };
+    let masquerade = flag(cells, Column::Masquerade, "outside.masquerade")?;
     let outside = v1::Outside {
         masquerade,
         masquerade_exempt: listed(cells.one(Column::MasqueradeExempt)?),

@@ -123,6 +123,7 @@ fn only_an_agents_word_lets_berth_adopt() {
         after: None,
         fences: false,
         fenced: Revision(0),
+        long_lease: false,
     }));
     let judged = judge(&world.ledger, &audit);
     assert_eq!(judged.unused, []);

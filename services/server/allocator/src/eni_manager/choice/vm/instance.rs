@@ -184,7 +184,7 @@ impl Case<'_> {
         }
         Err(self.wait(Failure::HandOverAwaited {
             holder: format!("two pods of an earlier migration, including {}", holder(&row.key, row.node, self.world)),
-            awaited: "that pod to be removed; if its node is lost, delete the Node or taint it with node.kubernetes.io/out-of-service".into(),
+            awaited: "that pod to be removed; if its node is lost, switch it off, and then delete the Node or taint it with node.kubernetes.io/out-of-service".into(),
             retry_after_ms: None,
         }))
     }

@@ -264,6 +264,7 @@ impl Story {
                 after,
                 fences: false,
                 fenced: Revision(0),
+                long_lease: false,
             }));
         }
     }

@@ -18,6 +18,7 @@ pub(super) async fn list(
     size: usize,
 ) -> Result<v1::ListClaimsResponse, Failure> {
     let ledger = service.backend.reads.read(Ledger::clone).await?;
+    let cluster_version = ledger.version().0;
     let facts = service.backend.reads.facts().clone();
     let clusters = facts.clusters_with_source();
     if clusters
@@ -47,5 +48,6 @@ pub(super) async fn list(
         claims,
         next_page_token,
         revision,
+        cluster_version,
     })
 }

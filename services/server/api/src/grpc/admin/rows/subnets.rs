@@ -2,14 +2,15 @@
 //! Kubernetes objects depend on them.
 
 use super::super::vswitch::overlaps::{InUse, names_gateway};
-use super::super::{description, notes, quota, vswitch};
+use super::super::{description, notes, quota, view, vswitch};
 use super::trial::{Action, Trial};
 use crate::grpc::decode::{Decoded, invalid};
 use berth_domain::Ledger;
 use berth_domain::address::{Subnet, parse, without};
 use berth_domain::command::{CreateVSwitch, ImportStep, Note, NoteVSwitch};
-use berth_domain::id::Namespace;
+use berth_domain::id::{Namespace, VSwitchName};
 use berth_domain::row::{Outside, Tag, VSwitch};
+use berth_domain::version::LOSSES;
 use berth_proto::v1;
 
 pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest, in_use: &InUse) {
@@ -40,12 +41,16 @@ fn try_one(
     let known = trial.ledger.vswitch_named(&name).cloned();
     let namespaces = namespaces(row)?;
     match &known {
-        Some(known) => compare(known, &said, &command, &namespaces)?,
+        Some(known) => compare(&trial.ledger, known, &said, &command, &namespaces)?,
         None => {
             in_use.check_new(&trial.ledger, &command, names_gateway(&said))?;
             trial.step(ImportStep::CreateVSwitch(command))?;
-            let (name, note) = (name.clone(), Note::Namespaces(namespaces));
-            trial.step(ImportStep::Note(NoteVSwitch { name, note }))?;
+            let note = Note::Namespaces(namespaces);
+            let auto_assign = auto_assign(&trial.ledger, &name, said.auto_assign);
+            for note in [note].into_iter().chain(auto_assign) {
+                let name = name.clone();
+                trial.step(ImportStep::Note(NoteVSwitch { name, note }))?;
+            }
         }
     }
     let tags = Note::Tags {
@@ -62,11 +67,24 @@ fn try_one(
     Ok(known.map_or(Action::Create, |_| Action::of_change(is_changed)))
 }
 
+/// An export names the setting of every vSwitch, so only a difference is stored. A later row could close a new announced one.
+fn auto_assign(ledger: &Ledger, name: &VSwitchName, said: Option<bool>) -> Option<Note> {
+    let row = ledger.vswitch_named(name)?;
+    let may_close = row.outside.is_announced() && ledger.version() >= LOSSES;
+    said.filter(|is_on| may_close || *is_on != view::is_auto_assigned(ledger, row))
+        .map(Note::AutoAssign)
+}
+
 /// Sorted, as a vSwitch has them.
 fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
     let names = row
         .namespaces
         .iter()
+        .chain(
+            row.settings
+                .iter()
+                .flat_map(|settings| &settings.namespaces),
+        )
         .map(|text| quota::namespace_name("namespaces", text));
     let mut names = names.collect::<Decoded<Vec<_>>>()?;
     names.sort();
@@ -114,6 +132,7 @@ fn tags(row: &v1::ImportSubnetRequest, known: Option<&VSwitch>) -> Decoded<Vec<T
 
 /// Refuses a row that says anything else than the vSwitch has.
 fn compare(
+    ledger: &Ledger,
     known: &VSwitch,
     said: &v1::CreateVSwitchRequest,
     new: &CreateVSwitch,
@@ -126,7 +145,9 @@ fn compare(
         let gateway = |subnet: Option<Subnet>| subnet?.gateway(known.kind);
         !said.is_empty() && gateway(new) != gateway(old)
     };
+    let is_auto_assigned = view::is_auto_assigned(ledger, known);
     let differences = [
+        ("auto_assign", said.auto_assign == Some(!is_auto_assigned)),
         (
             "namespaces",
             !namespaces.is_empty() && namespaces != known.namespaces(),

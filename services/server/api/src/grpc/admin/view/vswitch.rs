@@ -101,7 +101,15 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
         outside: berthd_watch::network::outside(&row.outside),
         strangers: Vec::new(),
         gateways_taken: gateways_taken(ledger, row),
+        auto_assign: row.cloud.is_none().then(|| is_auto_assigned(ledger, row)),
+        warnings: Vec::from_iter(berthd_allocator::holder::failover_warning(row)),
     }
+}
+
+/// Whether pods of the vSwitch's zone that name none get its addresses.
+pub(in crate::grpc::admin) fn is_auto_assigned(ledger: &Ledger, row: &VSwitch) -> bool {
+    let zone = ledger.vswitches().filter(|other| other.zone == row.zone);
+    !row.is_opt_in(ledger.version(), zone)
 }
 
 fn gateways_taken(ledger: &Ledger, row: &VSwitch) -> Vec<v1::GatewayTaken> {

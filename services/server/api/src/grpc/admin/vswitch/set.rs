@@ -12,7 +12,8 @@ use berth_domain::row::{Fencing, VSwitch};
 use berth_proto::v1::SetVSwitchRequest;
 use std::net::IpAddr;
 
-const FIELDS: [&str; 7] = [
+const FIELDS: [&str; 8] = [
+    "auto_assign",
     "ipv4_cidr",
     "ipv4_gateway",
     "ipv6_cidr",

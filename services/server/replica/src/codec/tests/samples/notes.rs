@@ -70,6 +70,7 @@ pub(super) fn notes() -> BoxedStrategy<Notes> {
         prop::collection::vec(network(), 0..3),
     )
         .prop_map(|(tags, reservations, namespaces, networks)| Notes {
+            auto_assign: [None, Some(false), Some(true)][networks.len()],
             networks,
             description: description(tags.len() as u64),
             tags,
@@ -89,6 +90,7 @@ pub(super) fn command() -> BoxedStrategy<Command> {
         range().prop_map(Note::Unreserve),
         any::<u64>().prop_map(Note::Lapse),
         namespaces().prop_map(Note::Namespaces),
+        any::<bool>().prop_map(Note::AutoAssign),
         (tags(), keys).prop_map(|(set, remove)| Note::Tags { set, remove }),
     ];
     let note = (vswitch_name(), note)

@@ -25,6 +25,8 @@ pub fn session_row() -> impl Strategy<Value = Session> {
             fences_since: fences.then_some(Revision(node | 1)),
             fenced: Revision(fenced),
             expired,
+            long_lease: expired.filter(|_| fences),
+            refused_boots: ended_boots.iter().skip(1).cloned().collect(),
             ended_boots,
         },
     )
@@ -65,6 +67,7 @@ pub fn node_endpoint() -> impl Strategy<Value = NodeEndpoint> {
                 .ok()
                 .filter(|_| vxlan_port % 2 == 0),
         ),
+        tunnel_epoch: (vxlan_port % 3 == 0).then_some(Revision(vxlan_port.into())),
     })
 }
 
@@ -125,7 +128,9 @@ pub fn session_command() -> impl Strategy<Value = Command> {
             change,
         })
     });
-    let of_node = prop_oneof![uid, groups, identity, fence];
+    let refusal = session_row()
+        .prop_map(|Session { node, boot, .. }| Command::RefuseBoot(RefuseBoot { node, boot }));
+    let of_node = prop_oneof![uid, groups, identity, fence, refusal];
     let others = reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
         (None, _) => Command::OpenSession(OpenSession {
             node: row.node,
@@ -133,6 +138,7 @@ pub fn session_command() -> impl Strategy<Value = Command> {
             after: (row.epoch.0 > 0).then_some(row.epoch),
             fences: row.fences_since.is_some(),
             fenced: row.fenced,
+            long_lease: row.fenced.0 % 2 == 0,
         }),
         (_, Some(endpoint)) => Command::SetNodeEndpoint(SetNodeEndpoint {
             node: row.node,

@@ -1,0 +1,103 @@
+//! Signs that a silent node's machine still runs. They outweigh Kubernetes, because a hung machine's Node is often deleted or tainted
+//! before anybody has switched it off.
+
+use super::{Case, Judge};
+use crate::sessions::ProbeTarget;
+use berth_domain::Ledger;
+use berth_domain::id::NodeName;
+use berth_domain::row::{FencedBind, Fencing, Node};
+use berthd_facts::Kubelet;
+use berthd_replica::planted::{self, Planted};
+use std::cell::LazyCell;
+use std::collections::HashSet;
+use std::net::IpAddr;
+
+impl<'a> Judge<'a> {
+    /// The nodes that the others are to probe.
+    pub(crate) fn silent_nodes(&self) -> Vec<ProbeTarget> {
+        let reachable = self.real_nodes().filter(|node| address(node).is_some());
+        let (silent, heard): (Vec<&Node>, Vec<&Node>) =
+            reachable.partition(|node| self.is_agent_silent(node));
+        let in_use = LazyCell::new(|| HashSet::<_>::from_iter(heard.into_iter().map(address)));
+        let target = |node: &Node| ProbeTarget {
+            name: node.name.clone(),
+            is_inherited: in_use.contains(&address(node)),
+        };
+        silent.into_iter().map(target).collect()
+    }
+
+    /// Whether the holder may still use its addresses, although its agent has no session.
+    pub(super) fn may_still_send(&self, case: Case<'_>) -> bool {
+        let Case { row, node, .. } = case;
+        let is_heard = matches!(case.kubelet, Kubelet::There { is_ready: true, boot } if *boot == *row.boot.as_str());
+        if is_heard || self.has_rebooted(row) {
+            return false;
+        }
+        if let Some((vswitch, claim)) = self.rows.vswitch(row.vswitch).zip(row.claim)
+            && vswitch.fencing() == Fencing::Lease
+        {
+            let session = self.rows.session(node.id);
+            if session.is_some_and(|session| session.silences(row.generation, claim, vswitch)) {
+                return false;
+            }
+            if self.rows.has_lost_session(node.id) && self.sessions.may_have_old_leases() {
+                return true;
+            }
+        }
+        self.may_be_on(node)
+    }
+
+    /// Whether a silent node must stay known, so that it is probed. One without pods may go, as after `kubeadm reset`.
+    pub fn may_have_live_pods(&self, ledger: &Ledger, node: &Node) -> bool {
+        let has_pods = ledger.node_allocations(node.id).next().is_some();
+        (has_pods || !node.fences.binds.is_empty()) && self.may_be_on(node)
+    }
+
+    /// Whether the node's machine answers probes, or nobody has had the time to try.
+    fn may_be_on(&self, node: &Node) -> bool {
+        let may_answer =
+            self.sessions.answers_probes(&node.name) || self.sessions.awaits_probes(&node.name);
+        may_answer && !self.has_heir(node) && !planted::has(Planted::HungNodeBelieved)
+    }
+
+    pub(super) fn is_on(&self, node: &Node) -> bool {
+        self.sessions.answers_probes(&node.name) && !self.has_heir(node)
+    }
+
+    /// Whether a kubelet in another boot has the node's name and address. Then it is that one's machine that answers.
+    fn has_heir(&self, node: &Node) -> bool {
+        let addresses = self.facts.node_addresses(&node.name.small());
+        address(node).is_some_and(|own| addresses.contains(&own)) && self.has_other_kubelet(node)
+    }
+
+    /// The nodes that still run although they have lost a static address that nothing fences, each with a message.
+    pub fn former_holders(&self) -> Vec<(&'a NodeName, String)> {
+        let mut found = Vec::new();
+        for node in self.real_nodes() {
+            let binds = node.fences.binds.iter();
+            let lost = binds.filter(|bind| self.is_unfenced(bind));
+            let lost = Vec::from_iter(lost.flat_map(|bind| &bind.addresses).map(IpAddr::to_string));
+            if !lost.is_empty() && self.is_on(node) {
+                let message = format!(
+                    "node {} has lost the static address {}, but its machine still answers probes, so the old pod may still use it; switch \
+                     the machine off, or start its agent",
+                    node.name,
+                    lost.join(", ")
+                );
+                found.push((&node.name, message));
+            }
+        }
+        found
+    }
+
+    fn is_unfenced(&self, bind: &FencedBind) -> bool {
+        let row = self.rows.static_allocation(&bind.key);
+        let is_released = row.is_none_or(|row| row.generation != bind.generation);
+        let has_lease = |address: &IpAddr| self.rows.has_lease_fencing(*address);
+        is_released && !bind.by_overlay && !bind.addresses.iter().all(has_lease)
+    }
+}
+
+fn address(node: &Node) -> Option<IpAddr> {
+    node.endpoint.as_ref()?.addresses.first().copied()
+}
