@@ -428,7 +428,7 @@ spec:
         - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
       schema:
         openAPIV3Schema:
-          description: "A static address for one pod, or for pods that share a key. Berth keeps the address until you delete this object."
+          description: "A static address for one pod, or for pods that share a key. Berth keeps the address until you delete this object. Objects named generated.* show the addresses that an annotation or a rule has made."
           type: object
           required: [spec]
           properties:
@@ -1498,9 +1498,9 @@ rules:
   - apiGroups: [berth.io]
     resources: [vswitches]
     verbs: [delete]
-  # Copies of Terway's rules.
+  # Copies of Terway's rules, and the generated claims.
   - apiGroups: [berth.io]
-    resources: [podnetworkings]
+    resources: [podnetworkings, ipclaims]
     verbs: [create, delete]
   - apiGroups: [network.alibabacloud.com]
     resources: [podnetworkings]
@@ -1542,6 +1542,19 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumes]
     verbs: [create, delete]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: berth-view
+  labels:
+    app.kubernetes.io/name: berth
+    app.kubernetes.io/component: teams
+    rbac.authorization.k8s.io/aggregate-to-view: "true"
+rules:
+  - apiGroups: [berth.io]
+    resources: [ipclaims, ipclaimtemplates, ipquotas]
+    verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

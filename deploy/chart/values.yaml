@@ -201,6 +201,10 @@ operator:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}
 
+# Whether Kubernetes' roles view and edit cover IPClaims and their templates, and can read IPQuotas (../docs/tenants.md).
+# Unset: yes on a new install with Helm. An upgrade, Argo CD and `helm template` add only the right to read.
+teamRoles: null
+
 # ServiceAccounts, as NAMESPACE/NAME, whose pods get certificates with `berth-operator credentials` (../docs/security.md).
 clients:
   # Each pod may act for the node that it runs on (../docs/shim.md).

@@ -1,6 +1,6 @@
 names: {kind: IPClaim, plural: ipclaims, singular: ipclaim, shortNames: [ipc]}
 scope: Namespaced
-description: A static address for one pod, or for pods that share a key. Berth keeps the address until you delete this object.
+description: A static address for one pod, or for pods that share a key. Berth keeps the address until you delete this object. Objects named generated.* show the addresses that an annotation or a rule has made.
 columns:
   - {name: Address, type: string, jsonPath: ".status.addresses[0]"}
   - {name: State, type: string, jsonPath: .status.state}

@@ -90,9 +90,9 @@ rules:
   - apiGroups: [berth.io]
     resources: [vswitches]
     verbs: [delete]
-  # Copies of Terway's rules.
+  # Copies of Terway's rules, and the generated claims.
   - apiGroups: [berth.io]
-    resources: [podnetworkings]
+    resources: [podnetworkings, ipclaims]
     verbs: [create, delete]
   - apiGroups: [network.alibabacloud.com]
     resources: [podnetworkings]

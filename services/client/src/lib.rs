@@ -37,6 +37,7 @@ mod read_ahead;
 pub mod annotations;
 pub mod beside;
 pub mod details;
+pub mod generated_claim;
 pub mod ledger;
 pub mod machine;
 pub mod nodes;

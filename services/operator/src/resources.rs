@@ -77,6 +77,7 @@ pub(crate) async fn run(
     tokio::select! {
         never = Queue::<vswitch::VSwitch>::run(context) => never,
         never = Queue::<claim::IpClaim>::run(context) => never,
+        never = claim::generated::run(context) => never,
         never = Queue::<claim_template::IpClaimTemplate>::run(context) => never,
         never = Queue::<node_pool::NodePool>::run(context) => never,
         never = Queue::<pod_networking::PodNetworking>::run(context) => never,

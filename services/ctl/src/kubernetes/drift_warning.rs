@@ -146,6 +146,9 @@ impl<'a> Change<'a> {
             text(&object["metadata"]["name"]),
             text(&object["metadata"]["namespace"]),
         );
+        if berth_client::generated_claim::id(&name).is_some() {
+            return false;
+        }
         let spec = &object["spec"];
         let pod = spec["pod"].as_str().unwrap_or(&name);
         let row = match (

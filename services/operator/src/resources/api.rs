@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
-use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
+use kube::core::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta};
 use kube::runtime::watcher::Config;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
@@ -192,6 +192,24 @@ impl Resources {
         let parameters = PatchParams::apply(FIELD_MANAGER).force();
         within(self.api(None).patch(name, &parameters, &object)).await?;
         Ok(())
+    }
+
+    /// Creates an object with our finalizer.
+    pub async fn create(
+        &self,
+        mut metadata: ObjectMeta,
+        spec: Value,
+    ) -> Result<DynamicObject, Failure> {
+        metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
+        let object = DynamicObject {
+            metadata,
+            ..DynamicObject::new("", &self.resource).data(json!({"spec": spec}))
+        };
+        within(
+            self.api(object.namespace())
+                .create(&PostParams::default(), &object),
+        )
+        .await
     }
 
     /// Unless the object has changed since it was read.

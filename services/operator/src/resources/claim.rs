@@ -1,15 +1,18 @@
 //! `IPClaim`: a static address that lives as long as its object. It replaces only a claim that a faster pod has just made.
 
-mod versions;
+mod changes;
+pub(super) mod generated;
 
 use std::collections::{BTreeSet, HashMap};
 
 use berth_address::parse;
-use berth_client::{Client, Error};
+use berth_client::{Client, Error, generated_claim};
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
     GetClaimRequest, ListTroublesRequest, RefusalCode,
 };
+use kube::ResourceExt;
+use kube::core::DynamicObject;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -39,6 +42,11 @@ impl Spec for IpClaim {
 
     fn name(&self, at: &Target) -> String {
         format!("{}/{}/{}", at.cluster, at.namespace, self.identity(at.name))
+    }
+
+    fn is_generated(object: &DynamicObject) -> bool {
+        let label = object.labels().get(generated_claim::LABEL);
+        generated_claim::id(&object.name_any()).is_some() && label.is_some()
     }
 
     fn concerns(&self, name: &str) -> Result<DeclaredFact, Problem> {
@@ -116,7 +124,7 @@ impl Spec for IpClaim {
     }
 
     async fn versions(berth: &Client, last: Versions) -> Result<Versions, Error> {
-        versions::update(berth, last).await
+        changes::update(berth, last, |claim| Row::from(claim).version()).await
     }
 
     /// What keeps a pod waiting shows on its claim too.

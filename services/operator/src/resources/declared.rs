@@ -18,7 +18,8 @@ use crate::objects::{Metadata, Name, Object};
 #[serde(from = "DynamicObject", bound = "S: Spec")]
 pub(super) struct Declared<S> {
     metadata: Metadata,
-    fact: DeclaredFact,
+    /// None for a generated object, so that no pod waits for it.
+    fact: Option<DeclaredFact>,
     spec: PhantomData<S>,
 }
 
@@ -70,7 +71,7 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
         };
         Self {
             metadata,
-            fact,
+            fact: (!S::is_generated(&object)).then_some(fact),
             spec: PhantomData,
         }
     }
@@ -101,7 +102,7 @@ impl<S: Spec + Send + 'static> Object for Declared<S> {
     }
 
     fn fact(self) -> Report {
-        report(S::KIND.name, self.metadata.key(), Some(self.fact))
+        report(S::KIND.name, self.metadata.key(), self.fact)
     }
 
     fn gone(name: Name, _: String) -> Report {

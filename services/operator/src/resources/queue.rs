@@ -126,7 +126,7 @@ impl<'a, S: Spec> Queue<'a, S> {
 
     /// Takes an object's new version from the cache. The echo of the controller's own write makes nothing due.
     fn update(&mut self, key: Key, store: &Store<DynamicObject>) {
-        let object = store.get(&key);
+        let object = store.get(&key).filter(|object| !S::is_generated(object));
         let row = self.row_names.remove(&key);
         let entries = row.as_ref().and_then(|row| self.rows.get_mut(row));
         let before = entries.and_then(|all| all.extract_if(.., |one| one.key == key).next());

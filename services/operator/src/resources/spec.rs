@@ -7,8 +7,10 @@ use berth_address::{AddressRange, parse};
 use berth_client::input::length_of_time;
 use berth_client::{Client, Error};
 use berth_proto::v1::{Change, DeclaredFact, RefusalCode};
+use kube::core::DynamicObject;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tonic::Code;
 
 use super::{Context, Kind};
 use crate::chain;
@@ -29,6 +31,11 @@ pub(super) trait Spec: DeserializeOwned {
     /// The row's name in the ledger. It never changes: the definitions see to that.
     fn name(&self, at: &Target) -> String {
         at.name.to_owned()
+    }
+
+    /// Whether the object only shows a row, and declares nothing.
+    fn is_generated(_object: &DynamicObject) -> bool {
+        false
     }
 
     /// Which pods wait for the object with this name.
@@ -66,11 +73,11 @@ pub(super) trait Spec: DeserializeOwned {
 
 /// A kind's rows at the last resync.
 #[derive(Default)]
-pub struct Versions {
+pub struct Versions<T = String> {
     /// The rows have all changes up to this revision of the ledger.
     pub revision: Option<u64>,
-    /// The [`Row::version`] of each row, by its name.
-    pub rows: HashMap<String, String>,
+    /// What is kept of each row, by its name. For the controller, that is [`Row::version`].
+    pub rows: HashMap<String, T>,
     /// The rows that time alone will change.
     pub passing: Vec<String>,
 }
@@ -237,6 +244,14 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         use RefusalCode::{Busy, DeadlineTooShort, NotLeader, OutcomeUnknown};
         let passing = [NotLeader, Busy, OutcomeUnknown, DeadlineTooShort];
+        if let Error::Protocol { code, .. } = &error
+            && [Code::OutOfRange, Code::ResourceExhausted].contains(code)
+        {
+            return Self::invalid(
+                "spec",
+                format_args!("it is too large for Berth; shorten its lists and texts ({error})"),
+            );
+        }
         match error.refusal() {
             Some(refusal) if !passing.contains(&refusal.code()) => {
                 Self::new(&format!("{:?}", refusal.code()), &refusal.message)

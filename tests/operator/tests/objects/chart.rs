@@ -128,6 +128,29 @@ async fn kubernetes_accepts_the_chart() {
     }
 }
 
+/// Promise: a new install lets the role `edit` change claims, and an upgrade keeps that, but never adds it. The value decides both ways.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgrade_does_not_widen_edit() {
+    let api = Api::start().await;
+    let has_role = |name: &str| {
+        api.run("kubectl", &["get", "clusterrole", name], "")
+            .is_ok()
+    };
+    for (values, may_view, may_edit) in [
+        (&[][..], true, true),
+        (&["teamRoles=false"], false, false),
+        (&[], true, false),
+        (&["teamRoles=true"], true, true),
+    ] {
+        api.helm(values).expect("upgraded");
+        assert_eq!(
+            [has_role("berth-view"), has_role("berth-edit")],
+            [may_view, may_edit],
+            "{values:?}"
+        );
+    }
+}
+
 fn accepts_every_option(api: &Api) {
     let accepted = |values: &[&str]| api.helm_with(&[], values).expect("Kubernetes accepts it");
     accepted(&["replicas=1"]);

@@ -4,6 +4,7 @@ mod applied;
 mod chart;
 mod deleted;
 mod failover;
+mod generated;
 mod import;
 mod leftovers;
 mod network;

@@ -1,54 +1,63 @@
-//! Follows the claims' versions through the history, so that a resync reads only the claims that have changed.
+//! Follows the claims through the history, so that a resync reads only those that have changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use berth_client::{Client, Error};
 use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequest, RefusalCode};
 
-use crate::resources::spec::{Row, Versions};
+use crate::resources::spec::Versions;
 
 /// One page of the history. After more events, or a recovery's jump, all claims are read.
 const EVENTS_MAX: u32 = 500;
 
-pub async fn update(berth: &Client, mut versions: Versions) -> Result<Versions, Error> {
+/// Brings `versions` up to date. It has what `keep` makes of each claim.
+pub async fn update<T>(
+    berth: &Client,
+    mut versions: Versions<T>,
+    keep: impl Fn(Claim) -> T,
+) -> Result<Versions<T>, Error> {
     let first = ListClaimsRequest {
         page_size: 1,
         ..ListClaimsRequest::default()
     };
     let revision = berth.list_claims(first).await?.revision;
     let last = versions.revision.replace(revision);
-    let passing = std::mem::take(&mut versions.passing);
+    let Versions { rows, passing, .. } = &mut versions;
+    let were_passing = std::mem::take(passing);
+    let mut insert = |rows: &mut HashMap<String, T>, claim: Claim| {
+        if claim.state == "handover" {
+            passing.push(claim.name.clone());
+        }
+        rows.insert(claim.name.clone(), keep(claim));
+    };
     if let Some(mut names) = changed_claims(berth, last, revision).await {
-        names.extend(passing);
+        names.extend(were_passing);
         for name in names {
-            versions.rows.remove(&name);
-            match berth
-                .get_claim(GetClaimRequest { name, stale: false })
-                .await
-            {
-                Err(error) if error.code() == RefusalCode::NotFound => {}
-                found => insert(&mut versions, found?),
+            rows.remove(&name);
+            if let Some(claim) = find(berth, name).await? {
+                insert(rows, claim);
             }
         }
     } else {
-        versions.rows.clear();
+        rows.clear();
         let mut pages = berth.pages(ListClaimsRequest::default());
         while let Some(page) = pages.next().await? {
             page.claims
                 .into_iter()
-                .for_each(|claim| insert(&mut versions, claim));
+                .for_each(|claim| insert(rows, claim));
         }
     }
     Ok(versions)
 }
 
-fn insert(versions: &mut Versions, claim: Claim) {
-    if claim.state == "handover" {
-        versions.passing.push(claim.name.clone());
+pub async fn find(berth: &Client, name: String) -> Result<Option<Claim>, Error> {
+    match berth
+        .get_claim(GetClaimRequest { name, stale: false })
+        .await
+    {
+        Err(error) if error.code() == RefusalCode::NotFound => Ok(None),
+        found => found.map(Some),
     }
-    versions
-        .rows
-        .insert(claim.name.clone(), Row::from(claim).version());
 }
 
 /// The names of the claims that have changed between two revisions. None = the history does not say.
