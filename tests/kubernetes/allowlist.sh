@@ -1,6 +1,7 @@
 #!/bin/bash
 # Promise: by the commands of the allowlist guide, a host whose firewall admits one address talks to a StatefulSet's pod in both directions,
-# on the link and by BGP: at first, after a drain, and after the pod's node has lost power and was deleted.
+# on the link and by BGP: at first, after a drain, and after the pod's node has lost power and was deleted. With a lease, a
+# Deployment's pod has the same address, and takes it from a dead node by itself.
 #
 # allowlist.sh FOLDER [HELM-ARGUMENT...], with the programs in this folder. ROUTER is BIRD (the default) or FRR.
 set -euo pipefail
@@ -103,6 +104,7 @@ stop_forwarding() { # NODE
     oifname $1 ip daddr $ADDRESS drop; oifname $1 ip6 daddr $ADDRESS6 drop; }; }"
 }
 is_unreachable() { ! curl --max-time 2 "http://$ADDRESS/" && ! curl --max-time 2 "http://[$ADDRESS6]/"; }
+answers_on() { [ "$(kubectl get pod "$(curl --fail --silent --max-time 2 "http://$ADDRESS/" || echo none)" --output 'jsonpath={.spec.nodeName}')" = "$1" ]; }
 agents() { kubectl --namespace berth get daemonset berth-agent --output 'jsonpath={.metadata.generation}'; }
 await_rollout() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=400s >/dev/null; }
 has_no_proxies() { is_on "$1" && [ -z "$(on "$1" ip neighbour show proxy)" ]; }
@@ -165,13 +167,24 @@ step "n2 loses power, and is deleted"
 NODE=n2 guide "A lost node" >/dev/null
 in_each_way try_pod n1
 
+step "a failover by lease from n3, which loses power"
+"$HARNESS/node.sh" on n3
+retry 400 kubectl wait --for=condition=Ready node/n3 --timeout=10s
+kubectl cordon n1 >/dev/null
+in_each_way guide "A failover by lease" >/dev/null
+in_each_way retry "$PATIENCE" answers_on n3
+kubectl uncordon n1 >/dev/null
+"$HARNESS/node.sh" off n3
+in_each_way retry 400 answers_on n1
+kubectl delete node n3 >/dev/null
+
 if [ -z "${BERTH_KEEP_RUNS:-}" ]; then
   step "helm uninstall; the last pod takes the announcements along"
   if has_no_proxies n1; then exit 1; fi
   helm uninstall berth --namespace berth --timeout 300s >/dev/null
   kubectl delete bgppeer router --timeout=60s >/dev/null
   kubectl delete pod ordinary --now >/dev/null
-  in_each_way kubectl delete statefulset sip >/dev/null
+  in_each_way kubectl delete deployment sip >/dev/null
   retry 240 is_clean n1 || { leftovers_of n1; exit 1; }
   retry "$PATIENCE" has_no_proxies n1
 fi
