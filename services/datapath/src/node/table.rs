@@ -10,12 +10,14 @@ use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::features::fast_path::reused;
 use crate::host::bridged::Bridges;
+use crate::kernel::Link;
 use crate::kernel::nftables::{Chain, Table};
+use crate::model::attachment::SIDE_PREFIX;
 use crate::pods::masquerade::{self, Masquerading};
 use crate::pods::peer_source::PeerSources;
-use crate::pods::sources::SourceCheck;
+use crate::pods::sources::{self, SourceCheck};
 use crate::pods::{detour, eni_marks, netfilter, service_source};
-use crate::{Error, Mode, OwnSources, PodRanges, Request};
+use crate::{Announce, Error, Mode, OwnSources, PodRanges, Request};
 
 impl Node {
     /// Most pods change nothing, or one element of a map.
@@ -25,6 +27,20 @@ impl Node {
     }
 
     pub(super) fn write_source_check(&mut self) -> Result<(), Error> {
+        // Only the kernel's table knows the subnets of pods without a record.
+        if self.has_unrecorded
+            && self.requests().next().is_none()
+            && self
+                .source_table
+                .socket()?
+                .has_table(&sources::id())
+                .unwrap_or(false)
+        {
+            return Ok(());
+        }
+        let is_side_link = |link: &Link| link.name.starts_with(SIDE_PREFIX);
+        let has_side_links = self.requests().any(|one| one.mode.direct().is_some())
+            || self.has_unrecorded && self.host.links()?.iter().any(is_side_link);
         let policies = &self.filters.policies;
         let may_have_policies = policies.exist() || self.has_unrecorded && !policies.is_known();
         let requests = Vec::from_iter(self.requests());
@@ -38,6 +54,12 @@ impl Node {
                 || requests.iter().any(|one| one.mode == Mode::Overlay),
             requests: &requests,
             ranges,
+            has_side_links,
+            has_announced: self
+                .cluster
+                .outside
+                .values()
+                .any(|one| one.announce != Announce::None),
             has_unrecorded: self.has_unrecorded,
             has_policies: self.settings.enforces_policies() && may_have_policies,
             has_other_network: !self.settings.beside_cidrs.is_empty(),

@@ -202,7 +202,7 @@ pub fn only_forbidden_connections_end() {
     }
 }
 
-/// Promise: a pod gets no other pod's rights by its address. While there is no policy, nothing but a strict rp_filter stops it (control).
+/// Promise: a pod gets no other pod's rights by its address. Another host's address passes only while there is no policy (control).
 #[test]
 pub fn a_pod_cannot_borrow_an_address() {
     let mut world = World::routed(1);
@@ -221,10 +221,14 @@ pub fn a_pod_cannot_borrow_an_address() {
             has_arrived
         })
     };
-    assert_eq!(attempts(), [true; 2]);
+    let host = [172, 31, 0, 9].into();
+    ip(&thief, &format!("addr add {host} dev lo"));
+    assert_eq!(attempts(), [false; 2]);
+    assert!(arrives(&thief, host, &web, web.addresses[0]));
     kubernetes.report([policy("db", "db", only([app("web")]), None)]);
     until_cut_off(&thief, &db);
     assert_eq!(attempts(), [false; 2]);
+    assert!(!arrives(&thief, host, &web, web.addresses[0]));
     reaches(&web, &db);
 }
 
