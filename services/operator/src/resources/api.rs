@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::core::{ApiResource, DynamicObject, GroupVersionKind, ObjectMeta};
+use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher::Config;
 use kube::{Api, Resource, ResourceExt};
 use serde_json::{Value, json};
@@ -29,6 +30,9 @@ pub struct Kind {
     pub name: &'static str,
     pub plural: &'static str,
 }
+
+/// Names an object in a cache.
+pub type Key = ObjectRef<DynamicObject>;
 
 /// All objects of one kind, in all namespaces.
 pub struct Resources {
@@ -116,6 +120,10 @@ impl Resources {
             Some(namespace) => Api::namespaced_with(kubernetes, &namespace, &self.resource),
             None => Api::all_with(kubernetes, &self.resource),
         }
+    }
+
+    pub fn key(&self, namespace: &str, name: &str) -> Key {
+        ObjectRef::new_with(name, self.resource.clone()).within(namespace)
     }
 
     /// None if Kubernetes does not know the kind.

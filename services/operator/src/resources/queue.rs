@@ -9,20 +9,18 @@ use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::{FutureExt, StreamExt};
 use kube::ResourceExt;
 use kube::core::DynamicObject;
-use kube::runtime::reflector::{ObjectRef, Store};
+use kube::runtime::reflector::Store;
 use kube::runtime::scheduler::{ScheduleRequest, scheduler};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::api::has_finalizer;
+use super::api::{Key, has_finalizer};
 use super::controller::{Controller, Memory, Round, is_deleted};
 use super::outside::is_announced;
 use super::spec::{Spec, Versions};
 use super::{Context, GATHER, Kind};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
-
-type Key = ObjectRef<DynamicObject>;
 
 /// Work is queued by the names of rows, because the objects that declare the same row are judged together.
 pub struct Queue<'a, S> {

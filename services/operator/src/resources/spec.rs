@@ -72,7 +72,6 @@ pub(super) trait Spec: DeserializeOwned {
 }
 
 /// A kind's rows at the last resync.
-#[derive(Default)]
 pub struct Versions<T = String> {
     /// The rows have all changes up to this revision of the ledger.
     pub revision: Option<u64>,
@@ -80,6 +79,16 @@ pub struct Versions<T = String> {
     pub rows: HashMap<String, T>,
     /// The rows that time alone will change.
     pub passing: Vec<String>,
+}
+
+impl<T> Default for Versions<T> {
+    fn default() -> Self {
+        Self {
+            revision: None,
+            rows: HashMap::new(),
+            passing: Vec::new(),
+        }
+    }
 }
 
 /// One object, and the Berth that it configures.

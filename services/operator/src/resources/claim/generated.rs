@@ -2,8 +2,9 @@
 //!
 //! The ledger is the truth. A generated object never creates or prolongs a claim, and its name has the id of the one claim that it can free.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use berth_client::generated_claim;
@@ -13,15 +14,17 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::core::{DynamicObject, ObjectMeta};
+use kube::runtime::reflector::Store;
 use kube::{Api, ResourceExt};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{IpClaim, changes};
 use crate::chain;
 use crate::failure::{CONFLICT, FORBIDDEN, Failure, NOT_FOUND, within};
-use crate::resources::api::{Resources, has_finalizer};
+use crate::resources::api::{Key, Resources, has_finalizer, is_observed};
 use crate::resources::condition::Ready;
 use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
@@ -34,15 +37,28 @@ const DELETE_AGAIN: Duration = Duration::from_secs(2);
 /// Claims outlive their namespaces, so one that takes no objects is tried only so often.
 const NAMESPACE_AGAIN: Duration = Duration::from_secs(60);
 
+/// Work is queued by the keys of generated objects, so a change costs the same among any number of claims.
 struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
-    claims: Versions<Claim>,
-    read_at: Option<Instant>,
+    claims: Versions<Arc<Shown>>,
+    /// The same claims by their objects' keys. They are outdated while `claims` has no revision.
+    shown: HashMap<Key, Arc<Shown>>,
+    /// The name of the claim that each user's object declares, and the reverse.
+    declared: HashMap<Key, String>,
+    declarers: HashMap<String, HashSet<Key>>,
+    due: HashSet<Key>,
+    /// The keys to try again at the next resync.
+    failed: HashSet<Key>,
     /// The namespaces that take no objects, and since when.
     closed: HashMap<String, Instant>,
-    /// A deleted object waits for its pod, or for the servers.
-    is_waiting: bool,
+}
+
+/// A claim, and the key of the object that would show it.
+#[derive(PartialEq)]
+struct Shown {
+    key: Key,
+    claim: Claim,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -58,92 +74,81 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
         context,
         resources: Resources::new(context.kubernetes, Kind::CLAIM),
         claims: Versions::default(),
-        read_at: None,
+        shown: HashMap::new(),
+        declared: HashMap::new(),
+        declarers: HashMap::new(),
+        due: HashSet::new(),
+        failed: HashSet::new(),
         closed: HashMap::new(),
-        is_waiting: false,
     };
-    let cache = generator.resources.cache(context.runner, None);
-    let mut changed = cache.changes();
+    let (sender, mut changes) = mpsc::unbounded_channel();
+    let cache = generator.resources.cache(context.runner, Some(sender));
     let mut task = context
         .runner
         .task("show static addresses as IPClaim objects");
+    let mut changed = Vec::new();
+    let mut resync_at = Instant::now();
     loop {
+        let is_resync = resync_at <= Instant::now();
+        if is_resync {
+            Box::pin(generator.resync()).await;
+            resync_at = Instant::now() + context.resync;
+        }
         // The queue of the declared objects reports a kind that cannot be listed.
         if let Ok(store) = cache.store().await {
-            let objects = store.state();
-            let round = generator.round(objects.iter().map(|object| &**object).collect());
-            match Box::pin(round).await {
-                // So do the reports of facts, for an outage.
-                Ok(()) | Err(Trouble::Berth(_)) => task.record::<()>(Ok::<_, String>(())),
-                Err(trouble) => task.record::<()>(Err(chain(&trouble))),
-            };
+            changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
+            changed
+                .drain(..)
+                .for_each(|key| generator.note_change(key, store));
+            let outcome = Box::pin(generator.work(store)).await;
+            if is_resync || outcome.is_err() {
+                task.record(outcome.map_err(|failure| chain(&failure)));
+            }
         }
-        let pause = if generator.is_waiting {
-            DELETE_AGAIN.min(context.resync)
-        } else {
-            context.resync
-        };
-        _ = timeout(pause, changed.changed()).await;
-        sleep(GATHER).await;
+        tokio::select! {
+            _ = changes.recv_many(&mut changed, 1) => sleep(GATHER).await,
+            () = sleep(DELETE_AGAIN), if !generator.due.is_empty() => {}
+            () = sleep_until(resync_at) => {}
+        }
     }
 }
 
 impl Generator<'_> {
-    /// One object's failure does not hold the others up.
-    async fn round(&mut self, objects: Vec<&DynamicObject>) -> Result<(), Trouble> {
-        let (generated, declared): (Vec<_>, Vec<_>) = objects
-            .into_iter()
-            .partition(|object| IpClaim::is_generated(object));
-        let is_outage = !self.read_claims().await;
-        let adopted = self.claim_names(declared.iter().filter(|object| has_finalizer(object)));
-        let named = self.claim_names(declared.iter().filter(|object| !is_deleted(object)));
-        let mut wanted = self.wanted(&adopted);
-        self.is_waiting = false;
-        let mut failures = Vec::new();
-        for object in generated {
-            let claim = wanted.remove(&(object.namespace().unwrap_or_default(), object.name_any()));
-            let outcome = if is_deleted(object) {
-                let is_free = claim
-                    .as_ref()
-                    .is_some_and(|claim| !named.contains(&claim.name));
-                self.finalize(object.clone(), claim.filter(|_| is_free), is_outage)
-                    .await
-            } else if is_outage {
-                Ok(())
-            } else {
-                self.update(object, claim).await
-            };
-            failures.extend(outcome.err());
-        }
+    /// Makes the keys due whose claims have changed. No claim is known in an outage, or before the cluster version has risen.
+    async fn resync(&mut self) {
+        self.due.extend(self.failed.drain());
         self.closed
             .retain(|_, since| since.elapsed() < NAMESPACE_AGAIN);
-        for ((namespace, name), claim) in wanted {
-            if !self.closed.contains_key(&namespace) {
-                failures.extend(self.create(name, claim).await.err());
+        let last = std::mem::take(&mut self.claims);
+        let quiet_revision = last.revision.filter(|_| last.passing.is_empty());
+        if self.is_allowed().await {
+            let keep = |claim: Claim| {
+                let name = generated_claim::name(identity(&claim), claim.id);
+                let key = self.resources.key(&claim.namespace, &name);
+                Arc::new(Shown { key, claim })
+            };
+            let claims = changes::update(self.context.berth, last, keep).await;
+            self.claims = claims.unwrap_or_default();
+        }
+        if self.claims.revision.is_none() || self.claims.revision == quiet_revision {
+            return;
+        }
+        let current = &self.claims.rows;
+        let is_outdated = |_: &Key, old: &mut Arc<Shown>| {
+            current
+                .get(&old.claim.name)
+                .is_none_or(|new| !Arc::ptr_eq(old, new) && new != old)
+        };
+        self.due
+            .extend(self.shown.extract_if(is_outdated).map(|(key, _)| key));
+        for new in current.values() {
+            let is_ours =
+                new.claim.cluster == self.context.cluster && !new.claim.namespace.is_empty();
+            if is_ours && !self.shown.contains_key(&new.key) {
+                self.shown.insert(new.key.clone(), Arc::clone(new));
+                self.due.insert(new.key.clone());
             }
         }
-        // The object has changed meanwhile, and the cache brings that.
-        let is_outdated = |trouble: &Trouble| matches!(trouble, Trouble::Kubernetes(failure) if failure.is(CONFLICT) || failure.is(NOT_FOUND));
-        failures
-            .into_iter()
-            .find(|trouble| !is_outdated(trouble))
-            .map_or(Ok(()), Err)
-    }
-
-    /// Returns whether the claims are known. They are not in an outage, or before the cluster version has risen.
-    async fn read_claims(&mut self) -> bool {
-        if self
-            .read_at
-            .is_none_or(|at| at.elapsed() >= self.context.resync)
-        {
-            let last = std::mem::take(&mut self.claims);
-            if self.is_allowed().await {
-                let claims = changes::update(self.context.berth, last, |claim| claim).await;
-                self.claims = claims.unwrap_or_default();
-            }
-            self.read_at = Some(Instant::now());
-        }
-        self.claims.revision.is_some()
     }
 
     async fn is_allowed(&self) -> bool {
@@ -155,47 +160,110 @@ impl Generator<'_> {
         page.is_ok_and(|page| page.cluster_version >= CLUSTER_VERSION_MIN)
     }
 
-    fn claim_names<'o>(
-        &self,
-        objects: impl Iterator<Item = &'o &'o DynamicObject>,
-    ) -> HashSet<String> {
-        let name = |object: &&DynamicObject| {
-            let identity = IpClaim::deserialize(&object.data["spec"])
-                .ok()?
-                .identity(&object.name_any());
-            Some(format!(
-                "{}/{}/{identity}",
-                self.context.cluster,
-                object.namespace()?
-            ))
-        };
-        objects.filter_map(name).collect()
-    }
-
-    /// The claims to show, by their objects' namespaces and names.
-    fn wanted(&self, adopted: &HashSet<String>) -> BTreeMap<(String, String), Claim> {
-        let mut wanted = BTreeMap::new();
-        for claim in self.claims.rows.values() {
-            if claim.cluster == self.context.cluster
-                && !claim.namespace.is_empty()
-                && !adopted.contains(&claim.name)
-            {
-                let name = generated_claim::name(identity(claim), claim.id);
-                wanted.insert((claim.namespace.clone(), name), claim.clone());
+    fn note_change(&mut self, key: Key, store: &Store<DynamicObject>) {
+        let before = self.declared.remove(&key);
+        if let Some(name) = &before
+            && let Some(declarers) = self.declarers.get_mut(name)
+        {
+            declarers.remove(&key);
+            if declarers.is_empty() {
+                self.declarers.remove(name);
             }
         }
-        wanted
+        let object = store
+            .get(&key)
+            .filter(|object| !IpClaim::is_generated(object));
+        let after = object.and_then(|object| self.claim_name(&object));
+        if let Some(name) = &after {
+            self.declared.insert(key.clone(), name.clone());
+            self.declarers
+                .entry(name.clone())
+                .or_default()
+                .insert(key.clone());
+        } else {
+            self.due.insert(key);
+        }
+        let claims = before
+            .iter()
+            .chain(&after)
+            .filter_map(|name| self.claims.rows.get(name));
+        self.due.extend(claims.map(|shown| shown.key.clone()));
     }
 
-    async fn create(&mut self, name: String, claim: Claim) -> Result<(), Trouble> {
+    fn claim_name(&self, object: &DynamicObject) -> Option<String> {
+        let identity = IpClaim::deserialize(&object.data["spec"])
+            .ok()?
+            .identity(&object.name_any());
+        Some(format!(
+            "{}/{}/{identity}",
+            self.context.cluster,
+            object.namespace()?
+        ))
+    }
+
+    /// One object's failure does not hold the others up. Other tasks report an outage of the servers.
+    async fn work(&mut self, store: &Store<DynamicObject>) -> Result<(), Failure> {
+        let mut outcome = Ok(());
+        for key in std::mem::take(&mut self.due) {
+            let Err(trouble) = self.reconcile(&key, store).await else {
+                continue;
+            };
+            self.failed.insert(key);
+            // After a conflict, the cache brings the object's next version.
+            if let Trouble::Kubernetes(failure) = trouble
+                && !(failure.is(CONFLICT) || failure.is(NOT_FOUND))
+            {
+                outcome = Err(failure);
+            }
+        }
+        outcome
+    }
+
+    async fn reconcile(&mut self, key: &Key, store: &Store<DynamicObject>) -> Result<(), Trouble> {
+        let object = store
+            .get(key)
+            .filter(|object| IpClaim::is_generated(object));
+        let claim = self.shown.get(key).map(|shown| shown.claim.clone());
+        let declarers = claim
+            .iter()
+            .filter_map(|claim| self.declarers.get(&claim.name));
+        let declarers = Vec::from_iter(declarers.flatten().filter_map(|key| store.get(key)));
+        let claim = claim.filter(|_| !declarers.iter().any(|object| has_finalizer(object)));
+        let is_outage = self.claims.revision.is_none();
+        match (object, claim) {
+            (Some(object), claim) if is_deleted(&object) => {
+                let is_wanted = declarers.iter().any(|object| !is_deleted(object));
+                let claim = claim.filter(|_| !is_wanted && !is_outage);
+                self.finalize(key, Arc::unwrap_or_clone(object), claim, is_outage)
+                    .await
+            }
+            _ if is_outage
+                || key
+                    .namespace
+                    .iter()
+                    .any(|name| self.closed.contains_key(name)) =>
+            {
+                self.failed.insert(key.clone());
+                Ok(())
+            }
+            (Some(object), claim) => self.update(&object, claim).await,
+            // A user's object that has just made its claim is about to adopt it.
+            (None, Some(claim)) if declarers.iter().all(|object| is_observed(object)) => {
+                self.create(key, claim).await
+            }
+            (None, _) => Ok(()),
+        }
+    }
+
+    async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
         // The claim may have ended with a user's object just now.
         let current = changes::find(self.context.berth, claim.name.clone()).await?;
-        let Some(claim) = current.filter(|current| current.id == claim.id) else {
+        if current.is_none_or(|current| current.id != claim.id) {
             return Ok(());
-        };
+        }
         let labels = [generated_claim::LABEL, "velero.io/exclude-from-backup"];
         let metadata = ObjectMeta {
-            name: Some(name),
+            name: Some(key.name.clone()),
             namespace: Some(claim.namespace.clone()),
             labels: Some(labels.map(|key| (key.to_owned(), "true".to_owned())).into()),
             annotations: Some(
@@ -208,12 +276,10 @@ impl Generator<'_> {
             ..ObjectMeta::default()
         };
         match self.resources.create(metadata, spec(&claim)).await {
-            Ok(object) => {
-                self.claims.rows.insert(claim.name.clone(), claim.clone());
-                self.report(&object, &Ready::True(None), claim).await
-            }
+            Ok(object) => self.report(&object, &Ready::True(None), claim).await,
             Err(failure) if failure.is(NOT_FOUND) || failure.is(FORBIDDEN) => {
                 self.closed.insert(claim.namespace.clone(), Instant::now());
+                self.failed.insert(key.clone());
                 if self.is_living(&claim.namespace).await? {
                     Err(failure.into())
                 } else {
@@ -245,6 +311,7 @@ impl Generator<'_> {
     /// Frees the claim once no pod uses it, however long that takes, and then lets the object go.
     async fn finalize(
         &mut self,
+        key: &Key,
         mut object: DynamicObject,
         claim: Option<Claim>,
         is_outage: bool,
@@ -254,7 +321,7 @@ impl Generator<'_> {
         }
         if (claim.is_some() || is_outage) && self.is_meant(&object).await? {
             let Some(claim) = claim else {
-                self.is_waiting = true;
+                self.due.insert(key.clone());
                 return Ok(());
             };
             match self.delete(&object, &claim).await {
@@ -264,10 +331,10 @@ impl Generator<'_> {
                         .await;
                 }
                 Err(problem) if !problem.is_not_found() => {
-                    self.is_waiting = true;
+                    self.due.insert(key.clone());
                     return self.report(&object, &problem.into(), claim).await;
                 }
-                _ => _ = self.claims.rows.remove(&claim.name),
+                _ => {}
             }
         }
         Ok(self.resources.set_finalizer(&mut object, false).await?)
