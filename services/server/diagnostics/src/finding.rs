@@ -8,7 +8,7 @@ use berth_proto::v1;
 use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
 
-const MESSAGE_BYTES_MAX: usize = 1_500;
+const MESSAGE_BYTES_MAX: usize = 4_000;
 const DETAIL_BYTES_MAX: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,6 +212,6 @@ mod tests {
         assert!(message("\"büro\"").starts_with("vSwitch \"büro\" does"));
         assert!(message("\u{1b}[2J\n").starts_with(r"vSwitch \u{1b}[2J\n does"));
         let long = message(&"ü".repeat(200_000));
-        assert!(long.len() < 2_000 && long.ends_with("correct the annotation"));
+        assert!(long.len() < 4_100 && long.ends_with("correct the annotation"));
     }
 }
