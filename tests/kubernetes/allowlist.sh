@@ -55,9 +55,11 @@ END
 }
 
 # Neither its neighbour cache nor a session expires during the test, so only an announcement can turn it to another node.
+# It also admits n3, which joins later.
 start_router() {
   outside sysctl -q net.ipv{4,6}.neigh.lan.{base_reachable_time_ms=3600000,delay_first_probe_time=3600,gc_stale_time=3600}
-  code_under "With $ROUTER" | sed 's/passive;/& hold time 3600;/; s/.*berth passive/&\n neighbor berth timers 60 3600/' | "$HARNESS/router.sh" "${ROUTER,,}"
+  code_under "With $ROUTER" | sed 's/passive;/& hold time 3600;/; s/.*berth passive/&\n neighbor berth timers 60 3600/' |
+    sed '/neighbor 198.51.100.12/{p;s/100.12/100.13/}' | "$HARNESS/router.sh" "${ROUTER,,}"
   kubectl patch bgppeer router --type merge --patch 'spec: {holdTime: 1h}' >/dev/null
 }
 blames_password() { [[ $(kubectl get bgppeer router --output wide) == *Warning*password* ]]; }
