@@ -96,7 +96,11 @@ fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Ch
             let names = |rule: &Option<Arc<PodNetworking>>, id| {
                 rule.iter().any(|rule| rule.spec.vswitches.contains(&id))
             };
-            names(after, row.id) && !names(before, row.id) && !names(after, other.id)
+            // A rule may also name the pod network, so a limited vSwitch does not count here.
+            names(after, row.id)
+                && !names(before, row.id)
+                && !names(after, other.id)
+                && row.yields_to(other)
         }
         _ => false,
     };

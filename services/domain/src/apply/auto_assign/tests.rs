@@ -3,7 +3,7 @@ use crate::apply::testing::*;
 use crate::command::*;
 use crate::id::*;
 use crate::outcome::Refusal;
-use crate::row::{Announce, Outside};
+use crate::row::{Announce, LabelSelector, Outside, PodNetworkingSpec, PodSelector};
 use crate::version::{INTEGRITY, LOSSES};
 
 /// Beside the older vsw-a, which is a /24.
@@ -57,6 +57,30 @@ fn a_special_range_is_closed_for_good() {
             limit(&mut world, "vsw-a");
             assert_eq!(open(&world), expected, "{outside:?}");
         }
+    }
+}
+
+/// Promise: a new vSwitch that a rule gives to some pods takes no other pod's overflow. The only unlimited one stays open (control).
+#[test]
+fn a_rule_closes_its_new_vswitch() {
+    for (is_limited, expected) in [(false, &["vsw-a"][..]), (true, &["vsw-a", "office"])] {
+        let mut world = World::new();
+        world.raise(LOSSES);
+        if is_limited {
+            limit(&mut world, "vsw-a");
+        }
+        let office = world.vswitch(create_vswitch("office", subnet("10.1.0.0/28", None), None));
+        let spec = PodNetworkingSpec {
+            selector: PodSelector {
+                pods: LabelSelector::parse("app=sip").ok(),
+                ..PodSelector::default()
+            },
+            vswitches: vec![office],
+            ..PodNetworkingSpec::default()
+        };
+        let name = name("sip", PodNetworkingName::new);
+        world.done(Command::SetPodNetworking(SetPodNetworking { name, spec }));
+        assert_eq!(open(&world), expected);
     }
 }
 
