@@ -125,7 +125,8 @@ impl Cluster {
             self.wire.leave_one(now, places, &members, &mut self.random);
         }
         if self.plan.has_overlay && !self.is_healed && !self.is_scripted {
-            self.fleet.draw_outage(&mut self.random);
+            self.fleet
+                .draw_outage(self.oracle.ledger(), &mut self.random);
         }
         for machine in (0..places).filter(|machine| self.fleet.is_cut_off(*machine)) {
             self.wire.isolate(now, machine, &members);

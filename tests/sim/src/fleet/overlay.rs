@@ -3,6 +3,7 @@
 use super::{Fleet, Stage};
 use crate::make;
 use crate::world::Violation;
+use berth_domain::Ledger;
 use berth_domain::id::{Generation, Revision};
 use berth_domain::row::{NodeEndpoint, TunnelledNetwork};
 use berth_proto::v1::NodeFact;
@@ -98,20 +99,24 @@ impl Fleet {
     }
 
     /// Perhaps lets a machine fail, and moves its static pods by force. The old sandboxes outlive the outage.
-    pub fn draw_outage(&mut self, random: &mut Random) {
+    pub fn draw_outage(&mut self, ledger: &Ledger, random: &mut Random) {
         if !random.chance(2) {
             return;
         }
         let count = self.machines.len();
         let machine = random.below(count as u64) as usize;
         let until = self.now + random.between(50, 900);
+        // Only a machine whose address the ledger has can be probed.
+        let node = ledger.node_named(&make::node_name(machine));
+        let endpoint = node.and_then(|node| node.endpoint.as_ref());
+        let is_known = endpoint.is_some_and(|own| own.addresses == [self.address(machine)]);
         let outage = match random.below(8) {
             0 => Outage::AddressTakenBy((machine + 1) % count),
             1 => Outage::NameTaken,
             2 => Outage::KubeletHangs,
             3 => Outage::Frozen,
-            4 => Outage::FrozenAndDeleted,
-            5 => Outage::FrozenAndTainted,
+            4 if is_known => Outage::FrozenAndDeleted,
+            5 if is_known => Outage::FrozenAndTainted,
             _ => Outage::CutOff,
         };
         self.fail(machine, outage, until);
