@@ -106,3 +106,19 @@ fn the_operators_observation_counts() {
     world.is_told = false;
     assert_eq!(forgotten_after_ms(world), None);
 }
+
+/// Promise: after a person's restore, a deleted Node counts as having a long lease. Without fencing `lease` it does not (control).
+#[test]
+fn a_restore_waits_a_long_lease_out() {
+    for (has_leases, expected_s) in [(true, 315), (false, 100)] {
+        let mut world = World::new();
+        let mut create = create_vswitch("b", "10.0.1.0/24", 0).command;
+        if let Command::CreateVSwitch(create) = &mut create {
+            create.lease = has_leases;
+        }
+        world.apply(create);
+        let after_ms = forgotten_after_ms(recover(world, true, "alice")).expect("forgotten");
+        // The first look takes a second.
+        assert_eq!(after_ms / 1_000 - 1, expected_s);
+    }
+}
