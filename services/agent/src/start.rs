@@ -46,7 +46,7 @@ use crate::{cleanup, delivery, state_dir};
 const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
 /// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
-/// With the drain, it fits the chart's grace period of ten seconds.
+/// The wait for a long lease. With the drain, it fits the chart's grace period of ten seconds.
 const LONG_LEASE_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, thiserror::Error)]

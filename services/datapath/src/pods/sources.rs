@@ -17,7 +17,7 @@ const NO_PATH: &str = "without_path";
 /// The chain that drops Berth's addresses only. Other sources may be those of a pod that is a router.
 const OURS: &str = "berth_addresses";
 
-/// What the table depends on.
+/// The node's pods and settings, from which the table is built.
 pub struct SourceCheck<'a> {
     pub requests: &'a [&'a Request],
     /// Berth's pods on all nodes.

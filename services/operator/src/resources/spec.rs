@@ -75,7 +75,7 @@ pub(super) trait Spec: DeserializeOwned {
 pub struct Versions<T = String> {
     /// The rows have all changes up to this revision of the ledger.
     pub revision: Option<u64>,
-    /// What is kept of each row, by its name. For the controller, that is [`Row::version`].
+    /// A summary of each row, by its name. For the controller, that is [`Row::version`].
     pub rows: HashMap<String, T>,
     /// The rows that time alone will change.
     pub passing: Vec<String>,

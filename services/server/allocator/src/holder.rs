@@ -348,7 +348,7 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// What a ready kubelet's other boot shows. Another machine ends nothing while the bind's own machine still calls.
+    /// The proof's reason when a ready kubelet has another boot. Another machine ends nothing while the bind's own machine still calls.
     fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
         let Case { row, node, .. } = case;
         let name = &node.name;

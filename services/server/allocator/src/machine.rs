@@ -6,7 +6,7 @@ use berth_domain::id::BootId;
 use berth_domain::row::{Node, Session};
 use berth_proto::v1::NodeFact;
 
-/// What a machine has said about itself. An empty text is unknown, and differs from nothing.
+/// The ids that an agent, a shim or a kubelet reports for its machine. An empty text is unknown, and differs from nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sighting<'a> {
     /// The id that outlives a reboot.
@@ -22,13 +22,13 @@ pub struct Machine<'a> {
     pub refused_boots: &'a [BootId],
 }
 
-/// What a sighting is to a known machine.
+/// The result of comparing a sighting with a known machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Same,
     /// Another boot, and nothing shows another machine. A clone looks like this until both have been heard.
     Rebooted,
-    /// The same boot with another id, as containers on one host have it.
+    /// The boot id matches and the machine id differs, as containers on one host have it.
     SharesKernel,
     /// Another boot with another id.
     OtherMachine,
@@ -67,7 +67,7 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// The same for shims and kubelets, which know only machine ids.
+    /// A node's machine, as shims and kubelets name it: they know only machine ids.
     pub fn of_node(node: &'a Node, session: Option<&'a Session>) -> Self {
         let mut known = Self::of_agent(node, session);
         if !node.names_its_machine() || !is_machine_id(known.last.machine) {

@@ -30,7 +30,7 @@ use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
 use crate::resources::{Context, GATHER, Kind};
 
-/// Until this cluster version a rollback is possible, and an older operator would take generated objects for declarations.
+/// The first cluster version with generated objects. Below it a rollback is possible, and an older operator would take generated objects for declarations.
 const CLUSTER_VERSION_MIN: u32 = 11;
 /// A deleted object's pod may end at any time, and its successor would take the claim again.
 const DELETE_AGAIN: Duration = Duration::from_secs(2);
@@ -42,7 +42,7 @@ struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
     claims: Versions<Arc<Shown>>,
-    /// The same claims by their objects' keys. They are outdated while `claims` has no revision.
+    /// This cluster's claims, by their objects' keys. They are outdated while `claims` has no revision.
     shown: HashMap<Key, Arc<Shown>>,
     /// The name of the claim that each user's object declares, and the reverse.
     declared: HashMap<Key, String>,
@@ -349,7 +349,7 @@ impl Generator<'_> {
             && self.resources.definition_uid().await?.is_some())
     }
 
-    /// It asks by a list, because the role allows no `get`.
+    /// Whether the namespace exists and is not being deleted. It asks by a list, because the role allows no `get`.
     async fn is_living(&self, namespace: &str) -> Result<bool, Failure> {
         let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
         let found =
@@ -412,7 +412,7 @@ fn identity(claim: &Claim) -> &str {
     claim.name.splitn(3, '/').last().unwrap_or_default()
 }
 
-/// What a user's IPClaim would say to adopt the claim. Slots and virtual machines have no such form.
+/// The object's spec, as a user's IPClaim would have it to adopt the claim. Slots and virtual machines have no such form.
 fn spec(claim: &Claim) -> Value {
     let mut spec = json!({"vSwitchOptions": [claim.vswitch]});
     let identity = identity(claim);

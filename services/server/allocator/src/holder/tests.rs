@@ -47,7 +47,7 @@ fn apply(ledger: &mut Ledger, command: Command) {
     applied.answers[0].result.clone().expect("done");
 }
 
-/// Of the node "n7": 32 sevens.
+/// A node's machine id: 32 sevens for "n7".
 fn machine_id(name: &str) -> String {
     name.trim_start_matches('n').repeat(32)
 }

@@ -4,9 +4,9 @@ use super::Sessions;
 use berth_domain::id::NodeName;
 use std::collections::BTreeMap;
 
-/// A renewal has room for so many probes. With more silent nodes, the overlay moves nothing.
+/// The most nodes that are probed, because a renewal has room for no more. With more silent nodes, the overlay moves nothing.
 const PROBED_MAX: usize = 250;
-/// Agents probe every second, so one lost probe proves nothing.
+/// How long an answer counts. Agents probe every second, so one lost probe proves nothing.
 const ANSWER_LASTS_MS: u64 = 3_000;
 
 /// A node whose agent is silent.
@@ -51,7 +51,7 @@ impl Sessions {
             let mut node = state.silent_nodes.get(&name).copied().unwrap_or(new);
             let answer = answers.get(name.as_str());
             node.is_probed |= answer.is_some() || is_inherited;
-            // Only a probe in vain ends an answer. The loss of the witnesses does not.
+            // Only an unanswered probe ends an answer. The loss of the witnesses does not.
             let is_recent = |at_ms: u64| served_ms < at_ms + ANSWER_LASTS_MS;
             let is_on = answer
                 .copied()
