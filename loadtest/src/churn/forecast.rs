@@ -17,10 +17,8 @@ const STAGE_SAMPLES: u32 = 1_000;
 
 pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     let mut steady = churn.clone();
-    if churn.stages.is_empty() {
-        // A cluster's updates and bursts meet its standing pods, even if this run begins without them.
-        steady.standing_pods = Some(true);
-    }
+    // A cluster's updates and bursts meet its standing pods, even if this run begins without them.
+    steady.standing_pods = Some(true);
     let cooling_ms = match replay::cooling_ms(churn) {
         0 => churn.effective_cooling_ms(),
         ms => ms,

@@ -116,6 +116,20 @@ async fn the_forecast_sees_beyond_the_run() {
     }
 }
 
+/// Promise: a stage that raises the rate does not lower the forecast.
+#[test]
+fn a_stage_keeps_the_standing_pods() {
+    let needed = |stages: &str| {
+        let mut run = churn(&format!(
+            "arrivals_per_second = 2\nstay_seconds_mean = 600\njobs = [{{ pods = 900, run_seconds = 5, at_seconds = 1 }}]\n{stages}"
+        ));
+        run.cidrs.truncate(1);
+        forecast(&run).unwrap().subnets[0].needed_addresses
+    };
+    let staged = needed("stages = [{ seconds = 45, arrivals_per_second = 2.2 }]");
+    assert!(staged >= needed("") * 19 / 20, "{staged}");
+}
+
 fn judged(churn: Churn) -> Report {
     let forecast = forecast(&churn).unwrap();
     let mut report = played(Scenario::Churn(churn), 0, None).0;
