@@ -22,7 +22,7 @@ pub struct BackupHeader {
     pub program_version: ::prost::alloc::string::String,
     #[prost(uint64, tag = "8")]
     pub member_id: u64,
-    /// The oldest revision of the history; what is older was dropped by retention.
+    /// The oldest revision of the history; what is older was dropped by retention. Above `revision` = the file has only the ledger.
     #[prost(uint64, tag = "9")]
     pub history_first_revision: u64,
     #[prost(uint64, tag = "10")]

@@ -32,6 +32,9 @@ pub struct Vitals {
     /// Its history is complete up to here, from its beginning on; 0 = a part is still missing.
     #[prost(uint64, tag = "2")]
     pub history_revision: u64,
+    /// Set while its scheduled backups keep failing: when it made its newest, seconds since 1970; 0 = it has none.
+    #[prost(uint64, optional, tag = "3")]
+    pub stale_backup_s: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExchangeEnd {}

@@ -2997,6 +2997,9 @@ pub struct WatchPoliciesRequest {
     /// The caller reports `PolicyReport.applied_serial`. For other callers an update counts as applied when it is sent.
     #[prost(bool, tag = "331")]
     pub acknowledges: bool,
+    /// The caller understands `PolicyUpdate.shared_rules`. Other callers get all rules inside each pod's lists.
+    #[prost(bool, tag = "332")]
+    pub shares_rules: bool,
 }
 /// The members of all peer sets that a node has from an earlier stream.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3054,6 +3057,10 @@ pub struct PolicyUpdate {
     /// On a `synced` update: since the API server last confirmed the policies and labels. The largest number = unknown; absent = 0.
     #[prost(uint64, optional, tag = "333")]
     pub age_ms: ::core::option::Option<u64>,
+    /// The rules that this or a following update's pods name, and that the caller lacks. After a `synced` update, the caller forgets
+    /// those that no pod names.
+    #[prost(message, repeated, tag = "334")]
+    pub shared_rules: ::prost::alloc::vec::Vec<SharedRules>,
 }
 /// What `berth-operator node` reads from the API server for the agent beside it. The agent sends a `PolicyPod` to the unix socket
 /// "pods.sock" in the folder of its own socket, and shuts its side down. It gets this message, with its length in front.
@@ -3093,7 +3100,6 @@ pub struct PolicyPod {
     #[prost(string, tag = "3")]
     pub uid: ::prost::alloc::string::String,
 }
-#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PodRules {
     #[prost(message, optional, tag = "1")]
@@ -3108,10 +3114,21 @@ pub struct PodRules {
     pub unconfined: ::prost::alloc::string::String,
 }
 /// The first rule that matches allows the connection. If none does, it is denied.
-#[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RuleList {
     #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<PeerRule>,
+    /// The ids of `SharedRules`, whose rules follow those above.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub shared: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// Rules that are sent once, however many of the node's pods have them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SharedRules {
+    /// A hash of the rules, 32 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
     pub rules: ::prost::alloc::vec::Vec<PeerRule>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -3137,7 +3154,7 @@ pub mod peer_rule {
         Blocks(super::AddressBlocks),
     }
 }
-/// An ipBlock without its exceptions: "10.0.0.0/9". Never empty.
+/// ipBlocks without their exceptions: "10.0.0.0/9". Never empty.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddressBlocks {
@@ -3870,6 +3887,15 @@ pub struct Holding {
     #[prost(uint64, tag = "20")]
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::null_if_empty"))]
     pub end_revision: u64,
+    /// Only where a server's clock was wrong: it may have begun as early, or ended as late, as this; else 0. The other times are then estimates.
+    #[prost(uint64, tag = "880")]
+    #[cfg_attr(feature = "json", serde(rename = "earliest_from"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub earliest_from_wall_ms: u64,
+    #[prost(uint64, tag = "881")]
+    #[cfg_attr(feature = "json", serde(rename = "latest_until"))]
+    #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
+    pub latest_until_wall_ms: u64,
 }
 /// A holding must meet all fields that are set. Names match in any letter case. In them `*` stands for any text, and `?` for one character.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3962,6 +3988,7 @@ pub struct HistoryGap {
     #[cfg_attr(feature = "json", serde(serialize_with = "crate::json::time"))]
     pub until_wall_ms: u64,
     /// "retention" (old events were deleted) | "recovery" (events were lost, as after a backup) | "creation" (the cluster did not exist yet)
+    /// \| "clock" (a server's clock jumped, so the times are estimates)
     #[prost(string, tag = "3")]
     pub cause: ::prost::alloc::string::String,
     /// A sentence for people, with times in UTC.
@@ -6173,6 +6200,11 @@ pub struct WhoHasResponse {
     /// The pod that has, or had, the address from another network plugin. Only the leader knows it.
     #[prost(message, optional, tag = "840")]
     pub other_network: ::core::option::Option<Holding>,
+    /// Only where a server's clock was wrong: why the answer is an estimate, and who else may have had the address.
+    #[prost(message, repeated, tag = "880")]
+    pub clock_gaps: ::prost::alloc::vec::Vec<HistoryGap>,
+    #[prost(message, repeated, tag = "881")]
+    pub possible_holders: ::prost::alloc::vec::Vec<Holding>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchHistoryRequest {

@@ -64,6 +64,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("FlowRetention.oldest_wall_ms", "oldest"),
     ("HistoryGap.from_wall_ms", "from"),
     ("HistoryGap.until_wall_ms", "until"),
+    ("Holding.earliest_from_wall_ms", "earliest_from"),
+    ("Holding.latest_until_wall_ms", "latest_until"),
     ("Holding.from_wall_ms", "from"),
     ("Holding.until_wall_ms", "until"),
     ("ListHoldingsResponse.kept_since_wall_ms", "kept_since"),
@@ -98,6 +100,8 @@ const WRITTEN_BY: &[(&str, &str)] = &[
     ("FlowRetention.oldest_wall_ms", "time"),
     ("HistoryGap.from_wall_ms", "time"),
     ("HistoryGap.until_wall_ms", "time"),
+    ("Holding.earliest_from_wall_ms", "time"),
+    ("Holding.latest_until_wall_ms", "time"),
     ("Holding.from_wall_ms", "time"),
     ("Holding.until_wall_ms", "time"),
     ("ListHoldingsResponse.kept_since_wall_ms", "time"),
@@ -154,8 +158,11 @@ const BINARY: &[&str] = &[
     "LedgerCopy",
     "NetworkUpdate",
     "PeerSetChange",
+    "PodRules",
     "PolicyUpdate",
+    "RuleList",
     "SaveSnapshotResponse",
+    "SharedRules",
 ];
 
 /// Has every message of `berth.v1` that a server answers with written as JSON, where the feature is on.

@@ -487,6 +487,8 @@ pub fn history() -> impl Document {
 
 pub fn holder_then() -> impl Document {
     let response = v1::WhoHasResponse {
+        clock_gaps: Vec::new(),
+        possible_holders: Vec::new(),
         callers: None,
         reservation: None,
         last_holding: None,
