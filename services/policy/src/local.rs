@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use berth_proto::v1::{PodFact, PodLookup, PodRules, PolicyPod};
+use berth_proto::v1::{PodFact, PodLookup, PolicyPod};
 
 use crate::pod::Pod;
+use crate::pod_policy::PodPolicy;
 use crate::policy::{Direction, Policy};
 use crate::rules::Selection;
 use crate::sets::SetKey;
@@ -12,7 +13,7 @@ use crate::sets::SetKey;
 /// The rules that the leader would send. They may name sets that the node lacks, which match nothing.
 ///
 /// If the lookup has not found this very pod, it is closed in each direction for which its namespace has a policy.
-pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodRules {
+pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodPolicy {
     let policies = Vec::from_iter(lookup.policies.iter().map(Policy::new));
     let is_same = |fact: &PodFact| pod.uid.is_empty() || fact.uid == pod.uid;
     let found = lookup.pod.filter(is_same).map(|fact| Pod {
@@ -31,8 +32,8 @@ pub fn local_rules(pod: &PolicyPod, lookup: PodLookup) -> PodRules {
             is_restricted.then(Default::default)
         }
     });
-    PodRules {
-        pod: Some(pod.clone()),
+    PodPolicy {
+        pod: pod.clone(),
         ingress,
         egress,
         unconfined: found.map(|one| one.unconfined).unwrap_or_default(),

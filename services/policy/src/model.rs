@@ -256,9 +256,9 @@ impl Model {
 /// The streams by which nodes watch their rules.
 impl Model {
     /// Begins a stream, whose id must be new. Its first updates are a snapshot.
-    pub fn watch(&mut self, id: WatcherId, node: &str) {
+    pub fn watch(&mut self, id: WatcherId, node: &str, shares_rules: bool) {
         self.watchers
-            .insert(id, Watcher::new(id, node, &self.cluster));
+            .insert(id, Watcher::new(id, node, shares_rules, &self.cluster));
         self.by_node.entry(node.to_owned()).or_default().push(id);
         self.urgent.insert(id);
     }
@@ -383,7 +383,7 @@ impl Model {
 
     /// Starts the sets that a node would have if it watched, and returns their ids.
     pub fn track_sets_of(&mut self, node: &str) -> Vec<u64> {
-        Watcher::new(WatcherId(u64::MAX), node, &self.cluster)
+        Watcher::new(WatcherId(u64::MAX), node, true, &self.cluster)
             .into_set_ids(&self.cluster, &mut self.sets)
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{
-    HeldPeers, NodePolicySettings, PeerRule, PeerSetChange, PodRules, PolicyPod, PolicyUpdate,
-    RuleList,
+    HeldPeers, NodePolicySettings, PeerRule, PeerSetChange, PolicyPod, PolicyUpdate,
 };
 use ipnet::IpNet;
 
 use crate::peer_addresses;
+use crate::pod_policy::{self, Groups, PodPolicy, Rules};
 
 /// A clone shares the sets with the original until they change.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,11 +21,13 @@ pub struct NodeState {
     /// For pods that `pods` lacks.
     pub settings: NodePolicySettings,
     /// By namespace and name.
-    pub pods: BTreeMap<(String, String), PodRules>,
+    pub pods: BTreeMap<(String, String), PodPolicy>,
     /// The peer sets, by the ids that rules refer to.
     pub sets: BTreeMap<u64, Arc<PeerSet>>,
     /// The sets from before a partial snapshot. A reset goes back to these.
     inherited: BTreeMap<u64, Arc<PeerSet>>,
+    /// The groups of rules that updates may name without sending them.
+    groups: Groups,
 }
 
 /// The pods that one selector matches.
@@ -68,9 +70,12 @@ impl NodeState {
         for pod in &update.removed_pods {
             self.pods.remove(&key(pod));
         }
-        for rules in &update.pods {
-            self.pods
-                .extend(rules.pod.as_ref().map(|pod| (key(pod), rules.clone())));
+        for rules in pod_policy::decode_with(update, &mut self.groups) {
+            self.pods.insert(key(&rules.pod), rules);
+        }
+        if update.synced {
+            let used = self.pods.values().flat_map(PodPolicy::groups);
+            self.groups = used.map(|group| (group.id, Arc::clone(group))).collect();
         }
         for id in &update.removed_sets {
             self.sets.remove(id);
@@ -114,8 +119,8 @@ impl NodeState {
     }
 
     /// Whether this state has the pod, and isolates it wherever its [`local_rules`](crate::local_rules) do.
-    pub fn supersedes(&self, local: &PodRules) -> bool {
-        let rules = local.pod.as_ref().and_then(|pod| self.rules_of(pod));
+    pub fn supersedes(&self, local: &PodPolicy) -> bool {
+        let rules = self.rules_of(&local.pod);
         self.settings.exempt
             || rules.is_some_and(|rules| {
                 (rules.ingress.is_some() || local.ingress.is_none())
@@ -131,9 +136,8 @@ impl NodeState {
             synced: true,
             revision: self.revision,
             settings: Some(self.settings.clone()),
-            pods: self.pods.values().cloned().collect(),
             sets: sets.map(|(id, set)| set.snapshot(*id)).collect(),
-            ..PolicyUpdate::default()
+            ..pod_policy::encode_pods(self.pods.values())
         }
     }
 
@@ -146,9 +150,9 @@ impl NodeState {
     }
 
     /// Never those of another pod that has or had the same name.
-    pub fn rules_of(&self, pod: &PolicyPod) -> Option<&PodRules> {
+    pub fn rules_of(&self, pod: &PolicyPod) -> Option<&PodPolicy> {
         let rules = self.pods.get(&(pod.namespace.clone(), pod.name.clone()))?;
-        let uid = &rules.pod.as_ref()?.uid;
+        let uid = &rules.pod.uid;
         (*uid == pod.uid || uid.is_empty() || pod.uid.is_empty()).then_some(rules)
     }
 
@@ -158,8 +162,8 @@ impl NodeState {
     }
 
     /// The verdict that every back end must give. `port` is the destination's.
-    pub fn allows(&self, rules: &RuleList, peer: IpAddr, protocol: u8, port: u16) -> bool {
-        let mut rules = rules.rules.iter();
+    pub fn allows(&self, rules: &Rules, peer: IpAddr, protocol: u8, port: u16) -> bool {
+        let mut rules = rules.iter();
         rules.any(|rule| self.matches(rule, peer, protocol, port))
     }
 

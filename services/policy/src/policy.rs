@@ -7,6 +7,7 @@ use berth_proto::v1::{IpProtocol, NetworkPolicyFact, PolicyPeer, PolicyPort, Pol
 
 use crate::blocks::Blocks;
 use crate::pod::Pod;
+use crate::rules::GroupCache;
 use crate::selector::Selector;
 use crate::sets::{Scope, SetDefinition, SetKey};
 
@@ -35,6 +36,8 @@ pub struct Policy {
     pub(crate) pods: Selector,
     /// By direction. None = it does not restrict that one.
     clauses: [Option<Vec<Clause>>; 2],
+    entries: [usize; 2],
+    pub(crate) groups: [GroupCache; 2],
 }
 
 /// One peer of a rule, with the rule's numeric ports or with one of its named ports.
@@ -53,7 +56,7 @@ pub(crate) enum Peer {
     Blocks(Blocks),
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ports {
     /// Of every protocol.
     All,
@@ -63,7 +66,7 @@ pub(crate) enum Ports {
 }
 
 /// Ports of one protocol; both ends belong to the range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Range {
     pub protocol: IpProtocol,
     pub first: u16,
@@ -85,6 +88,8 @@ impl Policy {
             problems: Vec::new(),
             pods,
             clauses: [None, None],
+            entries: [0; 2],
+            groups: Default::default(),
         };
         for (direction, rules) in Direction::ALL
             .into_iter()
@@ -115,7 +120,7 @@ impl Policy {
 
     /// What it adds to each selected pod's [`ENTRIES_MAX`].
     pub fn entries(&self, direction: Direction) -> usize {
-        self.clauses(direction).iter().map(Clause::entries).sum()
+        self.entries[direction as usize]
     }
 
     pub(crate) fn clauses(&self, direction: Direction) -> &[Clause] {
@@ -125,7 +130,7 @@ impl Policy {
     }
 
     fn flatten(&mut self, direction: Direction, rules: &[PolicyRule]) -> Vec<Clause> {
-        let (mut clauses, mut entries) = (Vec::new(), 0);
+        let mut clauses = Vec::new();
         for (number, rule) in (1..).zip(rules) {
             let mut problems = Vec::new();
             let peers = peers(&self.namespace, &rule.peers, &mut problems);
@@ -135,12 +140,13 @@ impl Policy {
             });
             let room = PROBLEMS_MAX.saturating_sub(self.problems.len());
             self.problems.extend(problems.take(room));
+            let mut ports_of_blocks = Vec::new();
             for (peer, ports) in peers
                 .iter()
                 .flat_map(|peer| ports.iter().map(move |one| (peer, one)))
             {
                 let clause = Clause::new(number, direction, peer, ports);
-                entries += clause.entries();
+                let entries = self.entries(direction) + clause.entries(&mut ports_of_blocks);
                 if entries > ENTRIES_MAX {
                     self.problems.push(format!(
                         "{direction} has more than {ENTRIES_MAX} peers, prefixes and ports, so those over the limit, starting in \
@@ -148,6 +154,7 @@ impl Policy {
                     ));
                     return clauses;
                 }
+                self.entries[direction as usize] = entries;
                 clauses.push(clause);
             }
         }
@@ -174,15 +181,20 @@ impl Clause {
         }
     }
 
-    pub fn entries(&self) -> usize {
-        let peers = match &self.peer {
-            Peer::Blocks(blocks) => blocks.prefixes().len(),
+    /// The address blocks of a rule share their ports, so those count only with the first block.
+    fn entries(&self, ports_of_blocks: &mut Vec<Ports>) -> usize {
+        let ports = match &self.ports {
+            Ports::Ranges(ranges) => ranges.len(),
             _ => 1,
         };
-        match &self.ports {
-            Ports::Ranges(ranges) => peers + ranges.len(),
-            _ => peers + 1,
+        let Peer::Blocks(blocks) = &self.peer else {
+            return 1 + ports;
+        };
+        if ports_of_blocks.contains(&self.ports) {
+            return blocks.prefixes().len();
         }
+        ports_of_blocks.push(self.ports.clone());
+        blocks.prefixes().len() + ports
     }
 }
 

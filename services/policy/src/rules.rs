@@ -1,12 +1,35 @@
 //! What all policies that select a pod add up to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use berth_proto::v1::{AddressBlocks, PeerRule, PortRange, RuleList, peer_rule};
+use berth_proto::v1::{AddressBlocks, PeerRule, PortRange, peer_rule};
 
 use crate::pod::Pod;
+use crate::pod_policy::{RuleGroup, Rules};
 use crate::policy::{Clause, Direction, ENTRIES_MAX, Peer, Policy, Ports, Range};
 use crate::sets::SetKey;
+
+/// A policy with so many entries has a group of its own. Shorter ones are merged, which gives the kernel fewer rules.
+const LONG_ENTRIES: usize = 64;
+
+/// The groups that one direction of a long policy has been compiled to, while any pod has them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct GroupCache(Arc<Mutex<HashMap<Variant, Weak<RuleGroup>>>>);
+
+/// All that makes one policy's rules differ between pods.
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
+struct Variant {
+    named_ports: Vec<Option<Vec<Range>>>,
+    set_ids: Vec<u64>,
+}
+
+/// A cache is no part of its policy's value.
+impl PartialEq for GroupCache {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
 
 /// The policies that select a pod in one direction, in the order of their names.
 pub struct Selection<'a> {
@@ -49,39 +72,92 @@ impl<'a> Selection<'a> {
         })
     }
 
-    /// One rule per peer; none if no policy selects the pod. `set_id` is called for each set that the rules name.
-    pub fn compile(&self, mut set_id: impl FnMut(&SetKey) -> u64) -> Option<RuleList> {
+    /// None if no policy selects the pod. `set_id` is called for each set that the rules name.
+    pub fn compile(&self, mut set_id: impl FnMut(&SetKey) -> u64) -> Option<Rules> {
         self.policies.first()?;
-        let rule = |(peer, ranges): (&Peer, Option<Vec<Range>>)| PeerRule {
-            peer: match peer {
-                Peer::Any => None,
-                Peer::Set(key) => Some(peer_rule::Peer::Set(set_id(key))),
-                Peer::Blocks(blocks) => Some(peer_rule::Peer::Blocks(AddressBlocks {
-                    cidrs: blocks.prefixes().iter().map(ToString::to_string).collect(),
-                })),
-            },
-            ports: ranges.map(merge).unwrap_or_default(),
-        };
-        let rules = self.ports_by_peer().into_iter().map(rule).collect();
-        Some(RuleList { rules })
+        let allows_all = |clause: &Clause| clause.peer == Peer::Any && clause.ports == Ports::All;
+        if self.clauses().any(|(_, clause)| allows_all(clause)) {
+            return Some(vec![PeerRule::default()].into());
+        }
+        let (long, short): (Vec<&Policy>, Vec<_>) = self
+            .fitting()
+            .iter()
+            .partition(|policy| policy.entries(self.direction) >= LONG_ENTRIES);
+        let clauses = short
+            .iter()
+            .flat_map(|policy| policy.clauses(self.direction));
+        let mut rules = Rules::from(self.merge(clauses, &mut set_id));
+        for policy in long {
+            rules.groups.push(self.group_of(policy, &mut set_id));
+        }
+        rules.groups.retain(|group| !group.rules.is_empty());
+        Some(rules)
     }
 
-    /// None = every protocol and port.
-    fn ports_by_peer(&self) -> BTreeMap<&'a Peer, Option<Vec<Range>>> {
-        let mut peers = BTreeMap::new();
-        for (_, Clause { peer, ports, .. }) in self.clauses() {
-            if (peer, ports) == (&Peer::Any, &Ports::All) {
-                return BTreeMap::from([(peer, None)]);
+    fn group_of(&self, policy: &Policy, mut set_id: impl FnMut(&SetKey) -> u64) -> Arc<RuleGroup> {
+        let clauses = policy.clauses(self.direction);
+        let mut variant = Variant::default();
+        for clause in clauses {
+            let mut has_ports = true;
+            if let Ports::Named(..) = clause.ports {
+                let ranges = clause.ports.ranges(self.pod);
+                has_ports = ranges.as_ref().is_none_or(|ranges| !ranges.is_empty());
+                variant.named_ports.push(ranges);
             }
-            let known = peers.entry(peer).or_insert(Some(Vec::new()));
-            match (known.as_mut(), ports.ranges(self.pod)) {
+            if has_ports && let Peer::Set(key) = &clause.peer {
+                variant.set_ids.push(set_id(key));
+            }
+        }
+        let cache = &policy.groups[self.direction as usize].0;
+        let mut cache = cache.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(group) = cache.get(&variant).and_then(Weak::upgrade) {
+            return group;
+        }
+        let group = RuleGroup::new(self.merge(clauses.iter(), set_id));
+        cache.retain(|_, group| group.strong_count() > 0);
+        cache.insert(variant, Arc::downgrade(&group));
+        group
+    }
+
+    /// One rule for each peer set, and one for all address blocks that have the same ports.
+    fn merge<'c>(
+        &self,
+        clauses: impl Iterator<Item = &'c Clause>,
+        mut set_id: impl FnMut(&SetKey) -> u64,
+    ) -> Vec<PeerRule> {
+        // No ranges = every protocol and port. No set = every peer.
+        let mut ports_by_set = BTreeMap::<Option<&SetKey>, Option<Vec<Range>>>::new();
+        let mut blocks_by_ports = BTreeMap::<Option<Vec<Range>>, Vec<String>>::new();
+        for clause in clauses {
+            let ranges = clause.ports.ranges(self.pod);
+            // A port name that the pod lacks leaves no range, which on the wire would mean every port.
+            if ranges.as_ref().is_some_and(Vec::is_empty) {
+                continue;
+            }
+            let set = match &clause.peer {
+                Peer::Any => None,
+                Peer::Set(key) => Some(key),
+                Peer::Blocks(blocks) => {
+                    let cidrs = blocks.prefixes().iter().map(ToString::to_string);
+                    blocks_by_ports.entry(ranges).or_default().extend(cidrs);
+                    continue;
+                }
+            };
+            let known = ports_by_set.entry(set).or_insert(Some(Vec::new()));
+            match (known.as_mut(), ranges) {
                 (Some(known), Some(more)) => known.extend(more),
                 _ => *known = None,
             }
         }
-        // A port name that the pod lacks leaves no range, which on the wire would mean every port.
-        peers.retain(|_, ranges| !ranges.as_ref().is_some_and(Vec::is_empty));
-        peers
+        let of_sets = ports_by_set.into_iter().map(|(set, ranges)| PeerRule {
+            peer: set.map(|key| peer_rule::Peer::Set(set_id(key))),
+            ports: ranges.map(merge_ranges).unwrap_or_default(),
+        });
+        let of_blocks = blocks_by_ports.into_iter().map(|(ranges, cidrs)| PeerRule {
+            peer: Some(peer_rule::Peer::Blocks(AddressBlocks { cidrs })),
+            ports: ranges.map(merge_ranges).unwrap_or_default(),
+        });
+        of_sets.chain(of_blocks).collect()
     }
 }
 
@@ -96,7 +172,7 @@ pub fn truncated<'a>(
 }
 
 /// Ascending, and neither overlapping nor adjacent.
-fn merge(mut ranges: Vec<Range>) -> Vec<PortRange> {
+fn merge_ranges(mut ranges: Vec<Range>) -> Vec<PortRange> {
     ranges.sort_unstable();
     ranges.dedup_by(|next, kept| {
         let touches = next.protocol == kept.protocol && next.first <= kept.last.saturating_add(1);

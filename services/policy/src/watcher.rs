@@ -1,13 +1,13 @@
 //! What one node has been sent, and the updates that bring it up to date.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use berth_proto::v1::peer_rule::Peer;
-use berth_proto::v1::{PodRules, PolicyPod, PolicyUpdate};
+use berth_proto::v1::{PolicyPod, PolicyUpdate};
 use prost::Message;
 
 use crate::cluster::Cluster;
 use crate::pod::{Pod, PodKey};
+use crate::pod_policy::{PodPolicy, RuleGroupId};
 use crate::policy::Direction;
 use crate::rules::Selection;
 use crate::selector::Selector;
@@ -34,7 +34,9 @@ pub struct Watcher {
     pub settings: Option<(u64, bool)>,
     /// Pods whose rules may differ from `pods`.
     pub stale: BTreeSet<PodKey>,
-    pods: BTreeMap<PodKey, PodRules>,
+    pods: BTreeMap<PodKey, PodPolicy>,
+    /// The groups of rules that it has. None = it knows no shared rules.
+    groups: Option<HashSet<RuleGroupId>>,
     /// By id, the version that it has.
     sets: BTreeMap<u64, Option<u64>>,
     /// See [`Sets::changed_since`].
@@ -42,7 +44,7 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    pub fn new(id: WatcherId, node: &str, cluster: &Cluster) -> Self {
+    pub fn new(id: WatcherId, node: &str, shares_rules: bool, cluster: &Cluster) -> Self {
         Self {
             id,
             node: node.to_owned(),
@@ -51,6 +53,7 @@ impl Watcher {
             settings: None,
             stale: cluster.pods_on(node).cloned().collect(),
             pods: BTreeMap::new(),
+            groups: shares_rules.then(HashSet::new),
             sets: BTreeMap::new(),
             seen_changes: 0,
         }
@@ -104,13 +107,16 @@ impl Watcher {
                 Some(pod) => {
                     let rules = self.compile(cluster, sets, pod);
                     if self.pods.get(&key) != Some(&rules) {
-                        update.pods.push(rules.clone());
+                        match &mut self.groups {
+                            Some(sent) => rules.encode(sent, &mut update),
+                            None => update.pods.push(rules.encode_inline()),
+                        }
                         self.pods.insert(key, rules);
                     }
                 }
                 None => update
                     .removed_pods
-                    .extend(self.pods.remove(&key).and_then(|one| one.pod)),
+                    .extend(self.pods.remove(&key).map(|rules| rules.pod)),
             }
         }
         if !update.pods.is_empty() || !update.removed_pods.is_empty() {
@@ -124,7 +130,7 @@ impl Watcher {
         update
     }
 
-    fn compile(&mut self, cluster: &Cluster, sets: &mut Sets, pod: &Pod) -> PodRules {
+    fn compile(&mut self, cluster: &Cluster, sets: &mut Sets, pod: &Pod) -> PodPolicy {
         let [ingress, egress] = Direction::ALL.map(|direction| {
             if self.is_exempt {
                 return None;
@@ -135,12 +141,12 @@ impl Watcher {
                 id
             })
         });
-        PodRules {
-            pod: Some(PolicyPod {
+        PodPolicy {
+            pod: PolicyPod {
                 namespace: pod.namespace.clone(),
                 name: pod.name.clone(),
                 uid: pod.uid.clone(),
-            }),
+            },
             ingress,
             egress,
             unconfined: pod.unconfined.clone(),
@@ -148,17 +154,14 @@ impl Watcher {
     }
 
     fn release_unused(&mut self, sets: &mut Sets) -> Vec<u64> {
-        let lists = self
-            .pods
-            .values()
-            .flat_map(|pod| pod.ingress.iter().chain(&pod.egress));
-        let used = lists
-            .flat_map(|list| &list.rules)
-            .filter_map(|rule| match rule.peer {
-                Some(Peer::Set(id)) => Some(id),
-                _ => None,
-            });
-        let used: BTreeSet<u64> = used.collect();
+        let groups: HashSet<_> = self.pods.values().flat_map(PodPolicy::groups).collect();
+        if let Some(sent) = &mut self.groups {
+            *sent = groups.iter().map(|group| group.id).collect();
+        }
+        let used: BTreeSet<u64> = groups
+            .iter()
+            .flat_map(|group| group.set_ids.iter().copied())
+            .collect();
         let unused: Vec<u64> = self
             .sets
             .keys()
@@ -175,10 +178,9 @@ impl Watcher {
 
 /// Cuts an update into small ones. The last is `synced`.
 pub fn split(mut whole: PolicyUpdate) -> Vec<PolicyUpdate> {
-    let (pods, sets) = (
-        std::mem::take(&mut whole.pods),
-        std::mem::take(&mut whole.sets),
-    );
+    let sets = std::mem::take(&mut whole.sets);
+    let groups = std::mem::take(&mut whole.shared_rules);
+    let pods = std::mem::take(&mut whole.pods);
     let mut parts = Parts {
         full: Vec::new(),
         bytes: whole.encoded_len(),
@@ -186,6 +188,10 @@ pub fn split(mut whole: PolicyUpdate) -> Vec<PolicyUpdate> {
     };
     for set in sets {
         parts.with_room(set.encoded_len()).sets.push(set);
+    }
+    for group in groups {
+        let update = parts.with_room(group.encoded_len());
+        update.shared_rules.push(group);
     }
     for pod in pods {
         parts.with_room(pod.encoded_len()).pods.push(pod);

@@ -151,6 +151,7 @@ impl Node {
             let request = WatchPoliciesRequest {
                 node: make::node_name(machine).to_string(),
                 held: Some(self.rules.held()),
+                shares_rules: true,
                 ..WatchPoliciesRequest::default()
             };
             self.stream = Some(feeds.policies.open(request, ledger));

@@ -32,6 +32,8 @@ pub(super) use upkeep::reconcilers;
 const HELD_BYTES_MAX: usize = 500 << 10;
 /// If only the revision has changed. With an old one, a restart would cost the peers their rights that were bound anew since.
 const SAVE_EVERY_MS: u64 = 10_000;
+/// A record that is no update. An agent that knows no shared rules would close their pods; after this, it keeps the kernel's rules.
+const NOT_FOR_OLDER_AGENTS: &[u8] = &[0];
 
 pub struct Policy {
     pods: &'static Pods,
@@ -105,6 +107,7 @@ impl Policy {
             node: node.to_owned(),
             held: held.filter(|held| held.encoded_len() <= HELD_BYTES_MAX),
             acknowledges: true,
+            shares_rules: true,
         }
     }
 
@@ -238,12 +241,17 @@ pub(crate) fn load(file: &Path) -> Option<NodeState> {
 
 fn read_update(file: &Path) -> Option<PolicyUpdate> {
     let records = journal::read(&fs::read(file).ok()?).records;
-    PolicyUpdate::decode(&records.first()?[..]).ok()
+    PolicyUpdate::decode(&records.last()?[..]).ok()
 }
 
 /// Not synced: after a crash of the machine its pods are gone, and a torn file only makes new ones start closed.
 fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
     let fresh = file.with_extension("new");
-    fs::write(&fresh, journal::frame(&update.encode_to_vec())?)?;
+    let mut bytes = Vec::new();
+    if !update.shared_rules.is_empty() {
+        bytes.extend(journal::frame(NOT_FOR_OLDER_AGENTS)?);
+    }
+    bytes.extend(journal::frame(&update.encode_to_vec())?);
+    fs::write(&fresh, bytes)?;
     fs::rename(fresh, file)
 }

@@ -1,21 +1,21 @@
 //! The nftables back end of NetworkPolicies: from a node's policy state to the tables of the node and of its pods. Pure.
 
+mod blocks;
 mod cache;
 pub mod denials;
 mod rules;
 pub mod sources;
 mod table;
 
-pub use rules::blocks_by_ports;
+pub use blocks::Blocks;
 pub use table::{Link, Place, has_rules, id};
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::RandomState;
 use std::sync::Arc;
 
-use berth_policy::{NodeState, PeerSet};
-use berth_proto::v1::peer_rule::Peer;
-use berth_proto::v1::{PodRules, PolicyPod, RuleList};
+use berth_policy::{NodeState, PeerSet, PodPolicy, RuleGroupId, Rules};
+use berth_proto::v1::PolicyPod;
 
 use crate::kernel::nftables::{ManagedTable, Set};
 use crate::{Attachment, Error, PolicyMode};
@@ -35,9 +35,11 @@ pub struct Policies {
     /// Running pods that Kubernetes has deleted, and whether they were isolated for ingress and for egress.
     deleted: HashMap<PolicyPod, (bool, bool)>,
     /// What the node has worked out by itself, for pods of which `state` knows less.
-    local: HashMap<PolicyPod, PodRules>,
+    local: HashMap<PolicyPod, PodPolicy>,
     /// For IPv4 and for IPv6.
     sets: BTreeMap<u64, [Set; 2]>,
+    /// The address blocks of each group of rules in `state` and `local`.
+    blocks: HashMap<RuleGroupId, Arc<[Blocks]>>,
     cache: cache::Cache,
     /// Chains and sets are named by a hash of their content. A random key keeps one tenant from aiming at another's name.
     hasher: RandomState,
@@ -48,14 +50,14 @@ pub struct Policies {
 /// The rules of one pod. None = everything passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Isolation<'a> {
-    pub ingress: Option<&'a RuleList>,
-    pub egress: Option<&'a RuleList>,
+    pub ingress: Option<&'a Rules>,
+    pub egress: Option<&'a Rules>,
 }
 
 /// See `PodFact.unconfined` in facts.proto.
 const VIRTUAL_MACHINE: &str = "virtual machine";
 
-static NO_RULES: RuleList = RuleList { rules: Vec::new() };
+static NO_RULES: Rules = Rules { groups: Vec::new() };
 
 impl Direction {
     pub const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
@@ -80,7 +82,7 @@ impl<'a> Isolation<'a> {
         self.ingress.is_none() && self.egress.is_none()
     }
 
-    fn of(self, direction: Direction) -> Option<&'a RuleList> {
+    fn of(self, direction: Direction) -> Option<&'a Rules> {
         match direction {
             Direction::Ingress => self.ingress,
             Direction::Egress => self.egress,
@@ -126,18 +128,20 @@ impl Policies {
         self.cache.sweep();
         self.local.retain(|_, local| !state.supersedes(local));
         self.state = Some(state);
+        self.convert_blocks();
     }
 
-    pub fn local(&self) -> &HashMap<PolicyPod, PodRules> {
+    pub fn local(&self) -> &HashMap<PolicyPod, PodPolicy> {
         &self.local
     }
 
     /// Keeps only those that the state does not supersede.
-    pub fn set_local(&mut self, mut local: HashMap<PolicyPod, PodRules>) {
+    pub fn set_local(&mut self, mut local: HashMap<PolicyPod, PodPolicy>) {
         if let Some(state) = &self.state {
             local.retain(|_, local| !state.supersedes(local));
         }
         self.local = local;
+        self.convert_blocks();
     }
 
     /// Whether the servers have yet to send this pod's rules.
@@ -153,19 +157,13 @@ impl Policies {
     /// Whether the pod has no rule at all in a direction, or one whose peers the node lacks.
     pub fn is_closed(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
         let Isolation { ingress, egress } = self.isolation(pod, starts_closed);
-        let is_missing = |peer: &Peer| matches!(peer, Peer::Set(id) if !self.sets.contains_key(id));
-        ingress.into_iter().chain(egress).any(|list| {
-            list.rules.is_empty()
-                || list
-                    .rules
-                    .iter()
-                    .flat_map(|rule| &rule.peer)
-                    .any(is_missing)
+        ingress.into_iter().chain(egress).any(|rules| {
+            rules.groups.is_empty() || rules.set_ids().any(|id| !self.sets.contains_key(&id))
         })
     }
 
     /// The servers' first.
-    fn rules_of(&self, pod: &PolicyPod) -> impl Iterator<Item = &PodRules> + use<'_> {
+    fn rules_of(&self, pod: &PolicyPod) -> impl Iterator<Item = &PodPolicy> + use<'_> {
         let sent = self.state.as_ref().and_then(|state| state.rules_of(pod));
         sent.into_iter().chain(self.local.get(pod))
     }
@@ -173,15 +171,12 @@ impl Policies {
     /// Whether any pod of the cluster may be isolated, so that others rely on source addresses.
     pub fn exist(&self) -> bool {
         self.state.as_ref().is_none_or(NodeState::has_policies)
-            || self
-                .local
-                .values()
-                .any(|one| one.ingress.is_some() || one.egress.is_some())
+            || !self.local.values().all(PodPolicy::is_open)
     }
 
     /// Why a filter inside this pod would not bind it.
     pub fn unconfined(&self, pod: &PolicyPod) -> Option<&str> {
-        let PodRules { unconfined, .. } = self.rules_of(pod).next()?;
+        let PodPolicy { unconfined, .. } = self.rules_of(pod).next()?;
         Some(unconfined.as_str()).filter(|reason| !reason.is_empty())
     }
 

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use berth_policy::{
-    Binding, Connection, Direction, ENTRIES_MAX, Endpoint, Owner, Pod, Policy, WatcherId, truncated,
+    Binding, Connection, Direction, ENTRIES_MAX, Endpoint, NodeState, Owner, Pod, Policy, Rules,
+    WatcherId, truncated,
 };
 use berth_proto::v1::*;
 use prost::Message;
@@ -109,7 +110,7 @@ fn admits((rig, id): &(Rig, WatcherId), peer: u32, port: u16) -> bool {
     )
 }
 
-fn rules((rig, id): &(Rig, WatcherId)) -> Option<RuleList> {
+fn rules((rig, id): &(Rig, WatcherId)) -> Option<Rules> {
     rig.nodes[id]
         .1
         .pods
@@ -166,11 +167,7 @@ fn what_is_not_understood_fails_closed() {
         ),
     ];
     for (fact, problem) in broken {
-        assert_eq!(
-            rules(&two_pods(&fact)),
-            Some(RuleList::default()),
-            "{problem}"
-        );
+        assert_eq!(rules(&two_pods(&fact)), Some(Rules::default()), "{problem}");
         let problems = Policy::new(&fact).problems;
         assert!(problems.concat().contains(problem), "{problems:?}");
     }
@@ -225,13 +222,13 @@ fn overlaps_add_up_and_repeats_merge() {
         [3, 4, 6, 16, 256].map(|peer| admits(&both, peer, 86)),
         [false, true, false, true, false]
     );
-    let rules = rules(&both).expect("selected").rules;
+    let rules = rules(&both).expect("selected");
     assert_eq!(
         rules
             .iter()
             .map(|rule| rule.ports.len())
             .collect::<Vec<_>>(),
-        [1, 1]
+        [1]
     );
 }
 
@@ -280,7 +277,7 @@ fn a_huge_set_is_shared() {
     let model = &mut both.0.model;
     let ids = (0..5_000).map(|number| (WatcherId(100 + number), format!("n{number}")));
     for (id, node) in ids.clone() {
-        model.watch(id, &node);
+        model.watch(id, &node, true);
         let bytes = model.updates(id, 1)[0].sets[0].added_ipv4.as_ptr();
         assert_eq!(bytes, again[0].sets[0].added_ipv4.as_ptr());
     }
@@ -311,7 +308,8 @@ fn too_many_rules_fail_closed() {
         name: name.into(),
         ..ingress(hosts(from, count).collect(), vec![])
     };
-    let fitting = ENTRIES_MAX / 2;
+    // The rule's ports count once.
+    let fitting = ENTRIES_MAX - 1;
     let (first, second) = (
         fact("a", 0, fitting + 1),
         Policy::new(&fact("b", 50_000, 1)),
@@ -329,6 +327,52 @@ fn too_many_rules_fail_closed() {
         truncated(&policies, &pod(0, "here"), Direction::Ingress),
         [&policies[0]]
     );
+}
+
+/// Promise: a long policy is sent and kept once, also for pods whose other policies differ. An older agent gets a copy for each
+/// pod (the control).
+#[test]
+fn a_policys_rules_are_sent_and_kept_once() {
+    let hosts = (100..1_100).map(|host| block(&format!("{}/32", address(host)), &[]));
+    let mut rig = Rig::default();
+    let long = ingress(hosts.collect(), vec![]);
+    rig.model.set_policy(Policy::new(&long));
+    let add_pod = |rig: &mut Rig, number: u32| {
+        let mut pod = pod(number, "here");
+        let own = format!("own-{number}");
+        pod.labels = Arc::new([(own.clone(), String::new())].into_iter().collect());
+        let mut short = ingress(vec![block(&format!("{}/32", address(number)), &[])], vec![]);
+        short.pods = Some(PolicySelector {
+            requirements: vec![PolicyRequirement {
+                key: own.clone(),
+                operator: "Exists".into(),
+                values: Vec::new(),
+            }],
+        });
+        short.name = own;
+        rig.model.set_policy(Policy::new(&short));
+        rig.model.set_pod(pod);
+    };
+    (0..20).for_each(|number| add_pod(&mut rig, number));
+    let [new, _, old] = ["here"; 3].map(|node| rig.watch(node));
+    let mut sent_bytes = |id| -> usize { rig.pull(id).iter().map(Message::encoded_len).sum() };
+    let once = sent_bytes(new);
+    assert!(sent_bytes(old) > 10 * once, "{once}");
+    add_pod(&mut rig, 20);
+    let another: usize = rig.pull(new).iter().map(Message::encoded_len).sum();
+    assert!(another < 1_000, "{another}");
+
+    let mut restored = NodeState::default();
+    restored.apply(&rig.nodes[&new].1.snapshot());
+    for state in [&rig.nodes[&new].1, &restored] {
+        let groups = state.pods.values().flat_map(|pod| pod.groups());
+        let copies = std::collections::BTreeSet::from_iter(groups.map(Arc::as_ptr));
+        assert_eq!(copies.len(), 1 + 21);
+        for rules in state.pods.values().flat_map(|pod| &pod.ingress) {
+            assert!(state.allows(rules, address(1_099), 6, 80));
+            assert!(!state.allows(rules, address(1_100), 6, 80));
+        }
+    }
 }
 
 /// Promise: a bind gives its node an update even if no rule changes, and an exempt node gets its pods without rules or sets.

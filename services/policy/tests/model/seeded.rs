@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use berth_policy::{Binding, Connection, Direction, Endpoint, Owner, Pod, Policy};
-use berth_proto::v1::peer_rule::Peer;
 use berth_testkit_core::random::Random;
 use berth_testkit_core::repetitions;
 
@@ -153,13 +152,7 @@ impl Run {
                 .pods
                 .values()
                 .flat_map(|pod| pod.ingress.iter().chain(&pod.egress));
-            let used = lists
-                .flat_map(|list| &list.rules)
-                .filter_map(|rule| match rule.peer {
-                    Some(Peer::Set(id)) => Some(id),
-                    _ => None,
-                });
-            let used: BTreeSet<_> = used.collect();
+            let used: BTreeSet<_> = lists.flat_map(|list| list.set_ids()).collect();
             let closed = self
                 .world
                 .policies

@@ -37,6 +37,7 @@ impl Node {
             node: node.into(),
             held: Some(state.held()),
             acknowledges: true,
+            shares_rules: true,
         };
         let stream = client.watch_policies(request).await.expect("a stream");
         Self {

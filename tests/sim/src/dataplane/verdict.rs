@@ -5,7 +5,7 @@ use crate::fleet::{Fleet, Sandbox, SandboxId, Stage, pod_text, uid_text};
 use crate::make;
 use crate::objects::{CLIENT, DATABASE, app};
 use crate::world::Violation;
-use berth_proto::v1::{IpProtocol, PolicyPod, RuleList};
+use berth_proto::v1::{IpProtocol, PolicyPod};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -88,7 +88,7 @@ impl Node {
             uid: uid_text(database.uid),
         };
         // A pod that the rules lack starts closed.
-        let closed = RuleList::default();
+        let closed = berth_policy::Rules::default();
         let ingress = self
             .rules
             .rules_of(&pod)

@@ -5,8 +5,8 @@ use std::fs;
 use std::time::Duration;
 
 use berth_datapath::Node;
-use berth_policy::local_rules;
-use berth_proto::v1::{PodRules, PolicyPod, PolicyUpdate};
+use berth_policy::{PodPolicy, decode_pods, encode_pods, local_rules};
+use berth_proto::v1::PolicyPod;
 use tokio::time::sleep;
 use tracing::warn;
 
@@ -28,7 +28,7 @@ pub async fn run(policy: &'static Policy) {
     }
 }
 
-async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodRules> {
+async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPolicy> {
     let pods = policy.links.with(move |node| {
         let mut pods = node.pods_awaiting_rules();
         pods.retain(|pod| is_refresh || !node.local_rules().contains_key(pod));
@@ -47,12 +47,12 @@ async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodRul
 }
 
 /// For a pod whose ADD will write the filters.
-pub(super) async fn add(policy: &'static Policy, pod: PolicyPod, rules: PodRules) {
+pub(super) async fn add(policy: &'static Policy, pod: PolicyPod, rules: PodPolicy) {
     update(policy, HashMap::from([(pod, rules)])).await;
 }
 
 /// Also drops the rules of pods that have ended. Returns whether anything has changed.
-async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodRules>) -> bool {
+async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -> bool {
     let changed = policy.links.with(move |node| {
         let mut living: HashSet<_> = node.pods_awaiting_rules().into_iter().collect();
         living.extend(
@@ -77,20 +77,14 @@ async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodRules>) ->
 
 pub(super) async fn restore(policy: &'static Policy) {
     if let Some(saved) = super::read_update(&policy.local_file) {
-        let with_pod = |rules: PodRules| Some((rules.pod.clone()?, rules));
-        update(
-            policy,
-            saved.pods.into_iter().filter_map(with_pod).collect(),
-        )
-        .await;
+        let pods = decode_pods(&saved).into_iter();
+        let by_pod = pods.map(|rules| (rules.pod.clone(), rules));
+        update(policy, by_pod.collect()).await;
     }
 }
 
 pub(super) fn save(policy: &Policy, node: &Node) {
-    let update = PolicyUpdate {
-        pods: node.local_rules().values().cloned().collect(),
-        ..PolicyUpdate::default()
-    };
+    let update = encode_pods(node.local_rules().values());
     if let Err(reason) = super::save(&policy.local_file, &update) {
         warn!(%reason, file = %policy.local_file.display(), "cannot save the NetworkPolicy rules of new pods; if the agent restarts, \
             it must look them up again. Check the disk that holds --state-dir");

@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use berth_client::fail_open_limit;
-use berth_policy::{NodeState, local_rules};
-use berth_proto::v1::{PodRules, PolicyPod};
+use berth_policy::{NodeState, PodPolicy, local_rules};
+use berth_proto::v1::PolicyPod;
 use tokio::time::timeout;
 use tracing::info;
 
@@ -16,7 +16,7 @@ use crate::session::Session;
 const RULES_WITHIN: Duration = Duration::from_secs(1);
 
 /// The pod's rules by the API server's word, unless the node has them already. It runs beside the allocation.
-pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodRules> {
+pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodPolicy> {
     let pod = pod.filter(|_| policy.is_on())?;
     // The operator watches pods and policies separately, so only the API server can say that a namespace has no policy yet.
     if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
@@ -31,14 +31,12 @@ pub async fn wait_for_rules(
     session: &Session,
     pod: &PolicyPod,
     generation: u64,
-    local: Option<PodRules>,
+    local: Option<PodPolicy>,
 ) {
     if !policy.is_on() {
         return;
     }
-    let is_open = local
-        .as_ref()
-        .is_some_and(|rules| rules.ingress.is_none() && rules.egress.is_none());
+    let is_open = local.as_ref().is_some_and(PodPolicy::is_open);
     let has_no_policies = policy.state_is(|state| !state.has_policies());
     if is_open && has_no_policies {
         return;
@@ -73,7 +71,7 @@ impl Policy {
         &self,
         pod: &PolicyPod,
         generation: u64,
-        local: Option<&PodRules>,
+        local: Option<&PodPolicy>,
     ) -> bool {
         let is_ready = |state: &NodeState| {
             self.is_current.load(Ordering::Relaxed)

@@ -1,19 +1,19 @@
 //! The pods' NetworkPolicy rules as the maps of `bpf/policy.h`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
 use std::path::Path;
 use std::sync::Arc;
 
-use berth_policy::{Member, PeerSet};
+use berth_policy::{Member, PeerSet, Rules};
 use berth_proto::v1::peer_rule::Peer;
-use berth_proto::v1::{PeerRule, PortRange, RuleList};
+use berth_proto::v1::{PeerRule, PortRange};
 use ipnet::IpNet;
 
 use super::layout::{BLOCKS, BlockKey, MEMBERS, MemberKey, RULES, RuleKey, RuleValue};
 use super::mirror::Mirror;
 use crate::Error;
-use crate::features::policy::{Policies, blocks_by_ports};
+use crate::features::policy::Policies;
 use crate::kernel::bpf::{Map, mapped};
 
 const RULES_MAX: usize = 256;
@@ -33,7 +33,8 @@ pub(super) enum PeerKind {
 #[derive(Debug, Default)]
 pub struct Lists {
     rules: BTreeMap<RuleKey, RuleValue>,
-    blocks: BTreeMap<BlockKey, u32>,
+    blocks: BTreeMap<u64, Arc<[IpNet]>>,
+    ids: HashMap<Rules, u64>,
     sets: BTreeMap<u64, Arc<PeerSet>>,
     is_truncated: bool,
 }
@@ -42,6 +43,8 @@ pub struct Lists {
 pub struct PolicyMaps {
     rules: Mirror<RuleKey, RuleValue>,
     blocks: Mirror<BlockKey, u32>,
+    /// The ids of exactly the blocks that `blocks` has, if that is known. An ADD then costs nothing for them.
+    block_ids: Option<Vec<u64>>,
     members: Map<MemberKey, u32>,
     /// What `members` has.
     sets: BTreeMap<u64, Arc<PeerSet>>,
@@ -51,23 +54,24 @@ pub struct PolicyMaps {
 
 impl Lists {
     /// Returns the list's id, which follows from its content: replicas share a list, and none changes while it is in use.
-    pub fn add(&mut self, policies: &Policies, list: Option<&RuleList>) -> u64 {
+    pub fn add(&mut self, policies: &Policies, list: Option<&Rules>) -> u64 {
         let Some(list) = list else {
             return 0;
         };
+        if let Some(id) = self.ids.get(list) {
+            return *id;
+        }
         let mut rules = Vec::new();
-        for PeerRule { peer, ports } in &list.rules {
+        for PeerRule { peer, ports } in list.iter() {
             match peer {
                 None => rules.extend(encode(0, PeerKind::Any, ports)),
                 Some(Peer::Set(id)) => rules.extend(self.add_set(policies, *id, ports)),
                 Some(Peer::Blocks(_)) => {}
             }
         }
-        for (ports, cidrs) in blocks_by_ports(list) {
-            let id = policies.hasher().hash_one(&cidrs);
-            self.blocks
-                .extend(cidrs.iter().map(|cidr| (block(id, *cidr), 1)));
-            rules.extend(encode(id, PeerKind::Blocks, ports));
+        for blocks in policies.blocks(list) {
+            rules.extend(encode(blocks.id, PeerKind::Blocks, &blocks.ports));
+            self.blocks.insert(blocks.id, blocks.cidrs);
         }
         self.is_truncated |= rules.len() > RULES_MAX;
         let id = policies.hasher().hash_one(&rules).max(1);
@@ -77,7 +81,14 @@ impl Lists {
             unused: 0,
         });
         self.rules.extend(keys.zip(rules));
+        self.ids.insert(list.clone(), id);
         id
+    }
+
+    fn block_keys(&self) -> BTreeMap<BlockKey, u32> {
+        let lists = self.blocks.iter();
+        let keys = lists.flat_map(|(id, cidrs)| cidrs.iter().map(|cidr| (block(*id, *cidr), 1)));
+        keys.collect()
     }
 
     fn add_set(&mut self, policies: &Policies, id: u64, ports: &[PortRange]) -> Vec<RuleValue> {
@@ -148,6 +159,7 @@ impl PolicyMaps {
         Ok(Self {
             rules: Mirror::new(RULES.open(folder)?),
             blocks: Mirror::new(BLOCKS.open(folder)?),
+            block_ids: None,
             members,
             sets,
             is_complete: true,
@@ -168,7 +180,12 @@ impl PolicyMaps {
                 has_changed = true;
             }
         }
-        for added in [self.blocks.add(&lists.blocks), self.rules.add(&lists.rules)] {
+        let mut blocks = Ok(false);
+        if !self.has_blocks_of(lists) {
+            self.block_ids = None;
+            blocks = self.blocks.add(&lists.block_keys());
+        }
+        for added in [blocks, self.rules.add(&lists.rules)] {
             self.is_complete &= added.is_ok();
             has_changed |= added.unwrap_or(true);
         }
@@ -177,13 +194,26 @@ impl PolicyMaps {
 
     /// Removes what no pod uses any more. Whether there was something.
     pub fn retain(&mut self, lists: &Lists) -> Result<bool, Error> {
-        let has_changed = self.rules.retain(&lists.rules)? | self.blocks.retain(&lists.blocks)?;
+        let mut has_changed = self.rules.retain(&lists.rules)?;
+        if !self.has_blocks_of(lists) {
+            let wanted = lists.block_keys();
+            self.block_ids = None;
+            has_changed |= self.blocks.retain(&wanted)?;
+            if self.blocks.keys().eq(wanted.keys()) {
+                self.block_ids = Some(lists.blocks.keys().copied().collect());
+            }
+        }
         let ids = self.sets.keys().copied();
         for id in Vec::from_iter(ids.filter(|id| !lists.sets.contains_key(id))) {
             self.write_set(id, &Arc::default())?;
             self.sets.remove(&id);
         }
         Ok(has_changed)
+    }
+
+    fn has_blocks_of(&self, lists: &Lists) -> bool {
+        let ids = self.block_ids.as_ref();
+        ids.is_some_and(|ids| ids.iter().eq(lists.blocks.keys()))
     }
 
     fn write_set(&mut self, id: u64, wanted: &Arc<PeerSet>) -> Result<(), Error> {

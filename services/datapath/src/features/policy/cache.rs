@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use berth_proto::v1::RuleList;
-use prost::Message;
+use berth_policy::Rules;
 
 use super::{Direction, Policies, rules};
 use crate::kernel::nftables::{Chain, Set};
@@ -39,7 +38,7 @@ impl Policies {
     pub(super) fn compiled(
         &self,
         direction: Direction,
-        list: &RuleList,
+        list: &Rules,
         compile: impl FnOnce() -> Compiled,
     ) -> Arc<Compiled> {
         let mut entries = self.cache.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -54,10 +53,11 @@ impl Policies {
     }
 
     /// All that the chains depend on.
-    fn cache_key(&self, direction: Direction, list: &RuleList) -> Vec<u8> {
-        let mut key = list.encode_length_delimited_to_vec();
-        key.push(direction as u8);
-        for id in rules::set_ids(list) {
+    fn cache_key(&self, direction: Direction, list: &Rules) -> Vec<u8> {
+        let mut key = vec![direction as u8];
+        key.extend(list.groups.len().to_le_bytes());
+        key.extend(list.groups.iter().flat_map(|group| group.id));
+        for id in list.set_ids() {
             key.extend_from_slice(&self.sets.get(&id).map_or([0; 2], |[ipv4, ipv6]| {
                 [rules::shape(ipv4), rules::shape(ipv6)]
             }));

@@ -1,13 +1,11 @@
 //! One pod's list of rules as nftables matches, and the sets that they look into.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::BuildHasher;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use berth_policy::{Member, PeerSet};
+use berth_policy::{Member, PeerSet, Rules};
 use berth_proto::v1::peer_rule::Peer;
-use berth_proto::v1::{PeerRule, PortRange, RuleList};
-use ipnet::IpNet;
+use berth_proto::v1::{PeerRule, PortRange};
 
 use super::Policies;
 use crate::kernel::nftables::{Element, Field, Key, Rule, Set, SetKind, Step};
@@ -30,14 +28,9 @@ struct Lookup {
 }
 
 /// Each rule returns for an allowed packet. The sets that they use are added to `sets`.
-pub fn allowing(
-    policies: &Policies,
-    list: &RuleList,
-    layout: Layout,
-    sets: &mut Sets,
-) -> Vec<Rule> {
+pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Sets) -> Vec<Rule> {
     let mut matches = Vec::new();
-    for PeerRule { peer, ports } in &list.rules {
+    for PeerRule { peer, ports } in list.iter() {
         match peer {
             None => matches.extend(port_matches(ports, layout.port)),
             Some(Peer::Set(id)) => {
@@ -49,22 +42,13 @@ pub fn allowing(
             Some(Peer::Blocks(_)) => {}
         }
     }
-    for (ports, cidrs) in blocks_by_ports(list) {
-        for is_ipv6 in [false, true] {
-            let set = block_set(policies, &cidrs, is_ipv6);
-            matches.extend(Lookup { is_ipv6, set }.matches(ports, layout, sets));
+    for blocks in policies.blocks(list) {
+        for (set, is_ipv6) in blocks.sets.into_iter().zip([false, true]) {
+            matches.extend(Lookup { is_ipv6, set }.matches(&blocks.ports, layout, sets));
         }
     }
     let returning = |steps: Vec<Step>| Rule::from([steps, vec![Step::Return]].concat());
     matches.into_iter().map(returning).collect()
-}
-
-/// The peer sets that the list names.
-pub fn set_ids(list: &RuleList) -> impl Iterator<Item = u64> {
-    list.rules.iter().filter_map(|rule| match rule.peer {
-        Some(Peer::Set(id)) => Some(id),
-        _ => None,
-    })
 }
 
 /// [`allowing`] gives the same rules while this stays the same for each peer set. 0 = no rule looks into it.
@@ -74,21 +58,6 @@ pub fn shape(set: &Set) -> u8 {
         Key::AddressAndPort { .. } => 1,
         _ => 2,
     }
-}
-
-/// Blocks with the same ports share one set, so a long list of them costs one lookup.
-pub fn blocks_by_ports(list: &RuleList) -> Vec<(&[PortRange], Vec<IpNet>)> {
-    let mut blocks: Vec<(&[PortRange], Vec<IpNet>)> = Vec::new();
-    for PeerRule { peer, ports } in &list.rules {
-        if let Some(Peer::Blocks(listed)) = peer {
-            let cidrs = listed.cidrs.iter().flat_map(|cidr| cidr.parse::<IpNet>());
-            match blocks.iter_mut().find(|(known, _)| known == ports) {
-                Some((_, known)) => known.extend(cidrs),
-                None => blocks.push((ports, cidrs.collect())),
-            }
-        }
-    }
-    blocks
 }
 
 impl Layout {
@@ -166,31 +135,4 @@ pub fn peer_sets(id: u64, peers: &PeerSet) -> [Set; 2] {
             elements: Arc::new(members.map(element).collect()),
         }
     })
-}
-
-fn block_set(policies: &Policies, cidrs: &[IpNet], is_ipv6: bool) -> Set {
-    let same = cidrs.iter().filter(|cidr| cidr.addr().is_ipv6() == is_ipv6);
-    let mut elements = BTreeSet::new();
-    for block in IpNet::aggregate(&same.copied().collect()) {
-        let first = octets(block.network());
-        // A block that begins where the last one ended continues its range.
-        if !elements.remove(&Element::range_end(first.clone())) {
-            elements.insert(Element::from(first));
-        }
-        elements.extend(successor(octets(block.broadcast())).map(Element::range_end));
-    }
-    Set {
-        name: format!("blocks_{:016x}", policies.hasher.hash_one(&elements)),
-        key: Key::Address { is_ipv6 },
-        kind: SetKind::Ranges,
-        elements: Arc::new(elements),
-    }
-}
-
-/// None after the last address. A range without an end reaches that far.
-fn successor(mut address: Vec<u8>) -> Option<Vec<u8>> {
-    let at = address.iter().rposition(|byte| *byte != u8::MAX)?;
-    address[at] += 1;
-    address[at + 1..].fill(0);
-    Some(address)
 }

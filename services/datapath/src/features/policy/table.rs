@@ -8,7 +8,7 @@ use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use berth_proto::v1::RuleList;
+use berth_policy::Rules;
 
 use super::cache::Compiled;
 use super::rules::{self, Layout, Sets};
@@ -218,10 +218,10 @@ impl Builder<'_> {
     }
 
     /// Returns the chain for requests, and then that for replies if they are judged.
-    fn add_chains(&mut self, direction: Direction, list: &RuleList) -> &[Chain] {
+    fn add_chains(&mut self, direction: Direction, list: &Rules) -> &[Chain] {
         let policies = self.policies;
         let compiled = policies.compiled(direction, list, || compile(policies, direction, list));
-        self.set_ids.extend(rules::set_ids(list));
+        self.set_ids.extend(list.set_ids());
         self.sets.extend(
             compiled
                 .blocks
@@ -342,7 +342,7 @@ impl Builder<'_> {
 }
 
 /// A chain is named by its rules, so pods with the same rules share it.
-fn compile(policies: &Policies, direction: Direction, list: &RuleList) -> Compiled {
+fn compile(policies: &Policies, direction: Direction, list: &Rules) -> Compiled {
     let mut sets = Sets::new();
     let chains = [false, true].map(|is_reply| {
         let flow = Flow::new(direction, is_reply);

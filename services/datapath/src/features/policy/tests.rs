@@ -1,4 +1,5 @@
 use berth_policy::Member;
+use berth_proto::v1::peer_rule::Peer;
 use berth_proto::v1::{AddressBlocks, PeerRule, PortRange};
 
 use super::*;
@@ -47,16 +48,12 @@ fn table(policies: &Policies, place: Place, mode: PolicyMode) -> Table {
     let blocks = Peer::Blocks(AddressBlocks {
         cidrs: cidrs.map(Into::into).into(),
     });
-    let ingress = RuleList {
-        rules: vec![rule(Some(Peer::Set(CLIENTS)), 6, 80, 80)],
-    };
-    let egress = RuleList {
-        rules: vec![
-            rule(None, 17, 53, 53),
-            rule(Some(Peer::Set(NAMED_PORT)), 6, 0, 0),
-            rule(Some(blocks), 6, 8000, 8999),
-        ],
-    };
+    let ingress = Rules::from(vec![rule(Some(Peer::Set(CLIENTS)), 6, 80, 80)]);
+    let egress = Rules::from(vec![
+        rule(None, 17, 53, 53),
+        rule(Some(Peer::Set(NAMED_PORT)), 6, 0, 0),
+        rule(Some(blocks), 6, 8000, 8999),
+    ]);
     let web = Isolation {
         ingress: Some(&ingress),
         egress: Some(&egress),

@@ -41,6 +41,7 @@ struct Stream {
     cluster: Option<ClusterName>,
     has_news: Arc<Notify>,
     acknowledges: bool,
+    shares_rules: bool,
     /// Only while it waits for its snapshot.
     revocations: Option<Revocations>,
     /// Its snapshot was made during a recovery.
@@ -62,6 +63,7 @@ impl Hub {
         let stream = Stream {
             node: request.node,
             acknowledges: request.acknowledges,
+            shares_rules: request.shares_rules,
             revocations: request.held.map(Revocations::Unchecked),
             is_partial: false,
             must_restart: false,
@@ -117,7 +119,7 @@ impl Hub {
         // The list may have been withdrawn since `ready`. A model without facts would open every pod.
         let model = model.filter(|_| self.models.with_facts.contains(&cluster));
         if let Some((model, stream)) = model.zip(self.streams.get_mut(&id)) {
-            model.watch(id, &stream.node);
+            model.watch(id, &stream.node, stream.shares_rules);
             model.set_exempt(id, self.addresses.is_exempt(&stream.node));
             self.stale_peers.set_cluster(&stream.node, &cluster);
             stream.revocations = None;
