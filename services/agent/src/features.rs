@@ -8,6 +8,7 @@ pub mod fast_path;
 mod firewall;
 pub mod flows;
 pub mod health;
+mod nat_bypass;
 mod overlay;
 pub mod peers;
 pub mod policy;
@@ -34,7 +35,7 @@ use crate::session::Session;
 use crate::watch::Streams;
 
 /// All features, in the order of their findings. The servers get only the first twenty findings.
-const FEATURES: [Feature; 15] = [
+const FEATURES: [Feature; 16] = [
     Feature(preflight::reconcilers, NOTHING),
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
@@ -50,6 +51,8 @@ const FEATURES: [Feature; 15] = [
     Feature(flows::reconcilers, berth_datapath::flows::remove),
     // The filters' earlier values are in the state folder, so the clean-up restores them itself.
     Feature(reverse_path::reconcilers, NOTHING),
+    // The table ends with the agent's process.
+    Feature(nat_bypass::reconcilers, NOTHING),
     Feature(health::reconcilers, NOTHING),
     Feature(peers::reconcilers, NOTHING),
 ];

@@ -8,6 +8,7 @@ pub mod fast_path;
 pub mod fence;
 pub mod firewall;
 pub mod flows;
+pub mod nat_bypass;
 pub mod overlay;
 pub mod own_source;
 pub mod policy;

@@ -31,7 +31,9 @@ pub use features::own_source::{OwnSources, SourceWatch};
 pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
 pub use features::reverse_path::ReversePathFilters;
-pub use features::{announce, echo, egress, firewall, flows, route_export, services, speakers};
+pub use features::{
+    announce, echo, egress, firewall, flows, nat_bypass, route_export, services, speakers,
+};
 pub use host::Host;
 pub use host::monitor::Topic;
 pub use host::networks::NodeNetworks;

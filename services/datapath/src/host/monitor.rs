@@ -31,6 +31,8 @@ pub enum Topic {
     Routing,
     /// Other programs' tables and base chains in nftables, and what a watching reader has read.
     Rules,
+    /// The same for a reader that watches NAT chains.
+    Nat,
     /// Routes and rules inside the watched pods.
     Namespaces,
 }
@@ -69,10 +71,9 @@ impl Monitor {
     /// Calls `listener` after each change of this kind. It must not block.
     pub fn listen(&self, topic: Topic, listener: impl Fn(&HostChanges) + Send + 'static) {
         locked(&self.listeners).push((topic, Box::new(listener)));
-        for source in SOURCES
-            .into_iter()
-            .filter(|source| topic_of(*source) == topic)
-        {
+        for source in SOURCES.into_iter().filter(|source| {
+            topic_of(*source) == topic || (*source, topic) == (Source::Nftables, Topic::Nat)
+        }) {
             self.version(source);
         }
     }
@@ -129,6 +130,9 @@ impl Monitor {
         if has_changed {
             *version += 1;
             self.tell(topic_of(source), &changes);
+        }
+        if source == Source::Nftables && std::mem::take(&mut self.rule_filter().has_nat_change) {
+            self.tell(Topic::Nat, &changes);
         }
         Some(*version)
     }

@@ -44,6 +44,10 @@ impl Pace {
         PAUSE_MAX.min(self.cost() * PAUSE_FACTOR).max(self.rest())
     }
 
+    pub fn is_rested(&self) -> bool {
+        self.ended_at.is_none_or(|at| at.elapsed() >= self.rest())
+    }
+
     pub fn is_due(&self) -> bool {
         self.ended_at.is_none_or(|at| at.elapsed() >= self.pause())
     }

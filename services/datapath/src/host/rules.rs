@@ -47,6 +47,8 @@ pub enum Depth {
     Sets,
     /// The reader also has the monitor announce changes of all that it has read.
     Watched,
+    /// The same under the topic of NAT.
+    WatchedNat,
 }
 
 /// One pass over the rules that the packets of one family meet. It reads each chain once.
@@ -94,6 +96,11 @@ impl Host {
     /// Forgets what readers of [`Depth::Watched`] have read.
     pub(crate) fn unwatch_rules(&self) {
         self.monitor.rule_filter().watched.clear();
+    }
+
+    /// Forgets what readers of [`Depth::WatchedNat`] have read.
+    pub(crate) fn unwatch_nat(&self) {
+        self.monitor.rule_filter().watched_nat.clear();
     }
 
     /// Call it after a change of iptables-legacy, which the kernel does not announce.
@@ -190,13 +197,14 @@ impl RuleReader<'_> {
     }
 
     fn watch(&self, table: &TableId, name: &str) {
-        if self.depth == Depth::Watched {
-            let watched = &mut self.host.monitor.rule_filter().watched;
-            watched
-                .entry(table.clone())
-                .or_default()
-                .insert(name.to_owned());
-        }
+        let filter = &mut *self.host.monitor.rule_filter();
+        let watched = match self.depth {
+            Depth::Chains | Depth::Sets => return,
+            Depth::Watched => &mut filter.watched,
+            Depth::WatchedNat => &mut filter.watched_nat,
+        };
+        let names = watched.entry(table.clone()).or_default();
+        names.insert(name.to_owned());
     }
 }
 

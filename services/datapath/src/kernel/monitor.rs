@@ -55,7 +55,7 @@ pub struct HostChanges {
     pub namespaces: BTreeSet<u64>,
 }
 
-/// Tells which of nftables' notifications matter. Those about kube-proxy's chains for Services never do.
+/// Tells which of nftables' notifications matter. Those about kube-proxy's chains for single Services hardly ever do.
 #[derive(Debug, Default)]
 pub struct RuleFilter {
     /// The base chains as last listed, and those that were announced since.
@@ -64,6 +64,10 @@ pub struct RuleFilter {
     pub bases_version: u64,
     /// The chains and sets whose changes somebody waits for.
     pub watched: BTreeMap<TableId, BTreeSet<String>>,
+    /// The same for NAT. They are apart, because they change with every Service.
+    pub watched_nat: BTreeMap<TableId, BTreeSet<String>>,
+    /// One of `watched_nat` has changed since this was last reset.
+    pub has_nat_change: bool,
 }
 
 impl Source {
@@ -207,6 +211,7 @@ impl RuleFilter {
     pub fn matters(&mut self, message: Option<&[u8]>) -> bool {
         let Some(message) = message else {
             self.bases_version += 1;
+            self.has_nat_change = true;
             return true;
         };
         self.read(message) == Some(true)
@@ -233,9 +238,15 @@ impl RuleFilter {
                 bases.any(|known| known.table == table && known.name == name)
             }
             // A rule names its chain there, and an element its set.
-            _ => return Some(self.watched.get(&table)?.contains(find_text(body, &[2])?)),
+            _ => {
+                let name = find_text(body, &[2])?;
+                let has = |names: &BTreeSet<String>| names.contains(name);
+                self.has_nat_change |= self.watched_nat.get(&table).is_some_and(has);
+                return Some(self.watched.get(&table).is_some_and(has));
+            }
         };
         self.bases_version += u64::from(changes_bases);
+        self.has_nat_change |= changes_bases;
         Some(changes_bases)
     }
 }

@@ -6,8 +6,8 @@ mod sandbox;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use berth_policy::NodeState;
-use berth_proto::v1::{PodRules, PolicyPod, UnenforcedPod};
+use berth_policy::{NodeState, PodPolicy};
+use berth_proto::v1::{PolicyPod, UnenforcedPod};
 use tracing::warn;
 
 use super::Node;
@@ -44,12 +44,12 @@ impl Node {
     }
 
     /// The rules that the node has worked out by itself, and that the servers' state has not superseded yet.
-    pub fn local_rules(&self) -> &HashMap<PolicyPod, PodRules> {
+    pub fn local_rules(&self) -> &HashMap<PolicyPod, PodPolicy> {
         self.filters.policies.local()
     }
 
     /// Replaces them. They reach the kernel with the next ADD, state or upkeep.
-    pub fn set_local_rules(&mut self, rules: HashMap<PolicyPod, PodRules>) {
+    pub fn set_local_rules(&mut self, rules: HashMap<PolicyPod, PodPolicy>) {
         self.filters.policies.set_local(rules);
     }
 

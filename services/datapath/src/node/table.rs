@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use super::Node;
 use super::connections::{forget_foreign_sources, forget_old_sources};
 use crate::features::fast_path::reused;
+use crate::features::nat_bypass::Scope;
 use crate::host::bridged::Bridges;
 use crate::kernel::Link;
 use crate::kernel::nftables::{Chain, Table};
@@ -133,6 +134,34 @@ impl Node {
     /// As the table has them.
     pub fn own_sources(&self) -> Arc<OwnSources> {
         Arc::clone(&self.own_sources)
+    }
+
+    /// The connections that may skip other programs' NAT. The caller adds the nodes.
+    pub fn nat_bypass_scope(&self) -> Scope {
+        let routes = self.requests().flat_map(|request| &request.routes);
+        let via_node = routes.filter(|route| route.via_node).map(|route| route.to);
+        let services = self.cluster.services.iter().map(IpNet::trunc);
+        // A single address is that of a node-local DNS cache.
+        let services = services
+            .chain(via_node)
+            .filter(|cidr| cidr.prefix_len() < cidr.max_prefix_len());
+        let mut scope = Scope {
+            pods: self.peers(),
+            service_cidrs: Vec::from_iter(BTreeSet::from_iter(services)),
+            tunnel_port: self.settings.overlay.as_ref().map(|overlay| overlay.port),
+            ..Scope::default()
+        };
+        scope.pods.exclusive.extend(&self.settings.beside_cidrs);
+        for request in self.requests() {
+            for own in &request.addresses {
+                match request.mode {
+                    Mode::Shared(_) => scope.add_vpc_of(own.address.trunc()),
+                    Mode::Routed | Mode::Overlay => scope.pods.add_pod(own.address),
+                    _ => {}
+                }
+            }
+        }
+        scope
     }
 
     /// The pods that see this node's pods under their own addresses.

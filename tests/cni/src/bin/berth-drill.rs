@@ -43,7 +43,7 @@ enum Drill {
     },
     /// The agent under the chart's memory limit, with 10,000 Services and 150,000 routes
     Memory,
-    /// 5,000 Services at the socket against nftables and iptables: a new connection, a changed endpoint, memory
+    /// 5,000 Services at the socket against nftables and iptables: a new connection, a changed endpoint, memory; and the real kube-proxy
     Services,
     /// An announced address, seen from behind a router: moves, the agent's restarts, and a peer that sends a million routes
     Outside {
@@ -93,7 +93,13 @@ fn main() -> ExitCode {
         Drill::Policy => report(json, &[speed::policy::measure()]),
         Drill::PodStart { runs } => report(json, &[speed::policy::measure_pod_start(runs)]),
         Drill::Memory => report(json, &[speed::memory::measure()]),
-        Drill::Services => report(json, &[speed::services::measure()]),
+        Drill::Services => report(
+            json,
+            &[
+                speed::services::measure(),
+                speed::overlay::many_services::measure(),
+            ],
+        ),
         Drill::Outside { moves } => report(json, &[speed::outside::measure(moves.into())]),
         Drill::Cold => report(json, &[speed::cold::measure()]),
         Drill::Moves { times, way } => report(json, &[speed::moves::measure(&way, times)]),

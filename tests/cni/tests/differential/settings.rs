@@ -18,18 +18,23 @@ pub struct Setting {
     pub remove: String,
 }
 
-/// Each kind once, in a random order and on random nodes. The seeds of a batch share them.
+/// Each kind once and on a random node: NAT first, because the short run has only some, and the others in a random order. The seeds of a
+/// batch share them.
 pub fn draw(seed: u64) -> Vec<Setting> {
     let mut dice = Dice::new((seed / BATCH) ^ (1 << 62));
     let mut left = Vec::from(rules(&mut dice));
     left.extend(routes());
     left.extend(traffic_control(&mut dice));
+    let first = Setting {
+        node: dice.below(2),
+        ..closed_port(dice.pick(&["DNAT --to-destination $POD:9", "REDIRECT --to-ports 9"]))
+    };
     let count = left.len();
     let take = |_| Setting {
         node: dice.below(2),
         ..left.swap_remove(dice.below(left.len()))
     };
-    (0..count).map(take).collect()
+    std::iter::once(first).chain((0..count).map(take)).collect()
 }
 
 /// Drops packets whatever their connection's state. In both directions, because a port that NAT draws for a client may be among PORTS.
@@ -73,6 +78,36 @@ fn rules(dice: &mut Dice) -> [Setting; 9] {
             "FORWARD -p tcp --tcp-flags SYN,RST SYN -j TCPMSS --set-mss 1200",
         ),
     ]
+}
+
+/// Leads the other node's calls of the pod to a closed port. The rule follows a long chain, which those calls have skipped until then.
+fn closed_port(target: &str) -> Setting {
+    let rule = iptables(
+        "nat",
+        &format!(
+            "PREROUTING -i vxlan.berth -d $POD -p tcp -m multiport --dports {IPTABLES_PORTS} -m comment --comment reject -j {target}"
+        ),
+    );
+    let long = "(echo '*nat'; echo ':LONG -'; seq -f '-A LONG -d 192.0.2.%g -j RETURN' 40; echo '-A PREROUTING -j LONG'; echo COMMIT) \
+                | iptables-restore --noflush";
+    let until_table_has = |word| {
+        format!(
+            "timeout 60 sh -c \"until nft list table inet berth-nat-bypass | grep -qwF {word}; do sleep 0.02; done\""
+        )
+    };
+    Setting::new(
+        [
+            long,
+            &until_table_has("to_pods4"),
+            &rule.add,
+            &until_table_has("$POD"),
+        ]
+        .join("; "),
+        format!(
+            "{}; iptables -t nat -D PREROUTING -j LONG; iptables -t nat -F LONG; iptables -t nat -X LONG",
+            rule.remove
+        ),
+    )
 }
 
 fn routes() -> [Setting; 3] {

@@ -17,6 +17,7 @@ mod kube_proxy;
 mod life;
 mod machines;
 mod migration;
+mod nat_bypass;
 mod oldest_kernel;
 mod other_network;
 mod other_routing;

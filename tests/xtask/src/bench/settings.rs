@@ -316,7 +316,7 @@ impl Settings {
             Part::Flows => 60,
             Part::Paths => 130,
             Part::Policy => 90,
-            Part::Services => 60,
+            Part::Services => 180,
             Part::Memory => 90,
             Part::Outside => 110,
             Part::Quiet => 300,

@@ -22,6 +22,8 @@ pub enum Seen {
     All,
     Samples,
     None,
+    /// They pass the stack, and may have any mark, but skip these chains.
+    Elsewhere,
 }
 
 /// Every combination of the fields' values.
@@ -101,7 +103,9 @@ impl Packets {
     /// Whether the fast path would deprive them of this effect.
     fn would_miss(&self, effect: &Effect) -> bool {
         match (self.seen, effect) {
-            (Seen::None, _) | (_, Effect::Track) | (Seen::Samples, Effect::Other(_)) => true,
+            (Seen::None | Seen::Elsewhere, _)
+            | (_, Effect::Track)
+            | (Seen::Samples, Effect::Other(_)) => true,
             (Seen::Samples, Effect::Drop | Effect::Mark) => self.may_differ,
             (Seen::Samples, Effect::Log) | (Seen::All, _) => false,
         }

@@ -9,9 +9,18 @@ pub struct ManagedTable {
     /// The socket stays open, because closing it waits until the kernel has freed what was deleted.
     socket: Option<Nftables>,
     written: Option<Table>,
+    is_owned: bool,
 }
 
 impl ManagedTable {
+    /// A table that ends with this value or its process, and that no other program can change.
+    pub fn owned() -> Self {
+        Self {
+            is_owned: true,
+            ..Self::default()
+        }
+    }
+
     /// What the kernel has. None = an earlier run may have written the table, another program has changed it, or a write has failed.
     pub fn written(&self) -> Option<&Table> {
         self.written.as_ref()
@@ -23,6 +32,7 @@ impl ManagedTable {
             return Ok(());
         }
         let known = self.written.take();
+        let is_owned = self.is_owned;
         let socket = self.socket()?;
         let is_done = match known.and_then(|known| update::between(&known, &wanted)) {
             // The changes fail if another program has touched the table.
@@ -32,7 +42,11 @@ impl ManagedTable {
         };
         if !is_done {
             let mut whole = Transaction::default();
-            whole.replace_table(&wanted);
+            if is_owned {
+                whole.replace_owned_table(&wanted);
+            } else {
+                whole.replace_table(&wanted);
+            }
             let step = format_args!("write the nftables table {}", wanted.id);
             socket.commit(whole).during(step)?;
         }

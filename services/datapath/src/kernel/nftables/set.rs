@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+
 use super::rule::{data, jump};
 use crate::kernel::netlink::Attributes;
+use crate::kernel::octets;
 
 /// Flags of a set.
 const INTERVALS: u32 = 0x04;
@@ -178,6 +181,28 @@ impl Key {
 }
 
 impl Set {
+    /// A set of ranges with those of the networks that are of this family.
+    pub fn of_networks(name: &str, is_ipv6: bool, networks: &[IpNet]) -> Self {
+        let same = networks
+            .iter()
+            .filter(|network| network.addr().is_ipv6() == is_ipv6);
+        let mut elements = BTreeSet::new();
+        for block in IpNet::aggregate(&same.copied().collect()) {
+            let first = octets(block.network());
+            // A block that begins where the last one ended continues its range.
+            if !elements.remove(&Element::range_end(first.clone())) {
+                elements.insert(Element::from(first));
+            }
+            elements.extend(successor(octets(block.broadcast())).map(Element::range_end));
+        }
+        Self {
+            name: name.to_owned(),
+            key: Key::Address { is_ipv6 },
+            kind: SetKind::Ranges,
+            elements: Arc::new(elements),
+        }
+    }
+
     /// Without its elements.
     pub(super) fn encode(&self) -> Attributes {
         let parts = self.key.parts();
@@ -199,6 +224,14 @@ impl Set {
             SetKind::RecentFor { timeout_ms, size } => recent(set, timeout_ms, size),
         }
     }
+}
+
+/// None after the last address. A range without an end reaches that far.
+fn successor(mut address: Vec<u8>) -> Option<Vec<u8>> {
+    let at = address.iter().rposition(|byte| *byte != u8::MAX)?;
+    address[at] += 1;
+    address[at + 1..].fill(0);
+    Some(address)
 }
 
 fn recent(set: Attributes, timeout_ms: u64, size: u32) -> Attributes {

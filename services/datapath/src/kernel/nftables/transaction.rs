@@ -18,6 +18,8 @@ const NEW_SET: u16 = 9;
 const DELETE_SET: u16 = 11;
 const NEW_ELEMENTS: u16 = 12;
 const DELETE_ELEMENTS: u16 = 14;
+/// NFT_TABLE_F_OWNER
+const OWNED: u32 = 2;
 /// So many fit into one attribute.
 const ELEMENTS_PER_MESSAGE: usize = 500;
 
@@ -60,12 +62,21 @@ impl Transaction {
 
     /// A table without chains is only deleted.
     pub fn replace_table(&mut self, table: &Table) {
+        self.replace_table_with(table, Attributes::new());
+    }
+
+    /// The kernel deletes such a table when the socket closes that has sent this. It needs Linux 5.12.
+    pub(super) fn replace_owned_table(&mut self, table: &Table) {
+        self.replace_table_with(table, Attributes::new().number(2, OWNED));
+    }
+
+    fn replace_table_with(&mut self, table: &Table, flags: Attributes) {
         let id = &table.id;
         self.delete_table(id);
         if table.chains.is_empty() {
             return;
         }
-        self.push(NEW_TABLE, NLM_F_CREATE, id, Attributes::new());
+        self.push(NEW_TABLE, NLM_F_CREATE, id, flags);
         // Chains first, because elements and rules may jump to any of them.
         for chain in &table.chains {
             self.add_chain(id, chain);

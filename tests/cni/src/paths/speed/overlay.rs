@@ -2,6 +2,7 @@
 
 mod case;
 pub mod flows;
+pub mod many_services;
 mod pair;
 
 use berth_testkit_core::measurement::Target::{self, AtMost};

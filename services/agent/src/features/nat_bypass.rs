@@ -1,0 +1,27 @@
+//! Lets connections to pods skip kube-proxy's list of Services, while no other NAT rule concerns them.
+
+use std::time::Duration;
+
+use berth_datapath::nat_bypass::NatBypass;
+use berth_datapath::{Node, Topic};
+
+use super::Parts;
+use crate::runner::{Cause, Reconciler};
+
+/// A round is cheap unless the proof is due, which has its own pace.
+const ROUND_EVERY: Duration = Duration::from_secs(2);
+
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let mut bypass = NatBypass::default();
+    let reconciler = Reconciler::new("let connections skip the NAT rules", move |round| {
+        if let Cause::Host(_) = round.cause {
+            bypass.note_change();
+        }
+        let mut scope = parts.links.read(Node::nat_bypass_scope);
+        scope.nodes = parts.cluster.mirror().state.node_addresses().collect();
+        bypass.keep_up(parts.host, &scope);
+        Ok(())
+    });
+    let reconciler = reconciler.every(ROUND_EVERY).at_least_every(ROUND_EVERY);
+    vec![reconciler.on_host(Topic::Nat)]
+}

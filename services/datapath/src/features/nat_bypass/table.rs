@@ -1,0 +1,93 @@
+//! The table `inet berth-nat-bypass`. Pure.
+
+use std::sync::Arc;
+
+use super::proof::{Exceptions, Proof};
+use super::{PRIORITY, Scope};
+use crate::Transport;
+use crate::kernel::nftables::{
+    Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
+};
+use crate::kernel::octets;
+use crate::pods::netfilter::LOCAL;
+
+/// The table has no chains unless some connections may skip the others.
+pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
+    let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-bypass"));
+    let mut rules = Vec::new();
+    for (proof, is_ipv6) in proofs.iter().zip([false, true]) {
+        let Some(proof) = proof else {
+            continue;
+        };
+        let destination = Field::Destination { is_ipv6 };
+        let version = if is_ipv6 { 6 } else { 4 };
+        // A range of a LAN or VPC also has the node's own address, with its node ports and host ports.
+        let is_remote = !Field::DestinationType.is(&LOCAL.to_ne_bytes());
+        let to_pods = scope.pods.matches(is_ipv6, destination).into_iter();
+        let to_pods = to_pods.map(|to_pod| vec![to_pod, is_remote.clone()]);
+        let name = format!("to_pods{version}");
+        rules.extend(add_class(&mut table, &name, is_ipv6, to_pods, &proof.pods));
+        let nodes = scope.nodes.iter().filter(|node| node.is_ipv6() == is_ipv6);
+        let nodes = Set {
+            name: format!("nodes{version}"),
+            key: Key::Address { is_ipv6 },
+            kind: SetKind::Plain,
+            elements: Arc::new(nodes.map(|node| octets(*node).into()).collect()),
+        };
+        let outer = scope.tunnel_port.map(|port| {
+            vec![
+                Field::Protocol.is(&[Transport::Udp as u8]),
+                Field::DestinationPort.is(&port.to_be_bytes()),
+                destination.is_in(&nodes.name),
+            ]
+        });
+        let name = format!("tunnel{version}");
+        rules.extend(add_class(&mut table, &name, is_ipv6, outer, &proof.tunnel));
+        table.sets.push(nodes);
+    }
+    if rules.is_empty() {
+        return Table::empty(table.id);
+    }
+    table.sets.extend(scope.pods.sets());
+    table.chains.extend([
+        Chain::nat("arriving", Hook::Prerouting, PRIORITY, rules.clone()),
+        Chain::nat("own", Hook::Output, PRIORITY, rules),
+    ]);
+    table
+}
+
+/// Adds a chain that binds all connections but the exceptions, and returns the jumps to it: one for each list of matches.
+fn add_class(
+    table: &mut Table,
+    name: &str,
+    is_ipv6: bool,
+    matches: impl IntoIterator<Item = Vec<Step>>,
+    exceptions: &Exceptions,
+) -> Vec<Rule> {
+    let jump = |steps| {
+        [
+            vec![Step::family(is_ipv6)],
+            steps,
+            vec![Step::Jump(name.into())],
+        ]
+        .concat()
+    };
+    let jumps = Vec::from_iter(matches.into_iter().map(jump).map(Rule::from));
+    if jumps.is_empty() || exceptions.obstacle.is_some() {
+        return Vec::new();
+    }
+    let excepted = Set::of_networks(&format!("{name}_except"), is_ipv6, &exceptions.destinations);
+    let ports = exceptions.ports.iter();
+    let mut rules =
+        Vec::from_iter(ports.map(|port| {
+            Rule::from([Field::DestinationPort.is(&port.to_be_bytes()), Step::Return])
+        }));
+    rules.push(Rule::from([
+        Step::family(is_ipv6),
+        !Field::Destination { is_ipv6 }.is_in(&excepted.name),
+        Step::KeepDestination { is_ipv6 },
+    ]));
+    table.sets.push(excepted);
+    table.chains.push(Chain::regular(name, rules));
+    jumps
+}
