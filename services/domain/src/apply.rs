@@ -25,6 +25,7 @@ mod ending;
 mod expire;
 mod expire_session;
 mod extend_claim;
+mod forget;
 mod given;
 mod identity;
 mod integrity;
@@ -32,6 +33,7 @@ mod lend;
 mod migration;
 mod move_claim;
 mod note_claim;
+mod note_clock_step;
 mod note_cloud;
 mod note_foreign;
 mod note_owners;
@@ -174,6 +176,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::ExpireSession(command) => expire_session::decide(context, command),
         Command::SetFence(command) => set_fence::decide(context, command),
         Command::RefuseBoot(command) => refuse_boot::decide(context, command),
+        Command::Forget(command) => forget::decide(context, command),
+        Command::NoteClockStep(step) => note_clock_step::decide(context, step),
         Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::SetNodeGroups(command) => set_node_groups::decide(context, command),
         Command::SetNodeIdentity(command) => set_node_identity::decide(context, command),

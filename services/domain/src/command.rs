@@ -137,6 +137,10 @@ stored! {
         SetNodeIdentity(command: SetNodeIdentity) = 590 hashed 190,
         /// Records that a boot is another machine's, so that no later leader takes it for a reboot.
         RefuseBoot(command: RefuseBoot) = 591 hashed 191,
+        /// Drops the rows of free addresses, so that the ledger does not grow with its age.
+        Forget(command: Forget) = 592 hashed 192,
+        /// Records that the leader's wall clock has jumped, so that the history can tell which times are wrong.
+        NoteClockStep(step: crate::row::ClockStep) = 593 hashed 193,
         /// Changes a node's fences.
         SetFence(command: SetFence) = 680 hashed 168,
         /// Warm addresses become the agent's of their node, or are warm as before.
@@ -333,6 +337,17 @@ stored! {
         pub node: NodeId = 2,
         /// The warm addresses that the node gives up.
         pub addresses: Vec<IpAddr> = 3,
+    }
+}
+
+stored! {
+    /// See [`Command::Forget`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Forget {
+        /// The vSwitch that has the addresses.
+        pub vswitch: VSwitchId = 1,
+        /// An address that is not free any more keeps its row.
+        pub addresses: Vec<IpAddr> = 2,
     }
 }
 
@@ -542,6 +557,8 @@ pub const NAMES: &[&str] = &[
     "set-node-identity",
     "set-node-uid",
     "refuse-boot",
+    "forget",
+    "note-clock-step",
     "set-node-groups",
     "set-revoked",
     "set-node-certificate",
@@ -616,6 +633,8 @@ impl Command {
             Self::SetNodeGroups(_) => "set-node-groups",
             Self::SetNodeIdentity(_) => "set-node-identity",
             Self::RefuseBoot(_) => "refuse-boot",
+            Self::Forget(_) => "forget",
+            Self::NoteClockStep(_) => "note-clock-step",
             Self::SetNodeUid(_) => "set-node-uid",
             Self::SetRevoked(_) => "set-revoked",
             Self::SetNodeCertificate(_) => "set-node-certificate",

@@ -58,7 +58,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Members' clocks differ by less. So much the wall time does not go back, and the history is in order through changes of the leader.
-const CLOCKS_DIFFER_MS: u64 = 5_000;
+pub const CLOCKS_DIFFER_MS: u64 = 5_000;
 
 /// All rows with their indexes. A clone shares everything and takes well under a millisecond.
 #[derive(Clone, Debug)]

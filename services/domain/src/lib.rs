@@ -25,4 +25,4 @@ pub mod version;
 pub mod workload;
 
 pub use berth_address as address;
-pub use ledger::Ledger;
+pub use ledger::{CLOCKS_DIFFER_MS, Ledger};

@@ -299,6 +299,25 @@ stored! {
         pub founded_wall_ms: u64 = 4 => (hash_founded),
         /// The last recovery after which the ledger has taken all its ENIs over; see [`crate::ledger::CloudGate`].
         pub took_over_in: Option<Revision> = 810 => (hash_took_over),
+        /// The last time that the wall clock jumped.
+        pub clock_step: Option<ClockStep> = 811 => (hash_clock_step),
+    }
+}
+
+stored! {
+    /// A jump of the wall clock that dates the events.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+    pub struct ClockStep {
+        /// The first event by the new clock. The ledger sets it.
+        pub revision: Revision = 1,
+        /// The first event by the old clock. None = the old clock was another leader's.
+        pub since: Option<Revision> = 2,
+        /// What the old clock would have shown, ms since 1970.
+        pub from_wall_ms: u64 = 3,
+        /// What the new clock showed.
+        pub to_wall_ms: u64 = 4,
+        /// For how long the leader had used the old clock.
+        pub lasted_ms: u64 = 5,
     }
 }
 
@@ -394,6 +413,10 @@ fn hash_released(row: &Cluster, to: &mut Writer<'_>) {
 
 fn hash_reported(row: &Node, to: &mut Writer<'_>) {
     to.marked(81, &row.reported_in);
+}
+
+fn hash_clock_step(row: &Cluster, to: &mut Writer<'_>) {
+    to.marked(82, &row.clock_step);
 }
 
 fn hash_took_over(row: &Cluster, to: &mut Writer<'_>) {

@@ -107,7 +107,7 @@ impl VSwitchPool {
     }
 
     /// Chooses and promises up to `count` sets with an address of each family: never-used ones first, then those
-    /// that are free longest. Fewer come back if there are no more.
+    /// that are free longest. The order is the reverse while there is a [`Self::surplus`]. Fewer come back if there are no more.
     pub fn take(&mut self, count: u32, families: Families) -> Vec<AddressSet> {
         self.take_within(count, families, None)
     }
@@ -149,6 +149,12 @@ impl VSwitchPool {
             }
         }
         (!set.is_empty()).then_some(set)
+    }
+
+    /// The free addresses that have rested long enough to be used again or forgotten. In each family the longest free come first.
+    pub fn surplus(&self) -> impl Iterator<Item = IpAddr> {
+        let pools = self.families.iter().flatten();
+        pools.flat_map(FamilyPool::surplus).map(address)
     }
 
     /// Promises a specific address. False if it is not free, or promised to somebody else.

@@ -44,7 +44,7 @@ impl Command {
     /// ledger refuses it. No wildcard here: whoever adds a command has to answer.
     pub fn since(&self) -> ClusterVersion {
         match self {
-            Self::RefuseBoot(_) => LOSSES,
+            Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => LOSSES,
             Self::OpenSession(open) if open.long_lease => LOSSES,
             Self::SetNodeEndpoint(set) if set.endpoint.tunnel_epoch.is_some() => LOSSES,
             Self::NoteVSwitch(command) if matches!(command.note, Note::AutoAssign(_)) => LOSSES,

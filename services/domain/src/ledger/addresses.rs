@@ -1,4 +1,4 @@
-//! Every address that was ever used, in order, with its state in sixteen bytes, and those that cool by time.
+//! Every address that has a row, in order, with its state in sixteen bytes, and those that cool by time.
 
 use super::slab::Slab;
 use super::sorted::Sorted;

@@ -5,7 +5,7 @@ use crate::id::*;
 use crate::stored::{Error, Field, Input, Message, Output, Value, stored};
 use std::sync::Arc;
 
-/// The life of an address, drawn in OVERVIEW.md. An address without a row was never used and is free.
+/// The life of an address, drawn in OVERVIEW.md. An address without a row is free.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AddressState {
     /// Used before, free since this revision. Reuse is oldest-free-first.

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 /// An address's state without its details; an address without a row was never used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Free, and was never anything else.
+    /// Free, and without a row: it was never anything else, or has been free for long.
     NeverUsed,
     /// See [`AddressState::Free`].
     Free,
@@ -49,6 +49,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
             "confirm-node: its sandbox is just leaving; recover-eni",
         ),
         (Free, Idle, "stock, recover-eni"),
+        (Free, NeverUsed, "forget"),
         (Free, Bound, "bind, confirm-node: it lives there"),
         (Free, Held, "create-claim"),
         (

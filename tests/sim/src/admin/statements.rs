@@ -259,6 +259,19 @@ pub const STATEMENTS: &[Draw] = &[
         ])
         .map(Command::NoteCloud)
     },
+    |rows| {
+        let vswitch = rows.vswitch()?;
+        Some(Command::Forget(Forget {
+            vswitch: vswitch.id,
+            addresses: rows.addresses(vswitch)?,
+        }))
+    },
+    |rows| {
+        Some(Command::NoteClockStep(berth_domain::row::ClockStep {
+            since: rows.flag().then_some(rows.ledger.revision()),
+            ..Default::default()
+        }))
+    },
     |rows| Some(Command::AdoptEni(eni(rows)?)),
     |rows| Some(Command::RecoverEni(eni(rows)?)),
     |rows| {

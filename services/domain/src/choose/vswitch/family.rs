@@ -7,6 +7,9 @@ use crate::row::{AddressState, VSwitch};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// So many free addresses rest before one is used again, and one more for each address in use. Each has a row in the ledger.
+const RESTING_MIN: usize = 1_000;
+
 /// Free addresses in the order in which they are given out, and who has the others.
 #[derive(Clone, Debug)]
 pub(super) struct FamilyPool {
@@ -31,6 +34,8 @@ pub(super) struct FamilyPool {
     /// Warm ones on the way back, and from which node.
     leaving: BTreeMap<u128, NodeId>,
     cooling: BTreeSet<(u64, u128)>,
+    /// The number of addresses that pods and claims have.
+    in_use: usize,
 }
 
 fn is_within(ranges: &[AddressRange], number: u128) -> bool {
@@ -55,6 +60,7 @@ impl FamilyPool {
             richest: BTreeSet::new(),
             leaving: BTreeMap::new(),
             cooling: BTreeSet::new(),
+            in_use: 0,
         }
     }
 
@@ -70,9 +76,18 @@ impl FamilyPool {
         self.cooling.first().map(|(until_ms, _)| *until_ms)
     }
 
+    /// The free addresses beyond those that rest before their next use, the longest free first.
+    pub(super) fn surplus(&self) -> impl Iterator<Item = u128> {
+        let resting = RESTING_MIN + self.in_use;
+        let count = self.freed.len().saturating_sub(resting);
+        self.freed.iter().take(count).map(|(_, number)| *number)
+    }
+
     /// The next one, promised.
     pub(super) fn take(&mut self) -> Option<u128> {
-        if let Some(number) = self.unused.pop_first().or_else(|| self.step()) {
+        if self.surplus().next().is_none()
+            && let Some(number) = self.unused.pop_first().or_else(|| self.step())
+        {
             self.promised.insert(number, None);
             return Some(number);
         }
@@ -85,10 +100,12 @@ impl FamilyPool {
     /// The same, out of these ranges; those of the other family are passed over.
     pub(super) fn take_within(&mut self, ranges: &[AddressRange]) -> Option<u128> {
         let mut own = ranges.iter().filter(|range| self.has(range));
-        let never_used = own.find_map(|range| self.never_used(range));
-        let found = never_used.or_else(|| {
+        let is_wanted = |number: &u128| is_within(ranges, *number);
+        let rested = self.surplus().take(RESTING_MIN).find(is_wanted);
+        let preferred = rested.or_else(|| own.find_map(|range| self.never_used(range)));
+        let found = preferred.or_else(|| {
             let mut freed = self.freed.iter().map(|(_, number)| *number);
-            freed.find(|number| is_within(ranges, *number))
+            freed.find(is_wanted)
         })?;
         self.promise(found).then_some(found)
     }
@@ -217,6 +234,9 @@ impl FamilyPool {
             Some(AddressState::Cooling { until_ms, .. }) => {
                 self.cooling.remove(&(*until_ms, number));
             }
+            Some(AddressState::Bound { .. } | AddressState::Held { .. }) => {
+                self.in_use = self.in_use.saturating_sub(1);
+            }
             _ => {}
         }
         // Whatever was promised of the state before is void now.
@@ -231,6 +251,7 @@ impl FamilyPool {
             Some(AddressState::Cooling { until_ms, .. }) => {
                 self.cooling.insert((*until_ms, number));
             }
+            Some(AddressState::Bound { .. } | AddressState::Held { .. }) => self.in_use += 1,
             _ => {}
         }
     }

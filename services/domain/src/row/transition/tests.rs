@@ -47,7 +47,7 @@ fn the_table_of_claims() {
     assert_eq!(different.len(), steps.count());
 }
 
-/// Promise: nothing is in the table twice, and no way leads out of what was given out back to never used.
+/// Promise: nothing is in the table twice, and only a free address loses its row.
 #[test]
 fn the_table_is_sound() {
     for (place, (from, to, _)) in TRANSITIONS.iter().enumerate() {
@@ -55,7 +55,7 @@ fn the_table_is_sound() {
             .iter()
             .any(|(a, b, _)| (a, b) == (from, to));
         assert!(!again, "{} -> {}", from.name(), to.name());
-        assert_ne!(*to, Phase::NeverUsed);
+        assert!(*to != Phase::NeverUsed || *from == Phase::Free);
         // A held or bound address is never simply free: it rests first.
         assert!(!matches!(
             (from, to),

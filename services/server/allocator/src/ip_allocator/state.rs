@@ -4,6 +4,7 @@
 
 mod deferred;
 mod foreign;
+mod forget;
 mod ranges;
 mod serve;
 
@@ -69,6 +70,8 @@ pub enum Tag {
     Expire,
     /// Warm addresses of some node.
     Reclaim,
+    /// Free addresses whose rows go.
+    Forget,
     /// A claim, by number.
     Claim(u64),
     /// One warm address that somebody asks for by name, by number.
@@ -81,6 +84,7 @@ pub struct IpAllocatorState {
     pool: Pool,
     deferred: Deferred,
     foreign: foreign::Avoidance,
+    forgetting: forget::Forgetting,
     /// What each node was promised and has neither taken nor given back.
     promised: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     clock: LedgerClock,
@@ -159,6 +163,7 @@ impl IpAllocatorState {
             pool: Pool::Loading(Vec::new()),
             deferred: Deferred::default(),
             foreign: foreign::Avoidance::default(),
+            forgetting: forget::Forgetting::default(),
             promised: BTreeMap::new(),
             clock,
             queue: VecDeque::new(),
@@ -352,6 +357,7 @@ impl IpAllocatorState {
         if is_ready {
             self.pool = Pool::Loading(Vec::new());
             self.deferred.clear();
+            self.forgetting.addresses.clear();
         }
         is_ready
     }
@@ -410,6 +416,7 @@ impl IpAllocatorState {
         match tag {
             Tag::Expire => self.expiring = false,
             Tag::Reclaim => self.reclaimed(),
+            Tag::Forget => return self.on_forgotten(helped, now_ms, out),
             Tag::Claim(number) => return self.on_claim_committed(number, committed, now_ms, out),
             Tag::TakeBack(number) => {
                 if let Some(take) = self.taking_back.remove(&number) {

@@ -44,9 +44,13 @@ impl World {
     }
 
     fn unloaded() -> Self {
+        Self::unloaded_with("10.0.0.0/29")
+    }
+
+    fn unloaded_with(cidr: &str) -> Self {
         let mut ledger = Ledger::new(ClusterId::new("test").expect("a name"));
         let commands = vec![
-            create_vswitch("a", "10.0.0.0/29", 1_000),
+            create_vswitch("a", cidr, 1_000),
             register_node("one", 0),
             register_node("other", 0),
         ];
@@ -634,4 +638,35 @@ fn stale_peers_come_after_warm_addresses() {
     assert_eq!(sets(world.ask(ONE, 1, Purpose::Pods, 5_000)), stale[..1]);
     world.state.set_stale_peers(None);
     assert_eq!(sets(world.ask(ONE, 6, Purpose::Later, 5_000)), stale[1..]);
+}
+
+/// Promise: an aged ledger shrinks to a thousand resting addresses, and those freed last stay. The control: before cluster version 11 it
+/// keeps its rows, and new pods reuse them.
+#[test]
+fn an_aged_ledger_shrinks() {
+    let mut world = World::unloaded_with("10.0.0.0/16");
+    let address = |number: u32| IpAddr::from((10 << 24 | number).to_be_bytes());
+    for number in 1..=1_200 {
+        world.apply(bind(ONE, &format!("c{number}"), address(number)));
+        world.apply(release(&format!("c{number}")));
+    }
+    world.now_ms += 1_000;
+    for _ in 0..3 {
+        world.apply(Command::Expire(Expire { limit: 512 }));
+    }
+    world.load();
+    let wait = |world: &mut World| {
+        world.now_ms += 30_000;
+        world.state.on_wake(world.now_ms, &mut world.out);
+        world.settle();
+        let has_row = |number: &u32| world.ledger.address_state(address(*number)).is_some();
+        Vec::from_iter((1..=1_200).filter(has_row))
+    };
+    assert_eq!(wait(&mut world).len(), 1_200);
+    let reused = world.ask(ONE, 1, Purpose::Pods, 90_000);
+    assert_eq!(sets(reused), [address(1)]);
+    let to = berth_domain::version::LOSSES;
+    world.apply(Command::SetClusterVersion(SetClusterVersion { to }));
+    let kept = Vec::from_iter([1].into_iter().chain(201..=1_200));
+    assert_eq!(wait(&mut world), kept);
 }

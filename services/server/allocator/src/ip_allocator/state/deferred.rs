@@ -113,7 +113,7 @@ impl Deferred {
         pool.take_within(waiting.count, waiting.families, ranges)
     }
 
-    fn is_stale(&self, address: &IpAddr) -> bool {
+    pub fn is_stale(&self, address: &IpAddr) -> bool {
         self.stale_peers
             .as_ref()
             .is_some_and(|all| all.contains(address))

@@ -49,6 +49,7 @@ impl IpAllocatorState {
             }
             pods = behind;
         }
+        self.forget_surplus(now_ms, out);
     }
 
     /// Who still waits. `pods`: its own and those of all behind it.
