@@ -26,16 +26,50 @@ enum Question {
     Node { days: u64 },
     Map,
     Holdings,
+    FirstPage(Scope),
 }
 
+/// Whose events are asked for. All but the node are those of the week's rare job.
+#[derive(Clone, Copy)]
+enum Scope {
+    Node,
+    Namespace,
+    Workload,
+    VSwitch,
+}
+
+const RARE: &str = "rare";
+/// As `berthctl history` asks.
+const FIRST_PAGE_SIZE: u32 = 200;
+
 /// With how often each is measured. Clients beside the ADDs take turns with the first five.
-const QUESTIONS: [(&str, Question, u64); 6] = [
+const QUESTIONS: [(&str, Question, u64); 10] = [
     ("who held an address", Question::WhoHeld, 2_000),
     ("all events of a pod", Question::Pod, 500),
     ("a day of a node", Question::Node { days: 1 }, 200),
     ("a past map of a /16", Question::Map, 200),
     ("a week's holdings of an address", Question::Holdings, 2_000),
     ("all events of a node", Question::Node { days: DAYS }, 20),
+    (
+        "first page of a node",
+        Question::FirstPage(Scope::Node),
+        100,
+    ),
+    (
+        "first page of a namespace",
+        Question::FirstPage(Scope::Namespace),
+        100,
+    ),
+    (
+        "first page of a workload",
+        Question::FirstPage(Scope::Workload),
+        100,
+    ),
+    (
+        "first page of a vSwitch",
+        Question::FirstPage(Scope::VSwitch),
+        100,
+    ),
 ];
 
 #[derive(Clone)]
@@ -123,6 +157,7 @@ impl Asker {
                 )
                 .await
             }
+            Question::FirstPage(scope) => return self.first_page(scope, pod).await,
             Question::Map => self
                 .client
                 .get_address_map(map(random % SUBNETS, before_end(0)))
@@ -150,6 +185,29 @@ impl Asker {
             }
         };
         answer.map_err(|source| failed("query the history", source))
+    }
+
+    async fn first_page(&self, scope: Scope, pod: u64) -> Result<(), Error> {
+        let mut asked = v1::ListHistoryRequest {
+            page_size: FIRST_PAGE_SIZE,
+            newest_first: true,
+            ..Default::default()
+        };
+        match scope {
+            Scope::Node => asked.subject = Some(Subject::Node(request(&self.prepared, pod).node)),
+            Scope::Namespace => asked.namespace = RARE.into(),
+            Scope::Workload => asked.holders.get_or_insert_default().workload = RARE.into(),
+            Scope::VSwitch => asked.holders.get_or_insert_default().vswitch = RARE.into(),
+        }
+        let page = self.client.list_history(asked).await;
+        let page = page.map_err(|source| failed("query the history", source))?;
+        if page.groups.len() < FIRST_PAGE_SIZE as usize {
+            return Err(Error::Refused(format!(
+                "a first page has only {} events; check that this release's berth-long-history wrote the data",
+                page.groups.len()
+            )));
+        }
+        Ok(())
     }
 
     /// Asks for a subject's events, and follows the pages to the last one.

@@ -1,5 +1,5 @@
 //! `berth-long-history DIRECTORY EVENTS` writes the data directory of a server that has run for a week, for the benchmark.
-//! Pods replace each other in sixteen /16s, under the load tester's names.
+//! Pods replace each other in sixteen /16s, under the load tester's names. A rare job has a namespace and a vSwitch of its own.
 //!
 //! Knows nothing of gRPC or actors: the shipped ledger and history store write it, many times faster than a server would.
 
@@ -22,6 +22,8 @@ const HOSTS: u64 = 65_534;
 const PODS_PER_NODE: u64 = 180;
 const WEEK_MS: u64 = 7 * 86_400_000;
 const PODS_PER_ENTRY: u64 = 16;
+/// The rare job runs so often in the week.
+const JOBS: u64 = 300;
 const COMMIT_EVENTS: usize = 8_192;
 const BOOT: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
 
@@ -69,7 +71,12 @@ impl Week {
         let nodes: Vec<NodeId> = self.ledger.nodes().map(|row| row.id).collect();
         let on = |pod: u64| nodes[pod as usize % nodes.len()];
         let mut next = 0..PODS_PER_ENTRY;
+        let mut jobs = 0;
         while self.ledger.revision().0 < self.events {
+            if self.ledger.revision().0 * JOBS > self.events * (jobs + 1) {
+                self.run_job(jobs)?;
+                jobs += 1;
+            }
             let dels = next
                 .clone()
                 .filter_map(|pod| pod.checked_sub(pods))
@@ -84,6 +91,34 @@ impl Week {
             next = next.end..next.end + PODS_PER_ENTRY;
         }
         Ok(())
+    }
+
+    /// Its few events lie all over the history, so only an index finds them quickly.
+    fn run_job(&mut self, number: u64) -> Result<()> {
+        if number == 0 {
+            self.apply([job_vswitch(), job_node()])?;
+        }
+        let node = self
+            .ledger
+            .nodes()
+            .map(|row| row.id)
+            .max()
+            .ok_or("no node")?;
+        let vswitch = self
+            .ledger
+            .vswitches()
+            .map(|row| row.id)
+            .max()
+            .ok_or("no vSwitch")?;
+        let pod = self.events + number;
+        let mut add = bind(pod, node, vswitch)?;
+        if let Command::Bind(bind) = &mut add {
+            bind.pod.namespace = Namespace::new("rare")?;
+            bind.pod.name = PodName::new(&format!("rare-{number}"))?;
+            bind.addresses =
+                vec![Ipv4Addr::from_bits(172 << 24 | 16 << 16 | (number as u32 + 1)).into()];
+        }
+        self.apply([Ok(add), release(pod, node)])
     }
 
     fn apply(&mut self, commands: impl IntoIterator<Item = Result<Command>>) -> Result<()> {
@@ -133,6 +168,27 @@ fn vswitch(number: u64) -> Result<Command> {
         overlay_fencing: false,
         outside: Default::default(),
     }))
+}
+
+fn job_vswitch() -> Result<Command> {
+    let mut command = vswitch(0)?;
+    if let Command::CreateVSwitch(create) = &mut command {
+        create.name = VSwitchName::new("rare")?;
+        create.zone = Zone::new("rare")?;
+        create.ipv4 = Some(Subnet {
+            cidr: "172.16.0.0/16".parse()?,
+            gateway: None,
+        });
+    }
+    Ok(command)
+}
+
+fn job_node() -> Result<Command> {
+    let mut command = node(999_999)?;
+    if let Command::RegisterNode(register) = &mut command {
+        register.zone = Zone::new("rare")?;
+    }
+    Ok(command)
 }
 
 fn node(number: u64) -> Result<Command> {

@@ -45,7 +45,9 @@ use berth_raft::driver::event::Event;
 use berth_raft::status::Role;
 use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
-use berthd_replica::journal::{Begin, Journal, LedgerClock, Lose, Propose, Settle, Settled};
+use berthd_replica::journal::{
+    Begin, Journal, LedgerClock, Lose, Propose, Settle, Settled, StepDetector,
+};
 use berthd_replica::machine::Effect;
 use berthd_replica::request::Request;
 use berthd_replica::versions;
@@ -220,6 +222,7 @@ impl Router {
             self.journal.deliver(Begin {
                 clock,
                 version: start.view.version(),
+                steps: StepDetector::new(start.view.revision(), start.wall_ms),
             });
             self.facts.lead(start.with_facts);
             self.sessions.lead();

@@ -3,6 +3,7 @@
 //! The raft thread hands applied groups over in order ([`Feeder`]); one thread encodes and stores them; anyone reads them
 //! through a [`Reader`], complete up to the revision asked for. Knows nothing of who asks and what for.
 
+mod corrections;
 mod feeder;
 mod fetcher;
 pub mod holdings;
@@ -13,6 +14,7 @@ mod pruned;
 mod reader;
 mod retention;
 mod text_search;
+mod times;
 mod walk;
 mod who_has;
 mod writer;
@@ -20,9 +22,11 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub use corrections::{Correction, Corrections};
 pub use feeder::{Feeder, Message};
 pub use fetcher::{Fetched, Source};
 pub use lookup::address_keys;
+pub use posting::vswitch_of;
 pub(crate) use progress::Place;
 pub use progress::{BEHIND_MAX, Progress};
 pub use pruned::Now;

@@ -8,6 +8,7 @@
 
 mod clock;
 pub(crate) mod state;
+mod steps;
 mod wall;
 
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod tests;
 
 pub use clock::LedgerClock;
 pub use state::{Committed, Limits, Propose};
+pub use steps::StepDetector;
 pub use wall::SteadyClock;
 
 use crate::codec::decode_entry;
@@ -49,7 +51,12 @@ pub struct Journal {
 pub struct Begin {
     pub clock: LedgerClock,
     pub version: ClusterVersion,
+    pub steps: StepDetector,
 }
+
+/// Makes the journal read the wall clock, so that it records a step although no command waits.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadClock;
 
 /// The cluster version has risen.
 #[derive(Clone, Copy, Debug)]
@@ -219,6 +226,13 @@ impl Handler<Settle> for Journal {
 impl Handler<Begin> for Journal {
     fn handle(&mut self, begin: Begin, _: &mut Context<Self>) {
         self.state.begin(begin.clock, begin.version);
+        self.state.steps = begin.steps;
+    }
+}
+
+impl Handler<ReadClock> for Journal {
+    fn handle(&mut self, _: ReadClock, context: &mut Context<Self>) {
+        self.flush(context);
     }
 }
 

@@ -131,6 +131,59 @@ impl HistoryReader {
             .map(|record| record.revision))
     }
 
+    /// The revisions whose wall time is before that of the record before them. It reads only the first and the last block and those
+    /// that overlap in time, so it misses a step that lies within another block's span.
+    ///
+    /// # Errors
+    /// `Damaged`, or the disk's own.
+    pub fn steps_back(&self) -> Result<BTreeSet<u64>, Error> {
+        let state = self.shared.state();
+        let ends = [
+            state.blocks.values().next(),
+            state.blocks.values().next_back(),
+        ];
+        let mut runs = Vec::from_iter(ends.into_iter().flatten().map(|block| vec![*block]));
+        let pairs = state.blocks.values().zip(state.blocks.values().skip(1));
+        let overlapping = pairs.filter(|(block, next)| next.wall_min_ms < block.wall_max_ms);
+        runs.extend(overlapping.map(|(block, next)| vec![*block, *next]));
+        drop(state);
+        let mut steps = BTreeSet::new();
+        for run in runs {
+            let mut before_ms = 0;
+            for block in &run {
+                for record in self.shared.records(block)?.iter() {
+                    if record.wall_ms < std::mem::replace(&mut before_ms, record.wall_ms) {
+                        steps.insert(record.revision);
+                    }
+                }
+            }
+        }
+        Ok(steps)
+    }
+
+    /// The last revision of the newest block in which no record has this key; 0 = every block has it.
+    ///
+    /// # Errors
+    /// `Damaged`, or the disk's own.
+    pub fn last_without(&self, key: &[u8]) -> Result<u64, Error> {
+        let hash = hash(key);
+        let all = Query {
+            order: Order::OldestFirst,
+            ..Query::default()
+        };
+        // Before the lookup, so that a block that is committed meanwhile does not count as one without the key.
+        let newest = self.through().revision;
+        let (mut having, indexes) = self.candidates(hash, &all);
+        for index in indexes {
+            let find = |files: &_| index.find(files, hash);
+            having.extend(self.shared.read_kept(index.revisions.1, find)?);
+        }
+        let state = self.shared.state();
+        let mut blocks = state.blocks.range(..=newest).rev();
+        let lacking = blocks.find(|(first, _)| !having.contains(first));
+        Ok(lacking.map_or(0, |(_, block)| block.last))
+    }
+
     /// The ranks of the newest volume's blocks that may hold a key, and the other volumes within bounds, in the query's order.
     fn candidates(&self, hash: u64, query: &Query) -> (BTreeSet<u64>, Vec<Arc<Index>>) {
         // Both under one lock, because a volume may get its index at any moment.

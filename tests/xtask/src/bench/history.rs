@@ -26,6 +26,7 @@ const QUESTIONS: [&str; 4] = [
     "a day of a node",
     "a week's holdings of an address",
 ];
+const OF_A_NODE: &str = "first page of a node";
 const ADDS: [&str; 5] = [
     "ADD alone",
     "ADD beside 8 clients, 10 questions/s each",
@@ -196,7 +197,10 @@ fn latencies(report: &Report) -> [Row; 4] {
         )
     };
     [
-        row("p50", &questions, |latency| latency.p50_us),
+        row("p50", &questions, |latency| latency.p50_us)
+            .ratio("first page of a namespace", OF_A_NODE, AtMost(3.0))
+            .ratio("first page of a workload", OF_A_NODE, AtMost(3.0))
+            .ratio("first page of a vSwitch", OF_A_NODE, AtMost(3.0)),
         row("p99", &questions, |latency| latency.p99_us)
             .target_of(QUESTIONS[0], AtMost(5.0))
             .target_of(QUESTIONS[1], AtMost(50.0))

@@ -15,12 +15,12 @@ use super::stamp::Period;
 
 /// The table's slot and the allocator's overhead, roughly.
 const ENTRY_BYTES: usize = 100;
-const HOLDER_BYTES: usize = 56;
+const HOLDER_BYTES: usize = 72;
 
 /// Somebody who may have had an address at a line's time.
 pub struct Candidate<'a> {
     pub holder: &'a Holder,
-    /// Otherwise it is only within the margin, or events of that time were lost.
+    /// Otherwise it is only within the margin, events of that time were lost, or a server's clock was wrong.
     pub is_certain: bool,
     /// Whether the candidate is a pod behind its node's address.
     pub is_masqueraded: bool,
@@ -176,6 +176,8 @@ impl Cache {
             let pods = holders
                 .iter()
                 .filter(|holder| holder.is_pod())
+                // Another pod's possible times may reach into those of this one.
+                .filter(|pod| !self.gaps.iter().any(|gap| is_in_doubt(gap, pod.period)))
                 .map(|pod| pod.period);
             let mut settled = pods.fold(question.period, Period::hull);
             if question.is_cut {
@@ -226,11 +228,11 @@ impl Cache {
         let holders = holders.take_while(|holder| holder.period.from_ms <= near.until_ms);
         let is_used = holders
             .clone()
-            .any(|holder| holder.uses_address() && holder.period.overlaps(period));
+            .any(|holder| holder.uses_address() && holder.likely.overlaps(period));
         let is_lost = self.gap(period).is_some_and(|gap| gap.cause == "recovery");
         let candidate = |holder| Candidate {
             holder,
-            is_certain: !is_lost && holder.period.overlaps(period),
+            is_certain: !is_lost && holder.likely.overlaps(period),
             is_masqueraded: false,
             has_called: false,
         };
@@ -276,6 +278,12 @@ impl Question {
             .get(next)
             .is_some_and(|needed| needed.overlaps(held))
     }
+}
+
+fn is_in_doubt(gap: &v1::HistoryGap, period: Period) -> bool {
+    gap.cause == "clock"
+        && gap.from_wall_ms <= period.until_ms
+        && period.from_ms <= gap.until_wall_ms
 }
 
 fn bytes(holder: &Holder) -> usize {

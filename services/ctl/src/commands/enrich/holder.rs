@@ -19,7 +19,10 @@ pub const FACTS: [&str; 9] = [
 
 #[derive(Debug, Clone)]
 pub struct Holder {
+    /// Every moment at which it may have had the address.
     pub period: Period,
+    /// The same, unless a server's clock was wrong.
+    pub likely: Period,
     /// Separated by tabs: one allocation takes a third of the memory of nine.
     facts: Box<str>,
 }
@@ -37,13 +40,20 @@ impl Holder {
             &holding.claim,
             &holding.owner,
         ];
-        let from_ms = holding.from_wall_ms;
-        let until_ms = holding
-            .until_wall_ms
-            .checked_sub(1)
-            .map_or(u64::MAX, |last_ms| last_ms.max(from_ms));
+        let period = |from_ms: u64, end_ms: u64| Period {
+            from_ms,
+            until_ms: end_ms
+                .checked_sub(1)
+                .map_or(u64::MAX, |last_ms| last_ms.max(from_ms)),
+        };
+        let earliest_ms = match holding.earliest_from_wall_ms {
+            0 => holding.from_wall_ms,
+            earlier_ms => earlier_ms,
+        };
+        let latest_ms = holding.latest_until_wall_ms.max(holding.until_wall_ms);
         Self {
-            period: Period { from_ms, until_ms },
+            period: period(earliest_ms, latest_ms),
+            likely: period(holding.from_wall_ms, holding.until_wall_ms),
             facts: facts.map(String::as_str).join("\t").into(),
         }
     }

@@ -70,7 +70,9 @@ impl Summary {
             return None;
         }
         match outcome {
-            Outcome::Nobody if gap.is_some() => self.outside_history += 1,
+            Outcome::Nobody if gap.is_some_and(|gap| gap.cause != "clock") => {
+                self.outside_history += 1
+            }
             Outcome::Nobody => self.without_holder += 1,
             Outcome::Certain | Outcome::Uncertain | Outcome::Masqueraded => self.named += 1,
         }
@@ -87,6 +89,9 @@ impl Summary {
             ));
         }
         let gap = gap.filter(|gap| self.noted_gaps.insert(gap.from_wall_ms))?;
+        if gap.cause == "clock" {
+            return Some(with_local_times(&gap.message));
+        }
         Some(format!(
             "the history does not cover its time: {}",
             gap.message

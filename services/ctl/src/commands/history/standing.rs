@@ -106,10 +106,9 @@ impl<'a> Standing<'a> {
                 Ok(None) => break,
                 Ok(Some(page)) => {
                     // Among lost events, the holders may have been others.
-                    let lost = page
-                        .gaps
-                        .iter()
-                        .filter(|gap| is_first && gap.cause == "recovery");
+                    let lost = page.gaps.iter().filter(|gap| {
+                        is_first && ["recovery", "clock"].contains(&gap.cause.as_str())
+                    });
                     self.left_out
                         .extend(lost.map(|gap| with_local_times(&gap.message)));
                     found.extend(self.passing(page.holdings)?);

@@ -102,7 +102,9 @@ impl Document for Holder {
             let until = moment(last.until_wall_ms);
             format!("from {from} to {until}, ended by {}", last.end_cause)
         });
+        let others = Vec::from_iter(answer.possible_holders.iter().map(holding::holder));
         let fields = table::fields(&[
+            ("or possibly", others.join(", ")),
             ("state", state_name(answer.state).unwrap_or_default()),
             ("since", moment(answer.since_wall_ms)),
             (
@@ -129,6 +131,8 @@ impl Document for Holder {
     }
 
     fn left_out(&self) -> Vec<String> {
-        flow::sentences(&self.gaps)
+        let clocks = self.answer.clock_gaps.iter();
+        let clocks = clocks.map(|gap| holding::with_local_times(&gap.message));
+        clocks.chain(flow::sentences(&self.gaps)).collect()
     }
 }

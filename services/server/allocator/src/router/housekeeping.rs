@@ -10,7 +10,7 @@ use berth_actors::{Context, Handler, Reply, Unanswered};
 use berth_domain::command::{Command, Expire, Proof, Release};
 use berth_domain::id::{NodeId, Principal};
 use berth_domain::outcome::{Answer, Outcome};
-use berthd_replica::journal::{Committed, Propose};
+use berthd_replica::journal::{Committed, Propose, ReadClock};
 use berthd_replica::request::{Caller, Released, Request, proposal, released};
 use tracing::Span;
 
@@ -62,6 +62,7 @@ impl Router {
         self.expire(context);
         let now_ms = context.now_ms();
         if let Some(leading) = self.leading() {
+            leading.term.journal.deliver(ReadClock);
             leading.follow_guests();
             leading.claim_imported();
             leading.time_recovery_out(now_ms);

@@ -15,6 +15,8 @@ pub struct TermSnapshot {
     pub view: LedgerView,
     /// The ledger's time, ms.
     pub ledger_ms: u64,
+    /// The former leader's last wall time.
+    pub wall_ms: u64,
     /// When something is due next, ledger time.
     pub next_due_ms: Option<u64>,
     /// Clusters whose last bind was decided on facts.
@@ -37,6 +39,7 @@ impl TermSnapshot {
             cluster: ledger.cluster().clone(),
             view: LedgerView::of(ledger),
             ledger_ms: ledger.ledger_time_ms(),
+            wall_ms: ledger.wall_time_ms(),
             next_due_ms: ledger.next_due_ms(),
             with_facts,
         }

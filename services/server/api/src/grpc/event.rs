@@ -242,6 +242,14 @@ impl Writer<'_> {
                 sides("request", format!("{principal}/{id}"), before, after)
             }
             Change::Cluster { before, after }
+                if before.clock_step != after.clock_step
+                    && let Some(step) = after.clock_step =>
+            {
+                let [from, to] =
+                    [step.from_wall_ms, step.to_wall_ms].map(berthd_leader::wall_clock::date);
+                sides("cluster", "clock".into(), Some(from), Some(to))
+            }
+            Change::Cluster { before, after }
                 if before.version == after.version && before != after =>
             {
                 let [before, after] = [before, after].map(|row| Some(rows::cloud(row)));

@@ -6,11 +6,11 @@ use super::index::{HOUR_MS, Index};
 use berth_domain::Ledger;
 use berth_domain::id::Revision;
 use berth_proto::v1;
-use berth_store::history::{HistoryReader, Order, Query};
+use berth_store::history::{Order, Query};
 use berthd_leader::Reads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
-use berthd_replica::history::{blocking, unreadable};
+use berthd_replica::history::{Reader, blocking, unreadable};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -87,8 +87,8 @@ impl Forecaster {
     ) -> Result<v1::ListForecastsResponse, Failure> {
         let history = self.reads.history();
         history.whole_from(revision).await?;
-        let store = history.store.clone();
-        blocking(move || forecast_all(&store, &mut index, (&fills, revision.0), &request)).await
+        let history = history.clone();
+        blocking(move || forecast_all(&history, &mut index, (&fills, revision.0), &request)).await
     }
 
     /// Of all subnets: new ones if they are made within `patience`, else the last. None while the history is being indexed.
@@ -133,17 +133,16 @@ impl Forecaster {
 }
 
 fn forecast_all(
-    store: &HistoryReader,
+    history: &Reader,
     index: &mut Index,
     (fills, revision): (&[Fill], u64),
     request: &v1::ListForecastsRequest,
 ) -> Result<v1::ListForecastsResponse, Failure> {
     let hour = now_wall_ms() / HOUR_MS;
     let window = hour.saturating_sub(WINDOW_HOURS);
-    let before = store
-        .revision_at((window * HOUR_MS).saturating_sub(1))
-        .map_err(unreadable)?;
-    let indexing = !index.cover(store, before.unwrap_or(0), revision)?;
+    let store = &history.store;
+    let before = history.revision_at((window * HOUR_MS).saturating_sub(1))?;
+    let indexing = !index.cover(store, before, revision)?;
     let mut forecasts = Vec::new();
     for fill in fills {
         // A vSwitch's id is the revision that created it. Its first hour is incomplete.

@@ -78,16 +78,13 @@ impl Map {
     ) -> Result<Self, Failure> {
         history.whole_from(self.revision).await?;
         check_moment(wall_ms, self.earliest_wall_ms(history).await?)?;
+        let reader = history.clone();
         let store = history.store.clone();
         let deadline = Instant::now() + LOOKUP_TIME;
         let forecaster = forecaster.clone();
         let mut index = forecaster.index().await;
         let mut map = blocking(move || {
-            let then = store
-                .revision_at(wall_ms)
-                .map_err(unreadable)?
-                .unwrap_or(0)
-                .min(self.revision.0);
+            let then = reader.revision_at(wall_ms)?.min(self.revision.0);
             while index.missing(then, self.revision.0) <= CATCH_UP_EVENTS_MAX && Instant::now() < deadline {
                 if index.cover(&store, then, self.revision.0)? {
                     self.undo(&index, then);

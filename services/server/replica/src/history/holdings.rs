@@ -12,6 +12,7 @@ mod timeline;
 pub use coverage::{Gap, GapCause};
 pub use cursor::Cursor;
 pub use holder::{End, Holder, Holding};
+pub(super) use names::workload_stems;
 pub use names::{Pattern, is_misleading, workload_of};
 pub use present::Present;
 pub use query::{Addresses, Period, Query};
@@ -41,11 +42,11 @@ impl Reader {
         blocking(move || listing::page(&reader, &query, &present)).await
     }
 
-    /// The times in a period whose events were lost before a recovery.
-    pub async fn lost_times(&self, period: Period) -> Result<Vec<Gap>, Failure> {
-        let store = self.store.clone();
-        let mut gaps = blocking(move || coverage::gaps(&store, period)).await?;
-        gaps.retain(|gap| gap.cause == GapCause::Recovery);
+    /// The times in a period whose events were lost before a recovery, or are dated by a wrong clock.
+    pub async fn uncertain_times(&self, period: Period) -> Result<Vec<Gap>, Failure> {
+        let reader = self.clone();
+        let mut gaps = blocking(move || coverage::gaps(&reader, period)).await?;
+        gaps.retain(|gap| !matches!(gap.cause, GapCause::Creation | GapCause::Retention));
         Ok(gaps)
     }
 
@@ -55,8 +56,9 @@ impl Reader {
         revision: Revision,
         address: IpAddr,
     ) -> Result<Option<Holding>, Failure> {
-        let store = self.store.clone();
+        let reader = self.clone();
         blocking(move || {
+            let store = &reader.store;
             let Some(record) = store.record(revision.0).map_err(unreadable)? else {
                 return Ok(None);
             };
@@ -65,9 +67,13 @@ impl Reader {
             let Some(holder) = handover.and_then(|handover| handover.before) else {
                 return Ok(None);
             };
-            let began = holder.beginning(&store, address, revision.0 - 1)?;
-            let mut holding = Holding::new(address, holder, coverage::oldest_wall_ms(&store)?);
-            holding.set_times(began.map(|group| group.wall_time_ms), Some(End::of(&group)));
+            let began = holder.beginning(store, address, revision.0 - 1)?;
+            let mut holding = Holding::new(address, holder, coverage::oldest_wall_ms(store)?);
+            holding.set_events(
+                began.as_ref().map(End::of).as_deref(),
+                Some(End::of(&group)),
+            );
+            holding.correct(&*reader.read_corrections()?);
             Ok(Some(holding))
         })
         .await

@@ -1,7 +1,7 @@
 //! Finds the records of a subject through its posting keys.
 
 use super::posting;
-use super::reader::{Query, Subject, decode, unreadable};
+use super::reader::{Query, Reader, Subject, decode, unreadable};
 use crate::failure::Failure;
 use berth_domain::event::EventGroup;
 use berth_domain::id::{NodeId, NodeName};
@@ -9,6 +9,55 @@ use berth_domain::row::Change;
 use berth_store::history::{self, HistoryReader, Order, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+
+impl Reader {
+    /// The last revision that an earlier release has stored, without the keys of namespaces, workloads and vSwitches. Blocks.
+    pub(super) fn last_untagged(&self) -> Result<u64, Failure> {
+        if let Some(known) = self.last_untagged.get() {
+            return Ok(*known);
+        }
+        let last = self.store.last_without(posting::TAGGED);
+        let last = last.map_err(unreadable)?;
+        Ok(*self.last_untagged.get_or_init(|| last))
+    }
+
+    /// As [`find`], and also for a subject that only newer events have the keys of.
+    pub(super) fn find(
+        &self,
+        subject: &Subject,
+        bounds: history::Query,
+    ) -> Result<(Vec<Record>, bool), Failure> {
+        let Subject::Tagged(keys) = subject else {
+            return find(&self.store, subject, &bounds);
+        };
+        let last_untagged = self.last_untagged()?;
+        let older = history::Query {
+            last_revision: bounds.last_revision.min(last_untagged),
+            ..bounds
+        };
+        let newer = history::Query {
+            first_revision: bounds.first_revision.max(last_untagged + 1),
+            ..bounds
+        };
+        let mut parts = [older, newer];
+        if bounds.order == Order::NewestFirst {
+            parts.reverse();
+        }
+        let mut all = Vec::new();
+        for part in parts {
+            let (records, more) = if part.last_revision <= last_untagged {
+                find(&self.store, &Subject::All, &part)?
+            } else {
+                find_under(&self.store, keys.iter().cloned(), &part)?
+            };
+            all.extend(records);
+            if more {
+                return Ok((all, true));
+            }
+        }
+        Ok((all, false))
+    }
+}
 
 /// Records about a subject, and whether there are more.
 pub(super) fn find(

@@ -1,15 +1,20 @@
 //! The index keys of an event group.
 
-use super::holdings::is_misleading;
+use super::holdings::{is_misleading, workload_stems};
 use super::reader::Subject;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{ClaimName, EniId, Namespace, NodeId, NodeName, PodName, VSwitchName};
+use berth_domain::id::{
+    ClaimName, EniId, Namespace, NodeId, NodeName, Owners, PodName, VSwitchId, VSwitchName,
+};
 use berth_domain::row::{AddressState, Change, Claim};
 use berth_store::history::KEY_BYTES_MAX;
 
 use std::net::IpAddr;
 
 const MISLEADING_NAME: &[u8] = b"W";
+/// Every event has this key that also has those of its namespaces, workloads and vSwitches. Releases up to 0.7.0 wrote none of them.
+pub(super) const TAGGED: &[u8] = b"T";
+pub(super) const CLOCK_STEP: &[u8] = b"J";
 
 /// What a stored key says, as far as a scan without the index needs it.
 pub(super) enum Key<'a> {
@@ -50,8 +55,18 @@ impl<'a> Key<'a> {
 
 /// All keys of a group: its addresses, pods, nodes, claims and vSwitches.
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
-    let mut keys = Vec::new();
+    let mut keys = vec![TAGGED.to_vec()];
+    if is_clock_step(group) {
+        keys.push(CLOCK_STEP.to_vec());
+    }
     for change in &group.changes {
+        // An address whose row is dropped stays free, so its own history does not show that.
+        if let Change::Address { after: None, .. } = change
+            && group.cause == "forget"
+        {
+            continue;
+        }
+        add_tags(change, &mut keys);
         match change {
             Change::Address {
                 address: at,
@@ -156,10 +171,74 @@ pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
     keys
 }
 
+pub(super) fn is_clock_step(group: &EventGroup) -> bool {
+    group.cause == "note-clock-step"
+}
+
+/// Adds the keys of a change's vSwitch, namespace and workload.
+fn add_tags(change: &Change, keys: &mut Vec<Vec<u8>>) {
+    keys.extend(vswitch_of(change).map(vswitch_id));
+    let mut add = |of: &Namespace, pod: &str, owners: Option<&Owners>| {
+        keys.push(namespace(of.as_str()));
+        keys.extend(workload_stems(pod, owners).map(workload));
+    };
+    match change {
+        Change::Allocation { before, after, .. } => {
+            for row in before.iter().chain(after) {
+                add(
+                    &row.pod.namespace,
+                    row.pod.name.as_str(),
+                    row.owners.as_ref(),
+                );
+            }
+        }
+        Change::Claim { before, after, .. } => {
+            for row in before.iter().chain(after) {
+                let pod = row.name.pod().map_or("", PodName::as_str);
+                add(&row.name.namespace, pod, row.owners());
+            }
+        }
+        Change::Stray { before, after, .. } => {
+            for row in before.iter().chain(after) {
+                add(&row.pod.namespace, "", None);
+            }
+        }
+        Change::ClaimTemplate { name, .. } => add(&name.namespace, "", None),
+        _ => {}
+    }
+}
+
+/// The vSwitch that a changed row belongs to.
+pub fn vswitch_of(change: &Change) -> Option<VSwitchId> {
+    Some(match change {
+        Change::Address { vswitch: id, .. } | Change::VSwitch { id, .. } => *id,
+        Change::Allocation { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
+        Change::Claim { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
+        Change::ClaimTemplate { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
+        Change::Eni { before, after, .. } => after.as_ref().or(before.as_ref())?.vswitch,
+        _ => return None,
+    })
+}
+
+pub(super) fn namespace(name: &str) -> Vec<u8> {
+    text(b's', &[&name.to_ascii_lowercase()])
+}
+
+pub(super) fn workload(name: &str) -> Vec<u8> {
+    text(b'w', &[&name.to_ascii_lowercase()])
+}
+
+pub(super) fn vswitch_id(id: VSwitchId) -> Vec<u8> {
+    [&b"i"[..], &id.0.to_be_bytes()].concat()
+}
+
 /// The key of a subject that has one of its own.
 pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
     match subject {
-        Subject::All | Subject::Node(..) | Subject::AddressAndReservation(_) => None,
+        Subject::All
+        | Subject::Node(..)
+        | Subject::AddressAndReservation(_)
+        | Subject::Tagged(_) => None,
         Subject::NodeId(id) => Some(node(*id)),
         Subject::Address(at) => Some(address(*at)),
         Subject::Pod { namespace, name } => Some(pod(namespace, name)),

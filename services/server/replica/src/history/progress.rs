@@ -3,7 +3,7 @@
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
 use berth_domain::version::{ClusterVersion, MACHINES};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
@@ -30,6 +30,7 @@ pub struct Progress {
     through: watch::Sender<Revision>,
     waiters: AtomicUsize,
     is_upgraded: AtomicBool,
+    last_clock_change: AtomicU64,
     /// Whoever reads all of it has a clone.
     whole: Arc<()>,
 }
@@ -60,6 +61,7 @@ impl Progress {
             through: watch::Sender::new(through),
             waiters: AtomicUsize::new(0),
             is_upgraded: AtomicBool::new(false),
+            last_clock_change: AtomicU64::new(0),
             whole: Arc::default(),
         }
     }
@@ -73,6 +75,15 @@ impl Progress {
     /// Whether release 0.1.0 can no longer run this replica, and so needs no history.
     pub(super) fn is_upgraded(&self) -> bool {
         self.is_upgraded.load(Ordering::Relaxed)
+    }
+
+    /// The clock may have jumped at this revision, so readers look for jumps again.
+    pub(super) fn note_clock_change(&self, revision: u64) {
+        self.last_clock_change.fetch_max(revision, Ordering::AcqRel);
+    }
+
+    pub(super) fn last_clock_change(&self) -> u64 {
+        self.last_clock_change.load(Ordering::Acquire)
     }
 
     /// Nothing old is dropped as long as this is kept.

@@ -3,6 +3,7 @@
 use super::holdings::Timeline;
 use super::lookup::{find, find_first};
 use super::progress::Progress;
+use super::times::Clocks;
 use super::who_has::{WhoHas, changes_address};
 use crate::codec::decode_group;
 use crate::failure::Failure;
@@ -14,7 +15,8 @@ use berth_store::history::{self, HistoryReader, Order, Record};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::ops::RangeInclusive;
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// What event groups are asked about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +42,9 @@ pub enum Subject {
     VSwitch(VSwitchName),
     /// All vSwitches' own rows.
     VSwitches,
+    /// The events with any of these keys of a namespace, workload or vSwitch. All events of earlier releases count too, because they
+    /// lack such keys. So this is only for [`Reader::search`].
+    Tagged(Vec<Vec<u8>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +78,9 @@ pub struct Reader {
     pub store: HistoryReader,
     /// The size above which the writer deletes the oldest events.
     pub limit_bytes: Option<u64>,
-    progress: Arc<Progress>,
+    pub(super) progress: Arc<Progress>,
+    pub(super) clocks: Arc<Mutex<Clocks>>,
+    pub(super) last_untagged: Arc<OnceLock<u64>>,
     pub(super) timeline: Arc<Mutex<Timeline>>,
     pub(super) removed_nodes: Arc<Mutex<BTreeMap<NodeId, NodeName>>>,
 }
@@ -84,24 +91,30 @@ impl Query {
     /// A page that fits a gRPC message with room.
     pub const LIMIT_MAX: usize = 500;
 
-    pub(super) fn bounds(&self) -> history::Query {
-        let after = self.after.0;
-        let (first_revision, last_revision) = match (self.newest_first, after) {
-            (false, _) => (after.saturating_add(1), u64::MAX),
-            (true, 0) => (1, u64::MAX),
-            (true, _) => (1, after - 1),
+    /// The revisions of its period. Blocks.
+    pub(super) fn revisions(&self, reader: &Reader) -> Result<RangeInclusive<u64>, Failure> {
+        let before = match self.from_wall_ms {
+            None | Some(0) => 0,
+            Some(from_ms) => reader.revision_at(from_ms - 1)?,
         };
-        history::Query {
-            first_revision,
-            last_revision,
-            first_wall_ms: self.from_wall_ms.unwrap_or(0),
-            last_wall_ms: self.until_wall_ms.unwrap_or(u64::MAX),
-            order: match self.newest_first {
-                true => Order::NewestFirst,
-                false => Order::OldestFirst,
-            },
+        Ok(before + 1..=reader.revision_at(self.until_wall_ms.unwrap_or(u64::MAX))?)
+    }
+
+    /// The rest of these revisions, after the last page.
+    pub(super) fn bounds(&self, revisions: &RangeInclusive<u64>) -> history::Query {
+        let mut bounds = history::Query {
+            first_revision: *revisions.start(),
+            last_revision: *revisions.end(),
             limit: self.limit.clamp(1, Self::LIMIT_MAX),
+            ..history::Query::default()
+        };
+        if !self.newest_first {
+            bounds.order = Order::OldestFirst;
+            bounds.first_revision = bounds.first_revision.max(self.after.0.saturating_add(1));
+        } else if let Some(last) = self.after.0.checked_sub(1) {
+            bounds.last_revision = bounds.last_revision.min(last);
         }
+        bounds
     }
 }
 
@@ -113,6 +126,8 @@ impl Reader {
             store,
             limit_bytes: None,
             progress,
+            clocks: Arc::default(),
+            last_untagged: Arc::default(),
             timeline: Arc::default(),
             removed_nodes: Arc::default(),
         }
@@ -121,6 +136,11 @@ impl Reader {
     /// Durable up to here on this replica.
     pub fn through(&self) -> Revision {
         self.progress.through()
+    }
+
+    /// About the last revision that was applied, also if it is not durable yet.
+    pub fn newest(&self) -> Revision {
+        Revision(self.through().0 + self.progress.behind() as u64)
     }
 
     /// Durable up to here without a gap; 0 = this replica still has to fetch a part.
@@ -161,10 +181,10 @@ impl Reader {
     /// Matching groups, complete up to `at_least`; the writer is waited for.
     pub async fn list(&self, query: Query, at_least: Revision) -> Result<Page, Failure> {
         let revision = self.complete(at_least, Revision(0)).await?;
-        let store = self.store.clone();
+        let reader = self.clone();
         blocking(move || {
-            let bounds = query.bounds();
-            let (records, more) = find(&store, &query.subject, &bounds)?;
+            let bounds = query.bounds(&query.revisions(&reader)?);
+            let (records, more) = find(&reader.store, &query.subject, &bounds)?;
             let groups = decode(&records)?;
             // Groups are written in order: whoever reads one that has come since has all before it.
             let newest = groups.iter().map(|group| group.revision).max();
@@ -185,12 +205,20 @@ impl Reader {
         at_least: Revision,
     ) -> Result<WhoHas, Failure> {
         let revision = self.complete(at_least, Revision(0)).await?;
+        let reader = self.clone();
+        let (corrections, last_revision) =
+            blocking(move || Ok((reader.read_corrections()?, reader.revision_at(at_wall_ms)?)))
+                .await?;
         let bounds = history::Query {
-            last_wall_ms: at_wall_ms,
+            last_revision,
             ..history::Query::default()
         };
-        let after =
-            |group: EventGroup| WhoHas::after(&group, address, revision.max(group.revision));
+        let after = |group: EventGroup| WhoHas {
+            since_wall_ms: corrections
+                .estimate(group.revision, group.wall_time_ms)
+                .likely_ms,
+            ..WhoHas::after(&group, address, revision.max(group.revision))
+        };
         let Some(then) = self.first_change(address, bounds).await?.map(after) else {
             return Ok(WhoHas {
                 revision,
@@ -205,7 +233,10 @@ impl Reader {
         };
         if matches!(then.state, Some(AddressState::Lent { .. }))
             && let Some(next) = self.first_change(address, later).await?.map(after)
-            && let Some(since_wall_ms) = next.allocation.as_ref().map(|row| row.bound_wall_ms)
+            && let Some(row) = &next.allocation
+            && let since_wall_ms = corrections
+                .estimate(next.since_revision, row.bound_wall_ms)
+                .likely_ms
             && since_wall_ms <= at_wall_ms
         {
             return Ok(WhoHas {

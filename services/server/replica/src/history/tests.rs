@@ -3,6 +3,7 @@
 mod holdings;
 mod random;
 mod retention;
+mod tags;
 
 use super::*;
 use crate::codec::encode_group;

@@ -1,6 +1,6 @@
 //! Searches the history for words. No index helps, so each page reads for a bounded time and says where it stopped.
 
-use super::lookup::{address_keys, find};
+use super::lookup::address_keys;
 use super::posting;
 use super::reader::{Page, Query, Reader, Subject, blocking};
 use crate::failure::Failure;
@@ -145,7 +145,7 @@ impl Reader {
         at_least: Revision,
     ) -> Result<(Page, Revision), Failure> {
         let revision = self.complete(at_least, Revision(0)).await?;
-        let store = self.store.clone();
+        let reader = self.clone();
         let limit = std::mem::replace(&mut query.limit, Query::LIMIT_MAX);
         blocking(move || {
             let begun = Instant::now();
@@ -154,8 +154,9 @@ impl Reader {
                 more: true,
                 revision,
             };
+            let revisions = query.revisions(&reader)?;
             loop {
-                let (records, more) = find(&store, &query.subject, &query.bounds())?;
+                let (records, more) = reader.find(&query.subject, query.bounds(&revisions))?;
                 for record in &records {
                     if is_about(&query.subject, record)? {
                         if page.groups.len() == limit {

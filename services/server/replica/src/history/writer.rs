@@ -53,6 +53,8 @@ struct Work {
     retention: Retention,
     /// When it was looked at what may be dropped.
     looked: Instant,
+    /// The wall time of the last group; at first the highest, because that group is not known.
+    wall_ms: u64,
 }
 
 // === impl Writer ===
@@ -83,6 +85,7 @@ impl Writer {
             is_fetching: false,
             retention,
             looked: Instant::now(),
+            wall_ms: u64::MAX,
         };
         let thread = std::thread::Builder::new()
             .name("history".into())
@@ -179,6 +182,12 @@ impl Work {
                     false => record(index, group),
                 };
                 self.uncommitted += groups.len();
+                for group in groups.iter() {
+                    let before_ms = std::mem::replace(&mut self.wall_ms, group.wall_time_ms);
+                    if group.wall_time_ms < before_ms || posting::is_clock_step(group) {
+                        self.progress.note_clock_change(group.revision.0);
+                    }
+                }
                 for run in groups.chunk_by(|one, next| next.revision.0 == one.revision.0 + 1) {
                     self.skip_before(&run[0])?;
                     self.store.append(run.iter().map(needed).collect())?;
@@ -215,6 +224,8 @@ impl Work {
             chain: place.chain.0,
         })?;
         let groups = std::mem::take(&mut self.uncommitted);
+        self.progress.note_clock_change(place.revision.0);
+        self.wall_ms = u64::MAX;
         self.progress.reach(place.revision, groups);
         self.since = None;
         self.look_for_gaps();

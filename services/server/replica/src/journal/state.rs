@@ -1,14 +1,16 @@
 //! The journal's state: queued commands, entries in flight, and the proposers that wait for outcomes.
 
-use super::LedgerClock;
+use super::{LedgerClock, StepDetector};
 use crate::codec::{Entry, encode_entry};
 use crate::failure::Failure;
 use crate::planted::{self, Planted};
+use crate::request::proposal;
 use crate::spans;
 use berth_actors::Reply;
-use berth_domain::command::{Header, Live, Proposal};
+use berth_domain::command::{Command, Header, Live, Proposal};
+use berth_domain::id::Principal;
 use berth_domain::outcome::{Answer, Refusal};
-use berth_domain::version::ClusterVersion;
+use berth_domain::version::{ClusterVersion, LOSSES};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use tracing::Span;
@@ -50,6 +52,7 @@ pub struct JournalState {
     limits: Limits,
     batch: u64,
     term: Option<Term>,
+    pub(super) steps: StepDetector,
     queue: VecDeque<Propose>,
     under_way: BTreeMap<u64, InFlight>,
 }
@@ -108,6 +111,7 @@ impl JournalState {
             limits: Limits::default(),
             batch: 0,
             term: None,
+            steps: StepDetector::default(),
             queue: VecDeque::new(),
             under_way: BTreeMap::new(),
         }
@@ -165,7 +169,19 @@ impl JournalState {
         if self.under_way.len() >= self.limits.entries {
             return None;
         }
-        self.term.as_ref()?;
+        let version = self.term.as_ref()?.version;
+        if let Some(step) = self.steps.read(now_ms, wall_ms)
+            && version >= LOSSES
+        {
+            // First in the entry, because its revision tells the old clock's events from the new one's.
+            let principal = Principal::new("berthd/clock").expect("plain"); // fixed text within the limit
+            self.queue.push_front(Propose {
+                proposal: proposal(&principal, None, None, Command::NoteClockStep(step)),
+                span: Span::none(),
+                until_ms: None,
+                reply: Reply::call(|_| {}),
+            });
+        }
         let (proposals, waiting) = self.gather(now_ms);
         if proposals.is_empty() {
             return None;
@@ -296,10 +312,10 @@ fn written_at(current: ClusterVersion, proposals: &[Proposal]) -> ClusterVersion
 
 /// About how many bytes a command takes.
 fn weight(proposal: &Proposal) -> usize {
-    use berth_domain::command::Command;
     let addresses = match &proposal.command {
         Command::Stock(stock) => stock.addresses.len(),
         Command::Reclaim(reclaim) => reclaim.addresses.len(),
+        Command::Forget(forget) => forget.addresses.len(),
         Command::CreateVSwitch(create) => 2 * create.exclusions.len(),
         _ => 0,
     };

@@ -226,6 +226,7 @@ fn one_turn_is_one_entry() {
         let spawner = Spawner::new(Arc::new(MonotonicClock::start()));
         let journal = spawner.spawn(Journal::new(BOOT, offer, Arc::new(|| 1)), 100);
         journal.deliver(Begin {
+            steps: StepDetector::default(),
             clock: LedgerClock::start(0, 0),
             version: BASE,
         });
@@ -292,6 +293,7 @@ fn nothing_is_passed() {
         let spawner = Spawner::new(Arc::new(MonotonicClock::start()));
         let journal = spawner.spawn(Journal::new(BOOT, offer, Arc::new(|| 1)), 100);
         journal.deliver(Begin {
+            steps: StepDetector::default(),
             clock: LedgerClock::start(0, 0),
             version: BASE,
         });

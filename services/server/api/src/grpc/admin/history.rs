@@ -15,7 +15,7 @@ use berth_proto::v1::list_history_request::Subject as Asked;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::holdings::Period;
-use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking};
+use berthd_replica::history::{Now, Page, Query, Subject, WhoHas, Words, blocking, vswitch_of};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -52,10 +52,6 @@ pub(super) async fn list(
     }
     let limit = query.limit;
     let holders = selection.holders.clone();
-    // Conditions and holders need the rows in words, so they come last, and most events may fail them.
-    if !conditions.is_empty() || holders.is_some() {
-        query.limit = Query::LIMIT_MAX;
-    }
     let mut words = conditions.narrow(words);
     if let Some(holders) = &holders {
         words = Some(holders.narrow(words));
@@ -64,7 +60,16 @@ pub(super) async fn list(
         || words.is_some()
         || !conditions.is_empty()
         || !request.namespace.is_empty();
-    let read = read(service, query.clone(), (words, selection), revision);
+    let tagged = tagged(service, &query.subject, &selection, revision).await?;
+    // Conditions and holders need the rows in words, so they come last, and most events may fail them.
+    if !conditions.is_empty() || holders.is_some() && tagged.is_none() {
+        query.limit = Query::LIMIT_MAX;
+    }
+    let narrowed = Query {
+        subject: tagged.unwrap_or_else(|| query.subject.clone()),
+        ..query.clone()
+    };
+    let read = read(service, narrowed, (words, selection), revision);
     let (mut page, mut last, mut hidden) = read.await?;
     let mut imports = BTreeMap::new();
     if request.fold_imports && !is_search {
@@ -94,7 +99,12 @@ pub(super) async fn list(
             .filter(|ms| *ms > 0)
             .unwrap_or(u64::MAX),
     };
-    let gaps = service.backend.reads.history().lost_times(period).await?;
+    let gaps = service
+        .backend
+        .reads
+        .history()
+        .uncertain_times(period)
+        .await?;
     Ok(v1::ListHistoryResponse {
         gaps: gaps.iter().map(super::holdings::gap).collect(),
         groups,
@@ -116,6 +126,29 @@ pub(super) async fn list(
         holders_filtered: true,
         hidden_events: hidden.len() as u64,
     })
+}
+
+/// The subject that finds a selection's events through the index, for a query that has no other.
+async fn tagged(
+    service: &AdminService,
+    subject: &Subject,
+    selection: &Selection,
+    at_least: Revision,
+) -> Result<Option<Subject>, Failure> {
+    if *subject != Subject::All {
+        return Ok(None);
+    }
+    let mut vswitches = BTreeMap::new();
+    let holders = selection.holders.as_ref();
+    if holders.is_some_and(|holders| !holders.query.vswitch.is_empty()) {
+        let names = |ledger: &Ledger| {
+            Vec::from_iter(ledger.vswitches().map(|row| (row.id, row.name.clone())))
+        };
+        vswitches.extend(service.look(true, names).await?);
+        let history = service.backend.reads.history();
+        vswitches.extend(history.deleted_vswitches(at_least).await?);
+    }
+    Ok(selection.tags(&vswitches).map(Subject::Tagged))
 }
 
 /// A page, the last revision that was read for it, and the revisions that were hidden as bookkeeping.
@@ -170,6 +203,7 @@ pub(super) async fn who_has(
     request: v1::WhoHasRequest,
 ) -> Result<v1::WhoHasResponse, Failure> {
     let mut answer = state(service, &request).await?;
+    holdings::add_possible_holders(service, &request, &mut answer).await?;
     // A node's address lies in no subnet, or is kept from the pods of one.
     let others = [
         v1::AddressState::Unspecified,
@@ -272,11 +306,10 @@ pub(super) async fn state(
         revision,
         host,
         last_holding,
-        callers: None,
-        other_network: None,
         reservation: vswitch
             .reservation_of(address)
             .map(|one| view::reservation(&vswitch, one)),
+        ..v1::WhoHasResponse::default()
     })
 }
 
@@ -334,7 +367,7 @@ async fn written(
 ) -> Result<Vec<v1::EventGroup>, Failure> {
     let nodes = groups.iter().flat_map(event::Names::asked).collect();
     let changes = groups.iter().flat_map(|group| &group.changes);
-    let vswitches = changes.filter_map(event::facts::vswitch).collect();
+    let vswitches = changes.filter_map(vswitch_of).collect();
     let names = names(service, nodes, vswitches).await?;
     // A page takes milliseconds to put into words, and this thread serves all queries.
     blocking(move || {

@@ -3,20 +3,23 @@
 use super::history_holders::Holders;
 use crate::grpc::decode::{Decoded, invalid, optional_name};
 use berth_domain::event::EventGroup;
-use berth_domain::id::Namespace;
+use berth_domain::id::{Namespace, VSwitchId, VSwitchName};
 use berth_domain::row::Change;
 use berth_proto::v1;
 use berthd_replica::history::Words;
+use berthd_replica::history::holdings::{Pattern, Query};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const CONDITIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 512;
 
 /// Commands that servers and agents give all day by themselves.
-const ROUTINE: [&str; 11] = [
+const ROUTINE: [&str; 12] = [
     "advance-job",
     "begin-job",
     "expire",
+    "forget",
     "lend",
     "open-session",
     "reclaim",
@@ -67,6 +70,17 @@ impl Selection {
             && self.by.is_none()
             && self.holders.is_none()
             && !self.hides_bookkeeping
+    }
+
+    /// The posting keys that every wanted event has one of, if it names a workload, namespace or vSwitch.
+    pub fn tags(&self, vswitches: &BTreeMap<VSwitchId, VSwitchName>) -> Option<Vec<Vec<u8>>> {
+        let holders = self.holders.as_ref();
+        let mut query = holders.map_or_else(Query::default, |holders| holders.query.clone());
+        let namespace = self.namespace.as_ref();
+        query
+            .namespaces
+            .extend(namespace.map(|name| Pattern::new(name.as_str())));
+        query.tags(vswitches.iter().map(|(id, name)| (*id, name)))
     }
 
     /// Whether the event has the namespace, the caller and the holders.

@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 pub(super) struct Holders {
     asked: v1::HolderFilter,
-    query: Query,
+    pub query: Query,
 }
 
 impl Holders {

@@ -21,6 +21,8 @@ const PAGE_SIZE_MAX: usize = 10_000;
 /// Queries run at a low priority. A busy server returns a shorter page, so that the call does not time out.
 const PAGE_TIME: Duration = Duration::from_secs(1);
 const PATTERN_BYTES_MAX: usize = 512;
+/// The end of the year 9999. It stands for an open end, because no later time can be printed.
+const LAST_WALL_MS: u64 = 253_402_300_799_999;
 
 pub(super) async fn list(
     service: &AdminService,
@@ -36,17 +38,60 @@ pub(super) async fn claim_at(
     address: IpAddr,
     wall_ms: u64,
 ) -> Result<String, Failure> {
+    let all = holdings_at(service, address.to_string(), wall_ms).await?;
+    let likely = all
+        .into_iter()
+        .find(|holding| is_likely_at(holding, wall_ms));
+    Ok(likely.unwrap_or_default().claim)
+}
+
+/// Names the other holders that an address may have had, if a server's clock was wrong around that time.
+pub(super) async fn add_possible_holders(
+    service: &AdminService,
+    request: &v1::WhoHasRequest,
+    answer: &mut v1::WhoHasResponse,
+) -> Result<(), Failure> {
+    let at_ms = request.at_wall_ms;
+    if at_ms == 0 {
+        return Ok(());
+    }
+    let history = service.backend.reads.history();
+    let corrections = history.corrections(Revision(answer.revision)).await?;
+    if corrections.during(Period::at(at_ms)).next().is_none() {
+        return Ok(());
+    }
+    let mut gaps = history.uncertain_times(Period::at(at_ms)).await?;
+    gaps.retain(|gap| matches!(gap.cause, GapCause::Clock { .. }));
+    answer.clock_gaps = gaps.iter().map(gap).collect();
+    let mut others = holdings_at(service, answer.address.clone(), at_ms).await?;
+    others.retain(|holding| !is_likely_at(holding, at_ms));
+    others.sort_by_key(|holding| holding.from_wall_ms);
+    answer.possible_holders = others;
+    Ok(())
+}
+
+fn is_likely_at(holding: &v1::Holding, wall_ms: u64) -> bool {
+    holding.from_wall_ms <= wall_ms && !(1..=wall_ms).contains(&holding.until_wall_ms)
+}
+
+async fn holdings_at(
+    service: &AdminService,
+    address: String,
+    wall_ms: u64,
+) -> Result<Vec<v1::Holding>, Failure> {
     let mut request = v1::ListHoldingsRequest {
-        address: address.to_string(),
+        address,
         from_wall_ms: wall_ms,
         until_wall_ms: wall_ms,
         stale: true,
         ..Default::default()
     };
+    let mut all = Vec::new();
     loop {
-        let mut page = read_page(service, &request).await?;
-        if !page.holdings.is_empty() || page.next_page_token.is_empty() {
-            return Ok(page.holdings.pop().unwrap_or_default().claim);
+        let page = read_page(service, &request).await?;
+        all.extend(page.holdings);
+        if page.next_page_token.is_empty() {
+            return Ok(all);
         }
         request.page_token = page.next_page_token;
     }
@@ -56,8 +101,12 @@ async fn read_page(
     service: &AdminService,
     request: &v1::ListHoldingsRequest,
 ) -> Result<v1::ListHoldingsResponse, Failure> {
-    let query = Arc::new(query(request)?);
+    let mut query = query(request)?;
     let cursor = cursor(&request.page_token)?;
+    let reader = service.backend.reads.history();
+    let revision = service.look(true, Ledger::revision).await?;
+    query.corrections = reader.corrections(revision).await?;
+    let query = Arc::new(query);
     let read = {
         let query = Arc::clone(&query);
         move |ledger: &Ledger| Present::of(ledger, &query, cursor)
@@ -73,7 +122,6 @@ async fn read_page(
         let reported = service.backend.reads.facts();
         present.add_reported_addresses(|node| reported.node_addresses(node));
     }
-    let reader = service.backend.reads.history();
     let page = reader.holdings(Arc::clone(&query), present).await?;
     let kept_since_wall_ms = reader.kept_since().await?.unwrap_or(0);
     let names = names(service, &page.holdings).await?;
@@ -121,7 +169,14 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
     shown.address = holding.range.to_string();
     shown.from_wall_ms = holding.from_wall_ms;
     shown.began_earlier = holding.began_earlier;
+    let possible = holding.possible;
+    if possible.from_wall_ms != holding.from_wall_ms {
+        shown.earliest_from_wall_ms = possible.from_wall_ms.max(1);
+    }
     if let Some(end) = &holding.end {
+        if possible.until_wall_ms != end.wall_ms {
+            shown.latest_until_wall_ms = possible.until_wall_ms.min(LAST_WALL_MS);
+        }
         shown.until_wall_ms = end.wall_ms;
         shown.end_cause = end.cause.into();
         shown.end_reason = end.reason.to_string();
@@ -133,7 +188,11 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
 
 pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
     let from = date(gap.from_wall_ms);
-    let until = date(gap.until_wall_ms);
+    // A clock that is still behind leaves the end open.
+    let until = match gap.until_wall_ms {
+        LAST_WALL_MS.. => "now".to_owned(),
+        wall_ms => date(wall_ms),
+    };
     let (cause, message) = match gap.cause {
         GapCause::Creation => (
             "creation",
@@ -154,10 +213,22 @@ pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
                  are missing, and other changes of that time are dated after it"
             ),
         ),
+        GapCause::Clock {
+            first,
+            last,
+            error_ms,
+        } => (
+            "clock",
+            format!(
+                "a server's clock jumped by {}, so the times of revisions {first} to {last} are estimates, and answers between {from} and \
+                 {until} name every possible holder",
+                humantime::format_duration(Duration::from_secs((error_ms + 500) / 1_000))
+            ),
+        ),
     };
     v1::HistoryGap {
         from_wall_ms: gap.from_wall_ms,
-        until_wall_ms: gap.until_wall_ms,
+        until_wall_ms: gap.until_wall_ms.min(LAST_WALL_MS),
         cause: cause.into(),
         message,
     }
@@ -207,6 +278,7 @@ pub(super) fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
             size => decode::number("page_size", size as usize, 1..=PAGE_SIZE_MAX)?,
         },
         page_time: PAGE_TIME,
+        corrections: Arc::default(),
     })
 }
 

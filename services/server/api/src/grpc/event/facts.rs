@@ -6,6 +6,7 @@ use berth_domain::id::{AttachmentKey, ClaimId, NodeId, PodIdentity, VSwitchId};
 use berth_domain::row::{AddressState, Allocation, Change, Claim, ClaimState};
 use berth_proto::v1;
 use berthd_replica::history::holdings::{Holder, workload_of};
+use berthd_replica::history::vswitch_of;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -84,7 +85,7 @@ pub(super) fn of_change(group: &EventGroup, change: &Change, names: &Names) -> v
         workload: facts.workload,
         node: facts.node,
         interface: facts.interface,
-        vswitch: vswitch_name(names, vswitch(change)),
+        vswitch: vswitch_name(names, vswitch_of(change)),
         claim: facts.claim,
         ..Default::default()
     }
@@ -103,17 +104,6 @@ fn address(change: &Change) -> Option<&IpAddr> {
         Change::Eni { before, after, .. } => Some(&last(before, after)?.primary),
         _ => None,
     }
-}
-
-pub(crate) fn vswitch(change: &Change) -> Option<VSwitchId> {
-    Some(match change {
-        Change::Address { vswitch: id, .. } | Change::VSwitch { id, .. } => *id,
-        Change::Allocation { before, after, .. } => last(before, after)?.vswitch,
-        Change::Claim { before, after, .. } => last(before, after)?.vswitch,
-        Change::ClaimTemplate { before, after, .. } => last(before, after)?.vswitch,
-        Change::Eni { before, after, .. } => last(before, after)?.vswitch,
-        _ => return None,
-    })
 }
 
 /// A pod comes before a claim, so that the release of a static address names the pod that left.

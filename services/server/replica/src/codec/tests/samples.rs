@@ -618,6 +618,7 @@ pub fn change() -> impl Strategy<Value = Change> {
                 is_released: before > after,
                 founded_wall_ms: after.into(),
                 took_over_in: (after % 2 == 0).then_some(Revision(7)),
+                clock_step: (after % 3 == 0).then_some(clock_step(before.into())),
             },
         }),
         (any::<u64>(), side(jobs::eni_row()), side(jobs::eni_row())).prop_map(
@@ -749,4 +750,14 @@ pub fn ledger(binds: u32) -> Ledger {
         apply(2 + u64::from(number), commands);
     }
     ledger
+}
+
+fn clock_step(number: u64) -> berth_domain::row::ClockStep {
+    berth_domain::row::ClockStep {
+        revision: Revision(number),
+        since: number.is_multiple_of(2).then_some(Revision(number / 2)),
+        from_wall_ms: number / 3,
+        to_wall_ms: number / 5,
+        lasted_ms: number / 7,
+    }
 }

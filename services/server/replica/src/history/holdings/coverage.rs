@@ -2,7 +2,7 @@
 
 use super::Period;
 use crate::failure::Failure;
-use crate::history::unreadable;
+use crate::history::{Reader, unreadable};
 use berth_store::history::{HistoryReader, Order, Query};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +18,12 @@ pub enum GapCause {
     Creation,
     Retention,
     Recovery,
+    /// The times of these revisions may be wrong by so much.
+    Clock {
+        first: u64,
+        last: u64,
+        error_ms: u64,
+    },
 }
 
 /// Of the oldest event that is kept; 0 if there is none.
@@ -32,7 +38,8 @@ pub(super) fn oldest_wall_ms(store: &HistoryReader) -> Result<u64, Failure> {
 }
 
 /// Those that overlap a period.
-pub(super) fn gaps(store: &HistoryReader, period: Period) -> Result<Vec<Gap>, Failure> {
+pub(super) fn gaps(reader: &Reader, period: Period) -> Result<Vec<Gap>, Failure> {
+    let store = &reader.store;
     let mut gaps = Vec::new();
     let oldest_wall_ms = oldest_wall_ms(store)?;
     let before_all = |cause| Gap {
@@ -57,5 +64,15 @@ pub(super) fn gaps(store: &HistoryReader, period: Period) -> Result<Vec<Gap>, Fa
     gaps.retain(|gap| {
         gap.from_wall_ms <= period.until_wall_ms && gap.until_wall_ms > period.from_wall_ms
     });
+    let corrections = reader.read_corrections()?;
+    gaps.extend(corrections.during(period).map(|correction| Gap {
+        from_wall_ms: correction.doubt.from_wall_ms,
+        until_wall_ms: correction.doubt.until_wall_ms,
+        cause: GapCause::Clock {
+            first: correction.revisions.start,
+            last: correction.revisions.end - 1,
+            error_ms: correction.error_ms,
+        },
+    }));
     Ok(gaps)
 }

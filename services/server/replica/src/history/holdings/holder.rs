@@ -1,8 +1,9 @@
 //! Holdings, and how the ledger's rows and their changes are read as such.
 
+use super::Period;
 use crate::failure::Failure;
-use crate::history::Subject;
 use crate::history::lookup::find_first;
+use crate::history::{Corrections, Subject};
 use berth_domain::Ledger;
 use berth_domain::address::AddressRange;
 use berth_domain::event::EventGroup;
@@ -22,6 +23,10 @@ pub struct Holding {
     /// The beginning is not known, and `from_wall_ms` is that of the history.
     pub began_earlier: bool,
     pub end: Option<Arc<End>>,
+    /// From its earliest beginning to its latest end. It is longer than the holding only where a clock was wrong.
+    pub possible: Period,
+    /// The event that began it; 0 = it is not known.
+    from_revision: Revision,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +42,7 @@ pub enum Holder {
 }
 
 /// The event that ended a holding.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     pub revision: Revision,
     pub wall_ms: u64,
@@ -72,18 +77,41 @@ impl Holding {
             range: single(address),
             from_wall_ms: holder.bound_wall_ms().unwrap_or(oldest_wall_ms),
             began_earlier: holder.bound_wall_ms().is_none(),
+            from_revision: holder.bound_revision(),
             holder,
             end: None,
+            possible: Period::ALWAYS,
         }
     }
 
-    /// Adds what events tell.
-    pub(super) fn set_times(&mut self, from_wall_ms: Option<u64>, end: Option<Arc<End>>) {
-        self.began_earlier &= from_wall_ms.is_none();
-        // The clock may have been set back in between.
-        let latest = end.as_ref().map_or(u64::MAX, |end| end.wall_ms);
-        self.from_wall_ms = from_wall_ms.unwrap_or(self.from_wall_ms).min(latest);
+    /// Adds the events that began and ended it.
+    pub(super) fn set_events(&mut self, began: Option<&End>, end: Option<Arc<End>>) {
+        if let Some(began) = began {
+            self.begin_at(began.wall_ms);
+            self.from_revision = began.revision;
+        }
         self.end = end;
+    }
+
+    pub(super) fn begin_at(&mut self, wall_ms: u64) {
+        self.began_earlier = false;
+        self.from_wall_ms = wall_ms;
+    }
+
+    /// Replaces its events' stored times with the likely ones.
+    pub(super) fn correct(&mut self, corrections: &Corrections) {
+        let began = corrections.estimate(self.from_revision, self.from_wall_ms);
+        self.from_wall_ms = began.likely_ms;
+        if let Some(end) = &mut self.end {
+            let ended = corrections.estimate(end.revision, end.wall_ms);
+            if ended.likely_ms != end.wall_ms {
+                Arc::make_mut(end).wall_ms = ended.likely_ms;
+            }
+            self.possible.until_wall_ms = ended.latest_ms;
+            // A node's clock dates a pod that got a lent address.
+            self.from_wall_ms = self.from_wall_ms.min(ended.likely_ms);
+        }
+        self.possible.from_wall_ms = began.earliest_ms.min(self.from_wall_ms);
     }
 }
 
@@ -166,6 +194,10 @@ impl Holder {
 
     pub(super) fn bound_wall_ms(&self) -> Option<u64> {
         self.allocation().map(|row| row.bound_wall_ms)
+    }
+
+    fn bound_revision(&self) -> Revision {
+        Revision(self.allocation().map_or(0, |row| row.generation.0))
     }
 
     pub fn addresses(&self) -> &[IpAddr] {

@@ -2,7 +2,7 @@
 
 use super::cursor::{Cursor, Stage};
 use super::holder::handovers;
-use super::{End, Holder, Holding, Page, Present, Query, coverage};
+use super::{End, Holder, Holding, Page, Period, Present, Query, coverage};
 use crate::failure::Failure;
 use crate::history::lookup::{address_keys, node_ids, registration_wall_ms};
 use crate::history::who_has::changes_address;
@@ -48,7 +48,7 @@ pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<
         holdings: listing.holdings,
         revision,
         // Last, because retention goes on meanwhile.
-        gaps: coverage::gaps(&reader.store, query.addresses.whole_period())?,
+        gaps: coverage::gaps(reader, query.addresses.whole_period())?,
     })
 }
 
@@ -56,7 +56,9 @@ impl<'a> Listing<'a> {
     /// Returns where the next page begins.
     fn fill(&mut self) -> Result<Option<Stage>, Failure> {
         let store = &self.reader.store;
-        let until_wall_ms = self.query.addresses.whole_period().until_wall_ms;
+        let until_wall_ms = self
+            .stored(self.query.addresses.whole_period())
+            .until_wall_ms;
         if store.floor() <= 1
             && until_wall_ms < self.oldest_wall_ms
             && store
@@ -80,6 +82,11 @@ impl<'a> Listing<'a> {
             } => self.ended(first_revision, passed),
             stage => Ok(Some(stage)),
         }
+    }
+
+    /// The stored times that a scan for a period must cover.
+    fn stored(&self, period: Period) -> Period {
+        self.query.corrections.widen(period)
     }
 
     fn is_full(&self) -> bool {
@@ -125,7 +132,9 @@ impl<'a> Listing<'a> {
                 .next()
                 .is_some()
             {
-                holding.set_times(registration_wall_ms(&self.reader.store, node)?, None);
+                if let Some(wall_ms) = registration_wall_ms(&self.reader.store, node)? {
+                    holding.begin_at(wall_ms);
+                }
                 holdings.push(holding);
             }
         }
@@ -182,12 +191,20 @@ impl<'a> Listing<'a> {
 
     fn ended(&mut self, first: u64, mut passed: Vec<u8>) -> Result<Option<Stage>, Failure> {
         let addresses = &self.query.addresses;
-        let mut scan = self.scan(first..=self.present.cursor.revision.0, u64::MAX)?;
+        let end = self.present.cursor.revision.0;
+        // The events of earlier releases have fewer keys, so they have a scan of their own.
+        let last_untagged = self.reader.last_untagged()?;
+        let last = if first <= last_untagged {
+            last_untagged.min(end)
+        } else {
+            end
+        };
+        let mut scan = self.scan(first..=last, u64::MAX)?;
         if addresses.is_indexed {
             passed.resize(addresses.spans.len().div_ceil(8), 0);
             for (place, span) in addresses.spans.iter().enumerate() {
                 if passed[place / 8] & 1 << (place % 8) != 0 {
-                    scan.set_last_wall_ms(place, span.period.until_wall_ms);
+                    scan.set_last_wall_ms(place, self.stored(span.period).until_wall_ms);
                 }
             }
         }
@@ -210,7 +227,7 @@ impl<'a> Listing<'a> {
                     let Some(place) = addresses.position(at) else {
                         continue;
                     };
-                    let period = addresses.spans[place].period;
+                    let period = self.stored(addresses.spans[place].period);
                     if addresses.is_indexed {
                         if !changes_address(&group, at) {
                             // `add` finds it from the holding after it.
@@ -235,6 +252,9 @@ impl<'a> Listing<'a> {
                 }
             }
         }
+        if last < end {
+            return self.ended(last + 1, passed);
+        }
         Ok(None)
     }
 
@@ -254,7 +274,7 @@ impl<'a> Listing<'a> {
                 .is_none_or(|group| group.revision <= first_page);
             if is_listed {
                 let mut holding = Holding::new(at, holder, self.oldest_wall_ms);
-                holding.set_times(began.as_ref().map(|group| group.wall_time_ms), end);
+                holding.set_events(began.as_ref().map(End::of).as_deref(), end);
                 self.push(holding);
             }
             // The transfer of a held claim changes no address, so a scan by address does not meet the holding that it ended.
@@ -273,7 +293,8 @@ impl<'a> Listing<'a> {
         Ok(())
     }
 
-    fn push(&mut self, holding: Holding) {
+    fn push(&mut self, mut holding: Holding) {
+        holding.correct(&self.query.corrections);
         let mut periods = self.query.addresses.periods_in(holding.range);
         if periods.any(|period| period.overlaps(&holding))
             && self.present.admits(self.query, &holding.holder)
@@ -307,16 +328,36 @@ impl<'a> Listing<'a> {
                 } else {
                     Vec::new()
                 },
-                wall_ms: from_wall_ms.min(span.period.from_wall_ms)..=u64::MAX,
+                wall_ms: from_wall_ms.min(self.stored(span.period).from_wall_ms)..=u64::MAX,
             });
             return Ok(Box::new(store.index_scan(revisions, terms.collect())));
         }
-        let from_wall_ms = from_wall_ms.min(query.addresses.whole_period().from_wall_ms);
+        let period = self.stored(query.addresses.whole_period());
+        let from_wall_ms = from_wall_ms.min(period.from_wall_ms);
         let wall_ms = from_wall_ms..=u64::MAX;
-        Ok(match self.keys()? {
+        let mut keys = self.keys()?;
+        if keys.is_none() && *revisions.start() > self.reader.last_untagged()? {
+            keys = self.tags()?;
+        }
+        Ok(match keys {
             Some(keys) => Box::new(store.index_scan(revisions, vec![Term { keys, wall_ms }])),
             None => Box::new(store.full_scan(revisions, from_wall_ms, |key| query.wants_key(key))),
         })
+    }
+
+    /// The posting keys of the one workload, namespace or vSwitch that the query names.
+    fn tags(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
+        let present = self.present;
+        let Some(timeline) = self
+            .reader
+            .timeline(present.revision, Some(self.deadline))?
+        else {
+            return Ok(None);
+        };
+        let deleted = timeline.deleted_vswitches.iter();
+        let deleted = deleted.map(|(id, name)| (*id, name));
+        let existing = present.vswitches.values().map(|row| (row.id, &row.name));
+        Ok(self.query.tags(existing.chain(deleted)))
     }
 
     /// The posting keys of the one pod or node that the query names.

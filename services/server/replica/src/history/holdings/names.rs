@@ -93,6 +93,27 @@ fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a
     owners.iter().map(|owner| split(owner).1).chain(implied)
 }
 
+/// The names under which the index has a pod's workload. A name that only continues another, as a ReplicaSet's does, is left out.
+pub fn workload_stems<'a>(
+    pod: &'a str,
+    owners: Option<&'a Owners>,
+) -> impl Iterator<Item = &'a str> {
+    let mut names = match owners {
+        Some(owners) => Vec::from_iter(owner_names(pod, owners)),
+        None => Vec::from_iter(guessed_names(pod)),
+    };
+    names.retain(|name| !name.is_empty());
+    names.sort_unstable();
+    names.dedup_by(|name, kept| stems(name).any(|stem| stem == *kept));
+    names.into_iter()
+}
+
+/// A name, and its beginnings up to each hyphen.
+pub(super) fn stems(name: &str) -> impl Iterator<Item = &str> {
+    let beginnings = name.match_indices('-').map(|(end, _)| &name[..end]);
+    beginnings.chain([name])
+}
+
 /// Whether the pod's name alone would show another workload, or hide one of these owners.
 pub fn is_misleading(pod: &str, owners: &Owners) -> bool {
     workload_of(pod, Some(owners)) != workload(pod)

@@ -92,6 +92,7 @@ impl Present {
             let bounds = (span.first.max(first), span.last);
             let used = phases.iter().flat_map(|phases| phases.span(bounds));
             let listed = phases.is_none().then_some(span.first);
+            let until_wall_ms = query.corrections.widen(span.period).until_wall_ms;
             for at in used.map(|(at, _)| at).chain(listed) {
                 examined += 1;
                 let is_late = examined % CLOCK_EVERY == 0 && begun.elapsed() > query.page_time / 4;
@@ -100,7 +101,7 @@ impl Present {
                     return;
                 }
                 if let Some(holder) = Holder::of(ledger, address(at))
-                    && holder.bound_wall_ms() <= Some(span.period.until_wall_ms)
+                    && holder.bound_wall_ms() <= Some(until_wall_ms)
                     && self.is_relevant(query, &holder)
                 {
                     self.standing.insert(at, holder);

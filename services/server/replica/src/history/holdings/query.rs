@@ -1,9 +1,13 @@
 //! Which holdings are asked for.
 
+use super::names::stems;
 use super::{Holder, Holding, Pattern};
-use crate::history::posting::Key;
+use crate::history::Corrections;
+use crate::history::posting::{self, Key};
 use berth_domain::address::{AddressRange, address, merge, number};
+use berth_domain::id::{VSwitchId, VSwitchName};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Ranges with up to so many addresses are looked up in the index, and so are lists of any length.
@@ -24,7 +28,14 @@ impl Period {
         until_wall_ms: u64::MAX,
     };
 
-    fn spanning(self, other: Self) -> Self {
+    pub fn at(wall_ms: u64) -> Self {
+        Self {
+            from_wall_ms: wall_ms,
+            until_wall_ms: wall_ms,
+        }
+    }
+
+    pub(crate) fn spanning(self, other: Self) -> Self {
         Self {
             from_wall_ms: self.from_wall_ms.min(other.from_wall_ms),
             until_wall_ms: self.until_wall_ms.max(other.until_wall_ms),
@@ -32,9 +43,8 @@ impl Period {
     }
 
     pub(super) fn overlaps(self, holding: &Holding) -> bool {
-        let end = holding.end.as_ref();
-        holding.from_wall_ms <= self.until_wall_ms
-            && end.is_none_or(|end| end.wall_ms > self.from_wall_ms)
+        let possible = holding.possible;
+        possible.from_wall_ms <= self.until_wall_ms && possible.until_wall_ms > self.from_wall_ms
     }
 }
 
@@ -164,9 +174,27 @@ pub struct Query {
     pub page_size: usize,
     /// A page ends after this time, once it has made progress.
     pub page_time: Duration,
+    /// The history's, from [`crate::history::Reader::corrections`].
+    pub corrections: Arc<Corrections>,
 }
 
 impl Query {
+    /// The posting keys of the one workload, namespace or vSwitch that it names. `vswitches` must have the deleted ones too.
+    pub fn tags<'a>(
+        &self,
+        vswitches: impl Iterator<Item = (VSwitchId, &'a VSwitchName)>,
+    ) -> Option<Vec<Vec<u8>>> {
+        if let Some(name) = self.workload.literal() {
+            return Some(stems(name).map(posting::workload).collect());
+        }
+        if let Some(name) = self.namespaces.iter().find_map(Pattern::literal) {
+            return Some(vec![posting::namespace(name)]);
+        }
+        self.vswitch.literal()?;
+        let named = vswitches.filter(|(_, name)| self.vswitch.admits(name.as_str()));
+        Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
+    }
+
     /// Whether its [`super::Present`] may be taken on the raft thread.
     pub fn is_small(&self) -> bool {
         self.addresses.is_indexed

@@ -24,7 +24,7 @@ pub struct Timeline {
     through: u64,
     /// Oldest first.
     changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
-    deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
+    pub(super) deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
     removals: Vec<(NodeId, NodeName, Arc<End>)>,
     /// The spans of subnets before their vSwitches changed or were deleted.
     former_subnets: BTreeSet<(u128, u128)>,
@@ -82,7 +82,11 @@ impl Reader {
         deadline: Option<Instant>,
     ) -> Result<Option<MutexGuard<'_, Timeline>>, Failure> {
         let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
-        timeline.trim(self.store.floor());
+        if timeline.trim(self.store.floor()) {
+            // The names would else grow with every node that ever was.
+            let kept = timeline.removals.iter();
+            *self.removed_nodes() = kept.map(|(id, name, _)| (*id, name.clone())).collect();
+        }
         if timeline.through >= revision.0 {
             return Ok(Some(timeline));
         }
@@ -107,8 +111,10 @@ impl Reader {
 }
 
 impl Timeline {
-    fn trim(&mut self, floor: u64) {
-        if std::mem::replace(&mut self.floor, floor) != floor {
+    /// Returns whether the floor has moved.
+    fn trim(&mut self, floor: u64) -> bool {
+        let has_moved = std::mem::replace(&mut self.floor, floor) != floor;
+        if has_moved {
             self.removals
                 .retain(|(_, _, event)| event.revision.0 >= floor);
             self.changes.retain(|_, changes| {
@@ -116,6 +122,7 @@ impl Timeline {
                 !changes.is_empty()
             });
         }
+        has_moved
     }
 
     fn follow(&mut self, reader: &Reader, group: &EventGroup) {
@@ -183,26 +190,26 @@ impl Timeline {
     ) -> Vec<Holding> {
         let is_asked = |range| addresses.periods_in(range).next().is_some();
         let mut all = Vec::new();
-        let mut add = |place: Place, holder, from_wall_ms, end| {
+        let mut add = |place: Place, holder, began: Option<&End>, end| {
             let mut holding = Holding::new(place.0.first, holder, oldest_wall_ms);
             holding.range = place.0;
-            holding.set_times(from_wall_ms, end);
+            holding.set_events(began, end);
             all.push((place, holding));
         };
         for (place, changes) in self.changes.iter().filter(|(place, _)| is_asked(place.0)) {
             let mut holder = changes.first().and_then(|(_, first)| first.before.clone());
-            let mut from_wall_ms = None;
+            let mut began = None;
             for (event, handover) in changes {
                 if event.revision > present.cursor.revision {
                     break;
                 }
                 if let Some(ended) = std::mem::replace(&mut holder, handover.after.clone()) {
-                    add(*place, ended, from_wall_ms, Some(Arc::clone(event)));
+                    add(*place, ended, began, Some(Arc::clone(event)));
                 }
-                from_wall_ms = Some(event.wall_ms);
+                began = Some(&**event);
             }
             if let Some(holder) = holder {
-                add(*place, holder, from_wall_ms, None);
+                add(*place, holder, began, None);
             }
         }
         let reserved = present.vswitches.values().flat_map(|row| {

@@ -15,6 +15,7 @@ use std::net::IpAddr;
 use std::ops::Range;
 
 const STEP_MS: u64 = 3_000;
+const DAY_MS: i64 = 86_400_000;
 
 struct Past {
     /// After each step that changed something.
@@ -25,8 +26,8 @@ struct Past {
 }
 
 impl Past {
-    /// During some steps the clock is a day ahead.
-    fn random(runner: &mut TestRunner, ahead: Range<u64>) -> Self {
+    /// During some steps the clock is wrong by so much.
+    fn random(runner: &mut TestRunner, wrong: Range<u64>, by_ms: i64) -> Self {
         let histories = proptest::collection::vec(any::<[u8; 3]>(), 200);
         let steps = histories.new_tree(runner).expect("drawn").current();
         let (_directory, path) = store();
@@ -41,7 +42,8 @@ impl Past {
             due.extend(command(&ledger, step, bytes).map(proposal));
             let header = Header {
                 ledger_time_ms: step * STEP_MS,
-                wall_time_ms: step * STEP_MS + 86_400_000 * u64::from(ahead.contains(&step)),
+                wall_time_ms: true_ms(step)
+                    .saturating_add_signed(by_ms * i64::from(wrong.contains(&step))),
             };
             let groups = ledger.apply(&header, std::mem::take(&mut due)).groups;
             for group in &groups {
@@ -67,7 +69,8 @@ impl Past {
     }
 
     /// Each page meets the next of these ledgers, as if the cluster went on meanwhile.
-    async fn list(&self, query: Query, ledgers: &[Ledger]) -> Vec<Holding> {
+    async fn list(&self, mut query: Query, ledgers: &[Ledger]) -> Vec<Holding> {
+        query.corrections = self.reader.read_corrections().expect("read");
         let query = Arc::new(query);
         let mut all = Vec::new();
         let mut cursor = None;
@@ -183,6 +186,11 @@ impl Past {
     }
 }
 
+/// When a step really happens.
+fn true_ms(step: u64) -> u64 {
+    10 * DAY_MS as u64 + step * STEP_MS
+}
+
 fn addresses() -> impl Iterator<Item = IpAddr> {
     (0..HOSTS).map(host).chain((0..4).map(node_address))
 }
@@ -197,7 +205,7 @@ fn everything() -> Query {
 }
 
 fn overlaps(one: &Holding, from_ms: u64, until_ms: u64) -> bool {
-    one.from_wall_ms <= until_ms && one.end.as_ref().is_none_or(|end| end.wall_ms > from_ms)
+    one.possible.from_wall_ms <= until_ms && one.possible.until_wall_ms > from_ms
 }
 
 fn name(one: &Holding) -> String {
@@ -228,7 +236,7 @@ async fn holdings_agree_with_who_has() {
     let mut ends = BTreeSet::new();
     for case in 0..cases {
         println!("history {case}");
-        let mut past = Past::random(&mut runner, 0..0);
+        let mut past = Past::random(&mut runner, 0..0, 0);
         let count = past.ledgers.len();
         for first in [0, count / 2] {
             if first > 0 {
@@ -272,12 +280,32 @@ async fn holdings_agree_with_who_has() {
     }
 }
 
-/// Promise: events from a clock that was ahead for a while do not end the search for an address' later holdings.
+/// Promise: after a clock was ahead or behind for a while, the answer for each true moment has the true holder, and a gap says why it
+/// has others. The control: the stored times alone miss some.
 #[tokio::test]
-async fn a_clock_that_was_ahead_hides_nothing() {
-    let past = Past::random(&mut TestRunner::deterministic(), 40..90);
-    let now = &past.ledgers[past.ledgers.len() - 1..];
-    for step in [30, 100, 150] {
-        past.check_parts(step * STEP_MS, now).await;
+async fn a_wrong_clock_hides_no_holder() {
+    for by_ms in [DAY_MS, -DAY_MS] {
+        let past = Past::random(&mut TestRunner::deterministic(), 40..70, by_ms);
+        let now = &past.ledgers[past.ledgers.len() - 1..];
+        for step in [30, 50, 100, 150] {
+            past.check_parts(true_ms(step), now).await;
+        }
+        let all = past.list(everything(), now).await;
+        let mut is_misdated = false;
+        for then in &past.ledgers {
+            let at = true_ms(then.ledger_time_ms() / STEP_MS);
+            for row in addresses().filter_map(|address| then.holder(address)) {
+                let is_it = |one: &Holding| name(one) == row.key.to_string();
+                assert!(
+                    all.iter().any(|one| is_it(one) && overlaps(one, at, at)),
+                    "{row:?} at {at}"
+                );
+                is_misdated |= row.bound_wall_ms.abs_diff(at) > DAY_MS as u64 / 2;
+            }
+        }
+        assert!(is_misdated, "the control");
+        let gaps = past.reader.uncertain_times(Period::at(true_ms(50))).await;
+        let is_clock = |cause| matches!(cause, GapCause::Clock { .. });
+        assert!(gaps.expect("read").iter().any(|gap| is_clock(gap.cause)));
     }
 }

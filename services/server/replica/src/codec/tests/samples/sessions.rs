@@ -130,7 +130,14 @@ pub fn session_command() -> impl Strategy<Value = Command> {
     });
     let refusal = session_row()
         .prop_map(|Session { node, boot, .. }| Command::RefuseBoot(RefuseBoot { node, boot }));
-    let of_node = prop_oneof![uid, groups, identity, fence, refusal];
+    let step = any::<u64>().prop_map(|number| Command::NoteClockStep(super::clock_step(number)));
+    let forget = any::<[u8; 4]>().prop_map(|octets| {
+        Command::Forget(berth_domain::command::Forget {
+            vswitch: berth_domain::id::VSwitchId(octets[0].into()),
+            addresses: vec![octets.into()],
+        })
+    });
+    let of_node = prop_oneof![uid, groups, identity, fence, refusal, step, forget];
     let others = reported.prop_map(|(row, endpoint)| match (row.expired, endpoint) {
         (None, _) => Command::OpenSession(OpenSession {
             node: row.node,

@@ -1,0 +1,193 @@
+//! The one place that turns a time into a revision. It finds where the clock has jumped, and decides which side to believe.
+
+use super::corrections::{Correction, Corrections, Rule};
+use super::holdings::Period;
+use super::{Reader, blocking, posting, unreadable};
+use crate::failure::Failure;
+use berth_domain::id::Revision;
+use berth_domain::row::{Change, ClockStep};
+use berth_store::history::{Order, Query, Scan, Term};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::{Arc, PoisonError};
+use std::time::UNIX_EPOCH;
+
+/// What the history says about its clocks.
+#[derive(Debug, Default)]
+pub(super) struct Clocks {
+    /// How far it was read; none = not yet.
+    through: Option<u64>,
+    steps: Vec<ClockStep>,
+    /// The first revision of each new clock. Before cluster version 11, only a time that falls shows one.
+    jumps: BTreeSet<u64>,
+    /// None = they may change with the next event.
+    corrections: Option<Arc<Corrections>>,
+}
+
+impl Reader {
+    /// The newest revision that had probably happened at a wall time; 0 = none. Blocks.
+    pub fn revision_at(&self, wall_ms: u64) -> Result<u64, Failure> {
+        if wall_ms == u64::MAX {
+            return Ok(u64::MAX);
+        }
+        let corrections = self.read_corrections()?;
+        if corrections.during(Period::at(wall_ms)).next().is_none() {
+            let found = self.store.revision_at(wall_ms).map_err(unreadable)?;
+            return Ok(found.unwrap_or(0));
+        }
+        let kept = self.store.floor()..self.store.through().revision + 1;
+        Ok(self.first_after(&corrections, kept, wall_ms)? - 1)
+    }
+
+    /// The corrections of a history that is complete up to a revision.
+    pub async fn corrections(&self, at_least: Revision) -> Result<Arc<Corrections>, Failure> {
+        self.whole_from(at_least).await?;
+        let reader = self.clone();
+        blocking(move || reader.read_corrections()).await
+    }
+
+    pub(super) fn read_corrections(&self) -> Result<Arc<Corrections>, Failure> {
+        let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
+        if clocks.through < Some(self.progress.last_clock_change()) {
+            self.find_jumps(&mut clocks)?;
+        }
+        if let Some(known) = &clocks.corrections {
+            return Ok(Arc::clone(known));
+        }
+        let mut corrections = Corrections::of_steps(&clocks.steps);
+        let end = self.store.through().revision + 1;
+        // The start of a shift may fall too.
+        let mut jumps = clocks.jumps.clone();
+        jumps.extend(corrections.0.iter().map(|shift| shift.revisions.start));
+        let mut is_final = true;
+        for &jump in &jumps {
+            let next = jumps.range(jump + 1..).next().copied().unwrap_or(end);
+            is_final &= self.put_in_order(&mut corrections, jump..next)? < end;
+        }
+        let corrections = Arc::new(corrections);
+        clocks.corrections = is_final.then(|| Arc::clone(&corrections));
+        Ok(corrections)
+    }
+
+    fn find_jumps(&self, clocks: &mut Clocks) -> Result<(), Failure> {
+        let is_whole = self.store.gaps().is_empty();
+        let through = self.store.through().revision;
+        let term = Term {
+            keys: vec![posting::CLOCK_STEP.to_vec()],
+            wall_ms: 0..=u64::MAX,
+        };
+        let mut steps = Vec::new();
+        let mut scan = self.store.index_scan(1..=through, vec![term]);
+        while scan.position().is_some() {
+            for record in scan.step().map_err(unreadable)? {
+                for change in Self::decoded(record.revision, &record.body)?.changes {
+                    if let Change::Cluster { after, .. } = change {
+                        let is_new = |step: &ClockStep| step.revision.0 == record.revision;
+                        steps.extend(after.clock_step.filter(is_new));
+                    }
+                }
+            }
+        }
+        let jumps = &mut clocks.jumps;
+        jumps.extend(self.store.steps_back().map_err(unreadable)?);
+        jumps.extend(steps.iter().map(|step| step.revision.0));
+        jumps.retain(|jump| *jump > self.store.floor());
+        clocks.steps = steps;
+        clocks.corrections = None;
+        clocks.through = is_whole.then_some(through);
+        Ok(())
+    }
+
+    /// Adds a correction if the likely time falls where `later` begins. Returns the first revision that is in order again.
+    fn put_in_order(
+        &self,
+        corrections: &mut Corrections,
+        later: Range<u64>,
+    ) -> Result<u64, Failure> {
+        let jump = later.start;
+        let before_ms = self.likely_ms(corrections, jump - 1, Order::NewestFirst)?;
+        let after_ms = self.likely_ms(corrections, jump, Order::OldestFirst)?;
+        let falls = |(before_ms, after_ms): &(u64, u64)| after_ms < before_ms;
+        let Some((before_ms, after_ms)) = before_ms.zip(after_ms).filter(falls) else {
+            return Ok(jump);
+        };
+        let too_late = self.first_after(corrections, self.store.floor()..jump, after_ms)?..jump;
+        let too_early = jump..self.first_after(corrections, later, before_ms - 1)?;
+        let in_order = too_early.end;
+        // The side with fewer events was wrong, and so was a time that has not come yet.
+        let is_future = UNIX_EPOCH
+            .elapsed()
+            .is_ok_and(|now| now.as_millis() < before_ms.into());
+        let error_ms = before_ms - after_ms;
+        let correction = if is_future || jump - too_late.start < too_early.end - jump {
+            let last_right_ms =
+                self.likely_ms(corrections, too_late.start - 1, Order::NewestFirst)?;
+            let bounds = Period {
+                from_wall_ms: last_right_ms.unwrap_or(0),
+                until_wall_ms: after_ms,
+            };
+            Correction {
+                revisions: too_late,
+                doubt: bounds.spanning(Period::at(before_ms)),
+                error_ms,
+                rule: Rule::Before(bounds),
+            }
+        } else {
+            let next_right_ms = self.likely_ms(corrections, in_order, Order::OldestFirst)?;
+            let bounds = Period {
+                from_wall_ms: before_ms,
+                until_wall_ms: next_right_ms.unwrap_or(u64::MAX).max(before_ms),
+            };
+            Correction {
+                revisions: too_early,
+                doubt: bounds.spanning(Period::at(after_ms)),
+                error_ms,
+                rule: Rule::After(bounds),
+            }
+        };
+        corrections.0.push(correction);
+        Ok(in_order)
+    }
+
+    /// The first of these revisions that probably happened after a time, or their end. Their likely times must not fall.
+    fn first_after(
+        &self,
+        corrections: &Corrections,
+        mut revisions: Range<u64>,
+        wall_ms: u64,
+    ) -> Result<u64, Failure> {
+        while !revisions.is_empty() {
+            let middle = revisions.start.midpoint(revisions.end);
+            // A revision that a recovery has skipped takes the time of the one before.
+            if self.likely_ms(corrections, middle, Order::NewestFirst)? <= Some(wall_ms) {
+                revisions.start = middle + 1;
+            } else {
+                revisions.end = middle;
+            }
+        }
+        Ok(revisions.start)
+    }
+
+    /// The likely time of a revision, or of the next kept one in this order.
+    fn likely_ms(
+        &self,
+        corrections: &Corrections,
+        revision: u64,
+        order: Order,
+    ) -> Result<Option<u64>, Failure> {
+        let mut query = Query {
+            order,
+            limit: 1,
+            ..Query::default()
+        };
+        match order {
+            Order::OldestFirst => query.first_revision = revision,
+            Order::NewestFirst => query.last_revision = revision,
+        }
+        let record = self.store.range(&query).map_err(unreadable)?.records.pop();
+        Ok(record.map(|record| {
+            let time = corrections.estimate(Revision(record.revision), record.wall_ms);
+            time.likely_ms
+        }))
+    }
+}
