@@ -292,6 +292,14 @@ groups:
           summary: "The {{ $labels.listener }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           description: "With the Helm chart, berth-operator renews it: look for the cause in the logs of its pods. Otherwise replace the certificate file; the server loads it without a restart."
 
+      - alert: BerthAuthorityExpiring
+        expr: berth_open_findings{alert="BerthAuthorityExpiring"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A CA of {{ $labels.instance }} expires within 30 days."
+          description: "Run `berthctl finding list` for its name and date. Replace it, and the certificates that it has signed."
+
       - alert: BerthClockWrong
         expr: abs(berth_time_seconds - timestamp(berth_time_seconds)) > 30
         for: 5m

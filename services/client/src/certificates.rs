@@ -341,6 +341,31 @@ impl Pem {
         Some(Duration::from_secs(left))
     }
 
+    /// The CA of our certificate's chain that expires first, with its end in UNIX seconds. None = we have no certificate.
+    pub fn authority_end(&self) -> Option<(String, u64)> {
+        let own = certificates(&self.identity.as_ref()?.0).ok()?;
+        let trusted = certificates(&self.authority).ok()?;
+        let [own, trusted] = [&own, &trusted].map(|all| {
+            let parsed = all
+                .iter()
+                .filter_map(|der| X509Certificate::from_der(der).ok());
+            Vec::from_iter(parsed.map(|(_, certificate)| certificate))
+        });
+        let end = |certificate: &&X509Certificate<'_>| certificate.validity().not_after.timestamp();
+        // While a CA is replaced, the file has the old and the new one, perhaps under one name.
+        let issuer = own.last()?.issuer();
+        let roots = trusted.iter().filter(|root| root.subject() == issuer);
+        let first = own
+            .iter()
+            .skip(1)
+            .chain(roots.max_by_key(end))
+            .min_by_key(end)?;
+        Some((
+            first.subject().to_string(),
+            end(&first).try_into().unwrap_or(0),
+        ))
+    }
+
     /// An error says why nobody will take our certificate today, whoever is asked.
     pub fn check_time(&self) -> Result<(), String> {
         match &self.valid {

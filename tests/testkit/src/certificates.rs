@@ -6,6 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 
+const CENTURY: Duration = Duration::from_secs(100 * 365 * 86_400);
+
 /// Signs certificates for 127.0.0.1.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -28,7 +30,12 @@ impl Authority {
     /// One that nobody trusts yet.
     #[allow(clippy::new_without_default)] // each is another one
     pub fn new() -> Self {
-        let mut parameters = CertificateParams::default();
+        Self::lasting(CENTURY)
+    }
+
+    /// The same, good for so long.
+    pub fn lasting(life: Duration) -> Self {
+        let mut parameters = valid_for(life);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         // OpenSSL takes a certificate that is named like its issuer for self-signed.
         parameters
@@ -47,14 +54,12 @@ impl Authority {
 
     /// A certificate for a role and a name, such as "node/worker-1", in files of this folder.
     pub fn issue(&self, name: &str, folder: &Path) -> Files {
-        self.issue_for(Duration::from_secs(100 * 365 * 86_400), name, folder)
+        self.issue_for(CENTURY, name, folder)
     }
 
     /// The same, good for so long.
     pub fn issue_for(&self, life: Duration, name: &str, folder: &Path) -> Files {
-        let mut parameters = CertificateParams::default();
-        parameters.not_after =
-            rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("after 1970") + life;
+        let mut parameters = valid_for(life);
         let address = "127.0.0.1".parse().expect("an address");
         let uri = format!("spiffe://example.org/berth/{name}");
         parameters.subject_alt_names = vec![
@@ -74,4 +79,11 @@ impl Authority {
             key: write("key", &key.serialize_pem()),
         }
     }
+}
+
+fn valid_for(life: Duration) -> CertificateParams {
+    let mut parameters = CertificateParams::default();
+    parameters.not_after =
+        rcgen::date_time_ymd(1970, 1, 1) + UNIX_EPOCH.elapsed().expect("after 1970") + life;
+    parameters
 }

@@ -24,6 +24,7 @@ pub struct Backend {
     pub auditor: Arc<Auditor>,
     pub cloud: Arc<CloudQueries>,
     pub disk: Disk,
+    pub stale_backups: crate::StaleBackups,
     /// The ADDs that this replica has refused.
     pub refusals: Refusals,
     pub terway: TerwayReports,

@@ -25,9 +25,11 @@ mod cloud;
 mod disk;
 mod dispatch;
 mod reads;
+mod stale_backups;
 
 pub use admission::{Clearance, Place, Requester, in_use, return_of};
 pub use backend::Backend;
 pub use cloud::NoAnswer;
 pub use disk::Disk;
 pub use reads::Reads;
+pub use stale_backups::StaleBackups;

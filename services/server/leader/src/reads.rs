@@ -92,6 +92,7 @@ impl Reads {
                 with_facts: machine.with_facts().clone(),
                 member: status.member,
                 history,
+                is_compact: machine.ledger().version() >= berth_domain::version::LOSSES,
             })
         });
         typed(self.query_stale(query).await)

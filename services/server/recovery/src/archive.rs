@@ -1,13 +1,13 @@
 //! The place where backups are kept: a folder, or a bucket of S3-compatible storage.
 //!
-//! Knows nothing of what is in a backup, or of when one is made. Its calls block on the disk, so they run on a thread that serves
-//! nobody.
+//! Knows nothing of when a backup is made. Its calls block on the disk, so they run on a thread that serves nobody.
 
 mod name;
 mod s3;
 
 pub use name::Name;
 
+use berthd_replica::backup::LedgerPart;
 use s3::Bucket;
 use std::fmt;
 use std::fs::{self, File};
@@ -111,8 +111,11 @@ pub(crate) async fn download(bucket: &str, key: &str, into: &Path) -> Result<(),
     let mut options = File::options();
     let file = options.write(true).create_new(true).mode(0o600).open(into);
     let mut file = file.map_err(Error::disk("create", into))?;
-    let write =
-        |bytes: &[u8]| io::Write::write_all(&mut file, bytes).map_err(Error::disk("write", into));
+    let write = |bytes: &[u8]| {
+        io::Write::write_all(&mut file, bytes)
+            .map(|()| true)
+            .map_err(Error::disk("write", into))
+    };
     Bucket::open(bucket, prefix)?.read(name, write).await
 }
 
@@ -154,6 +157,30 @@ impl Archive {
                 .map_err(Error::disk("write to", path)),
             Kind::Bucket(bucket) => bucket.put(file, &name.to_string()).await,
         }
+    }
+
+    /// Reads a backup up to where its history begins.
+    pub async fn ledger_part(&self, name: &Name) -> Result<LedgerPart, Error> {
+        let mut part = LedgerPart::default();
+        match &self.0 {
+            Kind::Folder(path) => {
+                let path = path.join(name.to_string());
+                let mut file = File::open(&path).map_err(Error::disk("open", &path))?;
+                let mut buffer = vec![0; 64 << 10];
+                loop {
+                    let read = io::Read::read(&mut file, &mut buffer);
+                    let count = read.map_err(Error::disk("read", &path))?;
+                    if count == 0 || !part.push(&buffer[..count]) {
+                        break;
+                    }
+                }
+            }
+            Kind::Bucket(bucket) => {
+                let take = |bytes: &[u8]| Ok(part.push(bytes));
+                bucket.read(&name.to_string(), take).await?;
+            }
+        }
+        Ok(part)
     }
 
     /// Deletes one backup.

@@ -31,5 +31,4 @@ pub(crate) use force::force;
 pub use force::survivor;
 pub(crate) use plan::Plan;
 pub use rebuild::Rebuild;
-pub(crate) use restore::restore;
 pub use summary::summary_of;

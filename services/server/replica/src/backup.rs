@@ -8,9 +8,11 @@ mod error;
 mod frame;
 mod maker;
 mod reader;
+mod trim;
 
 pub(crate) use contents::Contents;
 pub use contents::{VSwitchSummary, moment, vswitches};
 pub use error::Error;
 pub use maker::{Frames, Source, frames};
-pub use reader::{Backup, History, read, verify};
+pub use reader::{Backup, History, check_sums, read, verify};
+pub use trim::LedgerPart;

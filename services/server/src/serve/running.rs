@@ -126,11 +126,7 @@ impl Running {
             network,
             policies,
             allows_flows_export: config.allow_flows_export,
-            last_backup: super::backups::start(
-                config,
-                &local_member.cluster_id,
-                engine.backend().reads,
-            )?,
+            last_backup: super::backups::start(config, &local_member.cluster_id, engine.backend())?,
             engine,
             queries: Queries::start().map_err(|source| super::system("thread", source))?,
             local_member,
@@ -162,9 +158,9 @@ impl Running {
             membership.supervise(min_voters).await
         }));
         let (vitals_table, backend) = (self.vitals_table.clone(), self.engine.backend());
-        self.helpers.push(tokio::spawn(async move {
-            vitals_table.keep(&backend.reads).await
-        }));
+        self.helpers.push(tokio::spawn(
+            async move { vitals_table.keep(&backend).await },
+        ));
         let watch = slow_disk::watch(self.engine.backend().reads, self.vitals_table.clone());
         self.helpers.push(tokio::spawn(watch));
         let raiser = Raiser::new(self.engine.backend(), config.hold);
@@ -471,6 +467,7 @@ fn doors_of(
         membership: Arc::clone(&membership),
         backend,
         vitals_table: vitals_table.clone(),
+        pacer: Default::default(),
         disagreed: Arc::clone(disagreed),
     };
     (membership, Arc::new(replica))

@@ -66,6 +66,68 @@ fn age_s(berthd: &Berthd) -> f64 {
     age.expect("the metric").parse().expect("a number")
 }
 
+async fn is_reported(berthd: &Berthd, reason: &str) -> bool {
+    let client = crate::load::client(std::slice::from_ref(&berthd.client));
+    let listed = client.list_warnings(Default::default()).await;
+    let all = listed.expect("a list").warnings;
+    all.iter().any(|one| one.id.contains(reason))
+}
+
+fn has_history(folder: &Path, name: &str) -> bool {
+    berthd_replica::backup::check_sums(&folder.join(name)).expect("it is sound")
+}
+
+/// Restores a backup, and returns what the command has warned of.
+fn restore(file: &Path) -> String {
+    let into = directory();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_berthd"));
+    command.args([
+        "snapshot",
+        "restore",
+        text(file),
+        "--reason=drill",
+        "--into",
+        text(into.path()),
+    ]);
+    let output = command.env_clear().output().expect("berthd starts");
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{said}");
+    said
+}
+
+/// Promise: only the two newest backups keep the history, and an older one restores with it, also if the newest is damaged. The control:
+/// without both, it says that the history starts anew.
+#[tokio::test]
+async fn older_backups_borrow_the_history() {
+    const WARNING: &str = "the history starts anew";
+    let (data, folder) = (directory(), directory());
+    let folder = folder.path();
+    let flags = ["--backup-to", text(folder), "--backup-interval-s", "1"];
+    let mut berthd = Berthd::dev(data.path(), &flags);
+    let revision = one_pod(&berthd).await;
+    let first = next_backup(&mut berthd, revision);
+    next_backup(&mut berthd, revision);
+    next_backup(&mut berthd, revision);
+    berthd.kill();
+    let mut whole = listed(text(folder), &[]);
+    whole.retain(|name| has_history(folder, name));
+    // The kill may fall between the trimming of one and the arrival of the next.
+    assert!(whole.len() <= 2 && !whole.contains(&first), "{whole:?}");
+
+    // A damaged backup is newer than all.
+    let mut newest = berthd_recovery::archive::Name::parse(&whole[whole.len() - 1]).expect("ours");
+    let mut bytes = fs::read(folder.join(newest.to_string())).expect("read");
+    let last = bytes.len() - 100;
+    bytes[last] ^= 1;
+    newest.saved_s += 1;
+    fs::write(folder.join(newest.to_string()), bytes).expect("written");
+    assert!(!restore(&folder.join(&first)).contains(WARNING));
+    for name in whole {
+        fs::remove_file(folder.join(name)).expect("removed");
+    }
+    assert!(restore(&folder.join(&first)).contains(WARNING));
+}
+
 /// Promise: a server keeps its newest backups and touches nobody else's, and the newest restores its pods.
 #[tokio::test]
 async fn backups_are_made_pruned_and_restorable() {
@@ -100,7 +162,7 @@ async fn backups_are_made_pruned_and_restorable() {
     assert_eq!(plan["allocations_kept"], 1);
 }
 
-/// Promise: a failing backup says why, deletes no good one and lets the age grow; the next good one resets it.
+/// Promise: a failing backup says why, deletes no good one, lets the age grow and is a finding; the next good one ends that.
 #[tokio::test]
 async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
     let (data, folder) = (directory(), directory());
@@ -132,16 +194,21 @@ async fn a_failure_keeps_the_old_backups_and_shows_in_the_age() {
 
     let no_room = [&flags[..], &["--disk-low-mib", "1000000000"]].concat();
     let mut berthd = Berthd::dev(data.path(), &no_room);
-    assert!(berthd.until(FAILED).contains("lower backup_keep"));
+    assert!(berthd.until(FAILED).contains("lower history_mib"));
     assert_eq!(listed(to, &[]), [old.to_string()]);
     let stale_s = age_s(&berthd);
     assert!(stale_s > 1e9, "{stale_s}");
+    eventually("a finding", async || {
+        is_reported(&berthd, "BackupStale").await.then_some(())
+    })
+    .await;
     berthd.kill();
 
     let mut berthd = Berthd::dev(data.path(), &flags);
     next_backup(&mut berthd, revision);
     assert!(!listed(to, &[]).contains(&old.to_string()));
     assert!(age_s(&berthd) < stale_s / 2.0);
+    assert!(!is_reported(&berthd, "BackupStale").await);
 }
 
 /// Promise: settings that could make no backup, or none that outlives the data, are refused with the remedy.

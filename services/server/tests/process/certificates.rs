@@ -176,3 +176,26 @@ async fn a_bad_certificate_is_named_at_once() {
         "{line}"
     );
 }
+
+/// Promise: a CA that ends within a month is a finding, although the server's own certificate lasts. The control: a later end is none.
+#[tokio::test]
+async fn an_expiring_authority_is_a_finding() {
+    for days in [20, 40] {
+        let folder = directory();
+        let life = Duration::from_secs(days * 86_400);
+        let authority = berth_testkit::certificates::Authority::lasting(life);
+        let [own, admin] =
+            ["member/dev", "admin/ada"].map(|name| authority.issue(name, folder.path()));
+        let flags = [("ca", &own.ca), ("cert", &own.cert), ("key", &own.key)]
+            .map(|(kind, path)| format!("--tls-client-{kind}={}", path.display()));
+        let berthd = Berthd::dev(
+            &folder.path().join("data"),
+            &flags.each_ref().map(String::as_str),
+        );
+        let client = client(&berthd, &admin.ca, Some((&admin.cert, &admin.key)));
+        let listed = client.list_warnings(Default::default()).await;
+        let all = listed.expect("a list").warnings;
+        let is_reported = all.iter().any(|one| one.id.contains("AuthorityExpiring"));
+        assert_eq!(is_reported, days == 20, "{all:?}");
+    }
+}

@@ -144,6 +144,7 @@ impl Recording {
             ("DuplicateAddress", &["AddressConflict"]),
             ("NotCompared", &["AuditIncomplete"]),
             ("Relabelled", &["CheckFails"]),
+            ("AuthorityExpiring", &["AuthorityExpiring"]),
         ] {
             let series = format!(
                 r#"berth_open_findings{{job="berth",reason="{reason}",severity="error",alert="Berth{}"}}"#,

@@ -3,7 +3,7 @@
 
 use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
-use berthd_leader::Reads;
+use berthd_leader::Backend;
 use berthd_replica::ticker;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,6 +22,8 @@ pub struct Vitals {
     pub sync_micros: u64,
     /// Its history is complete up to here; 0 = a part is missing.
     pub history: Revision,
+    /// See [`berthd_leader::StaleBackups`].
+    pub stale_backup_s: Option<u64>,
 }
 
 /// One per process; clones share it.
@@ -63,7 +65,8 @@ impl VitalsTable {
     }
 
     /// Keeps this replica's own page true, until it is aborted.
-    pub async fn keep(&self, reads: &Reads) {
+    pub async fn keep(&self, backend: &Backend) {
+        let reads = &backend.reads;
         let mut look = ticker::every(LOOK_EVERY);
         let mut stuck = Stuck::default();
         loop {
@@ -79,6 +82,7 @@ impl VitalsTable {
             self.pages().own = Vitals {
                 sync_micros: usual.max(waited),
                 history: reads.history().whole_through(),
+                stale_backup_s: backend.stale_backups.own(),
             };
         }
     }
@@ -112,6 +116,7 @@ impl From<Vitals> for v1::Vitals {
         Self {
             sync_micros: vitals.sync_micros,
             history_revision: vitals.history.0,
+            stale_backup_s: vitals.stale_backup_s,
         }
     }
 }
@@ -121,6 +126,7 @@ impl From<v1::Vitals> for Vitals {
         Self {
             sync_micros: vitals.sync_micros,
             history: Revision(vitals.history_revision),
+            stale_backup_s: vitals.stale_backup_s,
         }
     }
 }
@@ -136,6 +142,7 @@ mod tests {
         let said = Vitals {
             sync_micros: 400,
             history: Revision(7),
+            stale_backup_s: None,
         };
         vitals_table.heard(MemberId(2), said);
         assert_eq!(

@@ -493,6 +493,15 @@ reasons! {
         CertificateExpiring(Member: Warning) alert "BerthCertificateExpiring",
             "a server's certificate has less than a week left",
             "renew it, or see berth-operator's log";
+        AuthorityExpiring(Member: Warning) alert "BerthAuthorityExpiring",
+            "a CA in the chain of a server's certificate has less than 30 days left",
+            "replace the CA and the certificates that it has signed";
+        BackupStale(Member: Error) alert "BerthCheckFails",
+            "a server's scheduled backups fail, and it has none from the last two intervals",
+            "remove the cause that its log names";
+        ClockJumped(Cluster: Warning) alert "",
+            "the leader's clock has jumped by a minute or more within the last day",
+            "make the servers' machines set their clocks before berthd starts";
     }
     "The operator" {
         InstallUndecided(Operator: Error) alert "BerthCheckFails",

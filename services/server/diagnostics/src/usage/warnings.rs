@@ -20,6 +20,10 @@ use berthd_replica::history::blocking;
 use std::time::Duration;
 
 const SOON: Duration = Duration::from_secs(7 * 86_400);
+/// A new CA has to reach every client first, which takes longer than a renewal.
+const AUTHORITY_SOON: Duration = Duration::from_secs(30 * 86_400);
+const CLOCK_STEP_MIN_MS: u64 = 60_000;
+const CLOCK_STEP_SHOWN_MS: u64 = 86_400_000;
 const DISK_SHORT_BYTES: u64 = 2 << 30;
 const BEHIND_ENTRIES: u64 = 10_000;
 /// The operator has reported a new pod by then.
@@ -43,6 +47,8 @@ pub async fn list(
         let name = member_name(&ledger, status.member);
         let mut all = own(&backend, &certificates, &name);
         all.extend(members(&ledger, &status));
+        all.extend(stale_backups(&backend, &ledger, &status));
+        all.extend(clock_step(&ledger));
         all.extend(forecasts.iter().filter_map(|one| running_out(one, &ledger)));
         all.extend(subnets(&ledger));
         all.extend(crate::recovery::findings(&ledger, &backend));
@@ -155,7 +161,51 @@ fn own(backend: &Backend, certificates: &OwnCertificates, name: &str) -> Vec<Fin
              if it issues the certificates"),
         ).about(listener))
     });
-    expiring.chain(disk).collect()
+    let authorities = certificates.iter().filter_map(|(listener, certificates)| {
+        let (authority, end_s) = certificates.current().authority_end()?;
+        let end_ms = end_s.saturating_mul(1_000);
+        let message = format!(
+            "the CA {authority:?} of this server's {listener} certificate expires at {}, and clients then refuse the server; add a new CA to \
+             every tls_{listener}_ca and client, and renew the certificates with it",
+            date(end_ms)
+        );
+        (end_ms < now_wall_ms() + AUTHORITY_SOON.as_millis() as u64).then(|| {
+            Finding::new(Reason::AuthorityExpiring, Subject::named("Member", name), message).about(listener)
+        })
+    });
+    expiring.chain(authorities).chain(disk).collect()
+}
+
+fn stale_backups(backend: &Backend, ledger: &Ledger, status: &Status) -> Vec<Finding> {
+    let stale = &backend.stale_backups;
+    let findings = ledger.members().filter_map(|member| {
+        let is_own = member.id.0 == status.member;
+        let newest = match if is_own { stale.own() } else { stale.of(member.id) }? {
+            0 => "it has none".to_owned(),
+            saved_s => format!("its newest is from {}", date(saved_s.saturating_mul(1_000))),
+        };
+        let message = format!(
+            "this server's scheduled backups fail, and {newest}; look for `the scheduled backup failed` in its log, which names the cause"
+        );
+        Some(Finding::new(Reason::BackupStale, Subject::named("Member", &member.name), message))
+    });
+    findings.collect()
+}
+
+fn clock_step(ledger: &Ledger) -> Option<Finding> {
+    let step = ledger.cluster_row().clock_step?;
+    let is_large = step.to_wall_ms.abs_diff(step.from_wall_ms) >= CLOCK_STEP_MIN_MS;
+    let is_recent = now_wall_ms().abs_diff(step.to_wall_ms) < CLOCK_STEP_SHOWN_MS
+        || now_wall_ms().abs_diff(step.from_wall_ms) < CLOCK_STEP_SHOWN_MS;
+    let message = format!(
+        "the leader's clock jumped from {} to {} at revision {}, so the history's times around it are estimates; check NTP on the servers' \
+         machines, and let them set their clocks before berthd starts",
+        date(step.from_wall_ms),
+        date(step.to_wall_ms),
+        step.revision
+    );
+    (is_large && is_recent)
+        .then(|| Finding::new(Reason::ClockJumped, Subject::cluster(ledger), message))
 }
 
 fn full_disk(leader: &str, free_bytes: u64) -> Finding {

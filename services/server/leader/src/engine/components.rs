@@ -253,6 +253,7 @@ impl Components {
             auditor,
             cloud,
             disk,
+            stale_backups: Default::default(),
             refusals: Default::default(),
             terway: Default::default(),
         }

@@ -97,7 +97,7 @@ impl Bucket {
         let mut stored = blake3::Hasher::new();
         let read = self.read(name, |bytes| {
             stored.update(bytes);
-            Ok(())
+            Ok(true)
         });
         let error = match read.await {
             Ok(()) if stored.finalize() == sent => return Ok(()),
@@ -108,17 +108,17 @@ impl Bucket {
         Err(error)
     }
 
-    /// Passes the object's bytes on as they come.
+    /// Passes the object's bytes on as they come, while `take` wants more.
     pub async fn read(
         &self,
         name: &str,
-        mut take: impl FnMut(&[u8]) -> Result<(), Error>,
+        mut take: impl FnMut(&[u8]) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let object = self.store.get(&self.path(name)).await.map_err(failed)?;
         let mut stream = object.into_stream();
-        while let Some(bytes) = stream.try_next().await.map_err(failed)? {
-            take(&bytes)?;
-        }
+        while let Some(bytes) = stream.try_next().await.map_err(failed)?
+            && take(&bytes)?
+        {}
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Lists scheduled backups, and fetches one from S3.
 
-use crate::archive::{self, Archive, Location};
-use berthd_replica::backup::moment;
+use crate::archive::{self, Archive, Location, Name};
+use berthd_replica::backup::{self, Backup, moment};
 use serde::Serialize;
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -26,7 +26,16 @@ struct Listed {
 /// A backup as a file on this machine. A downloaded one is deleted with this value.
 pub(super) struct LocalFile {
     path: PathBuf,
-    is_downloaded: bool,
+    /// The path or URL by which it was named.
+    origin: PathBuf,
+    /// The folder for downloads.
+    downloads: PathBuf,
+}
+
+/// A backup that has the history up to another one's revision.
+pub(super) struct Donor {
+    pub file: LocalFile,
+    pub first_revision: u64,
 }
 
 pub(super) fn list(location: &Location) -> Result<Listing, Box<dyn Error>> {
@@ -71,19 +80,46 @@ impl LocalFile {
 
     /// Downloads into this folder, if the path is an `s3://` URL.
     pub fn in_folder(path: PathBuf, folder: &Path) -> Result<Self, Box<dyn Error>> {
-        let location = path.to_str().filter(|text| text.starts_with("s3://"));
-        let Some(Location::S3 { bucket, key }) = location.map(str::parse).transpose()? else {
-            return Ok(Self {
-                path,
-                is_downloaded: false,
-            });
+        let mut file = Self {
+            path: path.clone(),
+            origin: path,
+            downloads: folder.to_owned(),
         };
-        let file = Self {
-            path: folder.join(format!("berth-{}.snapshot", uuid::Uuid::new_v4())),
-            is_downloaded: true,
-        };
-        wait(archive::download(&bucket, &key, &file.path))?;
+        let location = file
+            .origin
+            .to_str()
+            .filter(|text| text.starts_with("s3://"));
+        if let Some(Location::S3 { bucket, key }) = location.map(str::parse).transpose()? {
+            file.path = folder.join(format!("berth-{}.snapshot", uuid::Uuid::new_v4()));
+            wait(archive::download(&bucket, &key, &file.path))?;
+        }
         Ok(file)
+    }
+
+    /// Finds the history of this backup, which has none, in the newest sound one beside it.
+    pub fn donor(&self, backup: &Backup) -> Result<Option<Donor>, Box<dyn Error>> {
+        let folder = self.origin.parent().filter(|path| *path != Path::new(""));
+        let folder = folder.unwrap_or(Path::new("."));
+        let names = wait(Archive::open(&folder.to_string_lossy().parse()?)?.list())?;
+        let own = Name::new(0, backup.header.revision, &backup.header.cluster_id, "");
+        let is_later = |name: &&Name| name.cluster == own.cluster && name.revision >= own.revision;
+        for name in names.iter().rev().filter(is_later) {
+            let file = Self::in_folder(folder.join(name.to_string()), &self.downloads)?;
+            let mut has_revision = false;
+            let read = backup::read(file.path(), &|_| {}, &mut |groups| {
+                let mut chains = groups.iter().map(|(group, _)| group.chain);
+                has_revision |= chains.any(|chain| chain == backup.ledger.chain());
+                Ok::<_, backup::Error>(())
+            });
+            if has_revision && let Ok(later) = read {
+                let first_revision = later.header.history_first_revision;
+                return Ok(Some(Donor {
+                    file,
+                    first_revision,
+                }));
+            }
+        }
+        Ok(None)
     }
 
     pub fn path(&self) -> &Path {
@@ -93,7 +129,7 @@ impl LocalFile {
 
 impl Drop for LocalFile {
     fn drop(&mut self) {
-        if self.is_downloaded {
+        if self.path != self.origin {
             // The download may have failed before there was a file.
             drop(fs::remove_file(&self.path));
         }

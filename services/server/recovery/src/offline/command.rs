@@ -159,7 +159,7 @@ impl Offline {
                 look.print(&backup.contents())
             }
             Self::Snapshot(Snapshot::Restore { file, begin }) => match file {
-                Some(file) => begin.restore(LocalFile::of(file)?.path()),
+                Some(file) => begin.restore(LocalFile::of(file)?),
                 None => begin.restore_copy(),
             },
             Self::Recover(Recover::Inspect { data_dir, look }) => {
@@ -178,7 +178,8 @@ impl Offline {
 // === impl Begin ===
 
 impl Begin {
-    fn restore(&self, file: &Path) -> Done {
+    fn restore(&self, local: LocalFile) -> Done {
+        let file = &local.path().to_owned();
         let order = self.order()?;
         let Some(into) = self.into() else {
             let plan = watched(file, "checking", |watch| {
@@ -188,11 +189,13 @@ impl Begin {
         };
         begin::check_empty(into)?;
         let backup = watched(file, "checking", |watch| backup::verify(file, watch))?;
-        for violation in &backup.violations {
-            berth_client::output::note(&format!("warning: {violation}"));
+        let source = restore::Source::of(local, &backup)?;
+        let violations = backup.violations.iter().map(String::as_str);
+        for warning in violations.chain(source.warning(&backup)) {
+            berth_client::output::note(&format!("warning: {warning}"));
         }
         let begun = watched(file, "restoring", |watch| {
-            restore::restore(file, backup, into, &order, watch)
+            restore::restore(&source, backup, into, &order, watch)
         })?;
         self.look.print(&Answer::new(begun, into))
     }

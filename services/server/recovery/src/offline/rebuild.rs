@@ -73,7 +73,11 @@ impl Rebuild {
         let into = &self.data_directory;
         match (backup, own) {
             (Some((file, backup)), _) => {
-                restore::restore(file.path(), backup, into, &order, &|_| {})?
+                let source = restore::Source::of(file, &backup)?;
+                source
+                    .warning(&backup)
+                    .inspect(|warning| warn!("{warning}"));
+                restore::restore(&source, backup, into, &order, &|_| {})?
             }
             (None, Some(own)) => {
                 let options = ForceOptions {

@@ -1,7 +1,9 @@
 //! Creates a new cluster from a backup.
 
+use super::archived::{Donor, LocalFile};
 use super::begin::{self, NewCluster, RecoveryRequest, check_empty, recover_ledger};
 use super::{Error, Plan};
+use berth_domain::id::Revision;
 use berth_domain::row::RecoveryKind;
 use berth_store::directory::Options;
 use berth_store::history::HistoryWriter;
@@ -9,6 +11,30 @@ use berthd_replica::backup::copy::LoadedCopy;
 use berthd_replica::backup::{self, Backup};
 use berthd_replica::history::record;
 use std::path::Path;
+
+/// The files of a restore.
+pub(super) struct Source {
+    file: LocalFile,
+    donor: Option<Donor>,
+}
+
+impl Source {
+    pub fn of(file: LocalFile, backup: &Backup) -> Result<Self, Box<dyn std::error::Error>> {
+        let mut donor = None;
+        if !backup.has_history() {
+            donor = file.donor(backup)?;
+        }
+        Ok(Self { file, donor })
+    }
+
+    /// What to tell the user if the history is lost.
+    pub fn warning(&self, backup: &Backup) -> Option<&'static str> {
+        (!backup.has_history() && self.donor.is_none()).then_some(
+            "this backup has only the ledger, and no sound newer backup beside it has its history, so the history starts anew; to keep \
+             it, put one of the two newest backups into the same place",
+        )
+    }
+}
 
 /// What a restore would leave waiting for whom. Nothing is written.
 ///
@@ -23,12 +49,13 @@ pub(crate) fn restore_plan(
     Plan::of(&backup.ledger, RecoveryKind::Restored, order)
 }
 
-/// Makes the directory out of a backup that was verified. A directory that is not empty stays as it is.
+/// Makes the directory out of a backup that was verified. A directory that is not empty stays as it is. A backup without a history
+/// takes the donor's, if there is one.
 ///
 /// # Errors
 /// `NotEmpty`, `Changed`, or the disk's own.
-pub(crate) fn restore(
-    file: &Path,
+pub(super) fn restore(
+    source: &Source,
     backup: Backup,
     directory: &Path,
     order: &RecoveryRequest,
@@ -36,8 +63,11 @@ pub(crate) fn restore(
 ) -> Result<NewCluster, Error> {
     check_empty(directory)?;
     let before = backup.ledger.revision();
-    let floor = backup.header.history_first_revision;
     let recover_ledger = recover_ledger(backup.ledger, RecoveryKind::Restored, order)?;
+    let (file, floor) = match &source.donor {
+        Some(donor) => (&donor.file, donor.first_revision),
+        None => (&source.file, backup.header.history_first_revision),
+    };
     begin::make(
         directory,
         Options::default(),
@@ -45,12 +75,12 @@ pub(crate) fn restore(
         &order.with_facts(&backup.with_facts),
         |history| {
             begin::leave_out(history, floor)?;
-            let again = copy(file, history, watch)?;
-            let after = again.ledger.revision();
-            match after == before {
-                true => Ok(()),
-                false => Err(Error::Changed { before, after }),
+            copy(file.path(), before, history, watch)?;
+            let after = Revision(history.through().revision);
+            if after != before {
+                return Err(Error::Changed { before, after });
             }
+            Ok(())
         },
     )
 }
@@ -74,12 +104,17 @@ pub(crate) fn restore_copy(
 }
 
 /// The file is read once more: its history may be larger than the memory.
-fn copy(file: &Path, history: &mut HistoryWriter, watch: &dyn Fn(u64)) -> Result<Backup, Error> {
-    let read = backup::read(file, watch, &mut |groups: backup::History| {
-        let mut records = groups.iter().map(|(group, _)| record(0, group));
+fn copy(
+    file: &Path,
+    until: Revision,
+    history: &mut HistoryWriter,
+    watch: &dyn Fn(u64),
+) -> Result<(), Error> {
+    backup::read(file, watch, &mut |groups: backup::History| {
+        let wanted = groups.iter().filter(|(group, _)| group.revision <= until);
+        let mut records = wanted.map(|(group, _)| record(0, group));
         records.try_for_each(|record| begin::put(history, record))
-    });
-    let backup = read?;
+    })?;
     history.commit()?;
-    Ok(backup)
+    Ok(())
 }

@@ -182,10 +182,17 @@ impl fmt::Display for Contents {
             false => "hashes verified; not replayed, because the oldest changes have expired",
         };
         let (groups, first) = (self.history_groups, self.history_first_revision);
-        writeln!(
-            f,
-            "history      {groups} changes since revision {first}, {checked}"
-        )?;
+        if groups == 0 {
+            writeln!(
+                f,
+                "history      none; a restore takes it from a newer scheduled backup in the same place"
+            )?;
+        } else {
+            writeln!(
+                f,
+                "history      {groups} changes since revision {first}, {checked}"
+            )?;
+        }
         writeln!(f, "allocations  {}", self.allocations)?;
         writeln!(
             f,

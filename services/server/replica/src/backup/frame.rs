@@ -1,16 +1,22 @@
 //! Frames: kind, length, checksum, payload (berth/log/v1/backup.proto).
 
 use super::Error;
+use berth_proto::log::v1;
+use prost::Message;
 use std::io::{self, Read};
 
 /// What a backup begins with.
 pub(crate) const MAGIC: &[u8; 8] = b"BERTHBK1";
+/// The same for a backup that may have compressed frames, or no history. Releases up to 0.7.0 cannot read it.
+pub(crate) const COMPACT_MAGIC: &[u8; 8] = b"BERTHBK2";
+/// Added to the kind of a compressed frame.
+const COMPRESSED: u8 = 128;
 
 /// A length beyond this is damage: makers stay far below.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
 /// Kind, length, checksum.
-const HEAD_BYTES: usize = 9;
+pub(super) const HEAD_BYTES: usize = 9;
 
 /// What a frame holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +52,57 @@ pub struct Frame {
     pub digest_before: [u8; 32],
 }
 
+/// Encodes frames, and counts and hashes them for the last one.
+#[derive(Debug)]
+pub struct Writing {
+    is_compact: bool,
+    hasher: blake3::Hasher,
+    bytes: u64,
+    frames: u64,
+    /// The bytes that have not been taken yet.
+    pub waiting: Vec<u8>,
+}
+
+impl Writing {
+    pub fn new(is_compact: bool) -> Self {
+        let mut writing = Self {
+            is_compact,
+            hasher: blake3::Hasher::new(),
+            bytes: 0,
+            frames: 0,
+            waiting: Vec::new(),
+        };
+        writing.put(if is_compact { COMPACT_MAGIC } else { MAGIC });
+        writing
+    }
+
+    fn put(&mut self, bytes: &[u8]) {
+        self.hasher.update(bytes);
+        self.bytes += bytes.len() as u64;
+        self.waiting.extend_from_slice(bytes);
+    }
+
+    pub fn frame(&mut self, kind: Kind, payload: &[u8]) {
+        if self.is_compact && matches!(kind, Kind::Ledger | Kind::History) {
+            self.put(&compress(kind, payload));
+        } else {
+            self.put(&encode(kind, payload));
+        }
+        self.frames += 1;
+    }
+
+    /// Adds the last frame, and returns the digest of the whole file.
+    pub fn end(&mut self) -> [u8; 32] {
+        let end = v1::BackupEnd {
+            frames: self.frames,
+            bytes: self.bytes,
+            digest: self.hasher.finalize().as_bytes().to_vec().into(),
+        };
+        self.frame(Kind::End, &end.encode_to_vec());
+        self.hasher.finalize().into()
+    }
+}
+
 // === impl Kind ===
 
 impl Kind {
@@ -58,17 +115,32 @@ impl Kind {
         }
     }
 
-    fn of(number: u8) -> Option<Self> {
+    pub(super) fn of(number: u8) -> Option<Self> {
         [Self::Header, Self::Ledger, Self::History, Self::End]
             .into_iter()
-            .find(|kind| kind.number() == number)
+            .find(|kind| kind.number() == number & !COMPRESSED)
     }
 }
 
 /// A frame's bytes.
 pub fn encode(kind: Kind, payload: &[u8]) -> Vec<u8> {
+    encode_as(kind.number(), payload)
+}
+
+fn compress(kind: Kind, payload: &[u8]) -> Vec<u8> {
+    let compressed = lz4_flex::block::compress_prepend_size(payload);
+    encode_as(kind.number() | COMPRESSED, &compressed)
+}
+
+/// None if it is no such payload.
+fn decompress(payload: &[u8]) -> Option<Vec<u8>> {
+    let (length, block) = lz4_flex::block::uncompressed_size(payload).ok()?;
+    (length <= PAYLOAD_BYTES_MAX).then(|| lz4_flex::block::decompress(block, length).ok())?
+}
+
+fn encode_as(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(HEAD_BYTES + payload.len());
-    frame.push(kind.number());
+    frame.push(kind);
     // Payloads are chunks and pages, far below 4 GiB.
     frame.extend_from_slice(&(payload.len() as u32).to_le_bytes());
     let sum = crc32c::crc32c_append(crc32c::crc32c(&frame), payload);
@@ -90,7 +162,7 @@ impl<R: Read> Reading<R> {
         };
         let mut magic = [0; MAGIC.len()];
         match reading.fill(&mut magic) {
-            Ok(()) if magic == *MAGIC => Ok(reading),
+            Ok(()) if [MAGIC, COMPACT_MAGIC].contains(&&magic) => Ok(reading),
             Ok(()) | Err(Error::Truncated { .. }) => Err(Error::NotABackup),
             Err(error) => Err(error),
         }
@@ -114,6 +186,10 @@ impl<R: Read> Reading<R> {
         if sum.to_le_bytes() != head[5..] {
             return Err(damaged("the record does not match its checksum"));
         }
+        if head[0] & COMPRESSED != 0 {
+            payload =
+                decompress(&payload).ok_or_else(|| damaged("the record cannot be decompressed"))?;
+        }
         self.frames += 1;
         Ok(Frame {
             kind,
@@ -122,6 +198,11 @@ impl<R: Read> Reading<R> {
             frames_before,
             digest_before,
         })
+    }
+
+    /// Where the next frame begins.
+    pub fn position(&self) -> u64 {
+        self.bytes
     }
 
     /// Nothing follows.
@@ -164,8 +245,9 @@ mod tests {
         #[test]
         fn fuzz_backups(at in any::<prop::sample::Index>(), noise in prop::collection::vec(any::<u8>(), 0..20)) {
             let frames = [(Kind::Header, &b"head"[..]), (Kind::Ledger, b"rows"), (Kind::End, b"")];
-            let mut file = MAGIC.to_vec();
-            file.extend(frames.iter().flat_map(|(kind, payload)| encode(*kind, payload)));
+            let mut writing = Writing::new(noise.len() % 2 == 0);
+            frames.iter().for_each(|(kind, payload)| writing.frame(*kind, payload));
+            let mut file = writing.waiting;
             let at = at.index(file.len());
             let end = file.len().min(at + noise.len());
             file.splice(at..end, noise);

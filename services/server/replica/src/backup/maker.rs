@@ -1,6 +1,6 @@
 //! Writes a backup while the replica keeps running: a frozen ledger, then the history up to its revision.
 
-use super::frame::{self, Kind, MAGIC};
+use super::frame::{Kind, Writing};
 use crate::codec::{SnapshotChunks, decode_group, encode_clusters};
 use crate::failure::Failure;
 use crate::history::{Query, Reader, Walk};
@@ -29,6 +29,8 @@ pub struct Source {
     /// Whose replica this is.
     pub member: u64,
     pub history: Reader,
+    /// Compressed, which needs cluster version 11.
+    pub is_compact: bool,
 }
 
 /// Some of the file's bytes, in order.
@@ -46,11 +48,7 @@ pub struct Frames {
 
 /// What has been made so far.
 struct Making {
-    hasher: blake3::Hasher,
-    bytes: u64,
-    frames: u64,
-    /// Not handed over yet.
-    waiting: Vec<u8>,
+    file: Writing,
     revision: u64,
     history_through: u64,
 }
@@ -77,15 +75,13 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     let _whole = history.keep_whole();
     let floor = history.whole_from(revision).await?;
     let mut making = Making {
-        hasher: blake3::Hasher::new(),
-        bytes: 0,
-        frames: 0,
-        waiting: Vec::new(),
+        file: Writing::new(source.is_compact),
         revision: revision.0,
         history_through: floor.0.saturating_sub(1),
     };
-    making.put(MAGIC);
-    making.frame(Kind::Header, &header(&source, floor).encode_to_vec());
+    making
+        .file
+        .frame(Kind::Header, &header(&source, floor).encode_to_vec());
     making = ledger(source, making, sender.clone()).await?;
     let mut after = Revision(floor.0.saturating_sub(1));
     let mut walk = Walk::new(floor, None);
@@ -108,14 +104,14 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
         let page = v1::BackupHistory {
             groups: groups.collect(),
         };
-        making.frame(Kind::History, &page.encode_to_vec());
+        making.file.frame(Kind::History, &page.encode_to_vec());
         making.history_through = after.0;
         making.hand_over(sender).await?;
     }
-    making.end();
+    let digest = making.file.end();
     making.hand_over(sender).await?;
     let last = Frames {
-        digest: Some(*making.hasher.finalize().as_bytes()),
+        digest: Some(digest),
         ..making.frames_of(Bytes::new())
     };
     sender.send(Ok(last)).await.map_err(|_| given_up())
@@ -159,7 +155,7 @@ async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Ma
         let chunks = SnapshotChunks::new(source.ledger.records());
         let chunks = chunks.chain(encode_clusters(&source.with_facts));
         for (number, chunk) in chunks.enumerate() {
-            making.frame(Kind::Ledger, &chunk);
+            making.file.frame(Kind::Ledger, &chunk);
             if number % CHUNKS_PER_MESSAGE == 0 {
                 for message in making.taken() {
                     sender.blocking_send(Ok(message)).map_err(|_| given_up())?;
@@ -186,29 +182,9 @@ fn given_up() -> Failure {
 // === impl Making ===
 
 impl Making {
-    fn put(&mut self, bytes: &[u8]) {
-        self.hasher.update(bytes);
-        self.bytes += bytes.len() as u64;
-        self.waiting.extend_from_slice(bytes);
-    }
-
-    fn frame(&mut self, kind: Kind, payload: &[u8]) {
-        self.put(&frame::encode(kind, payload));
-        self.frames += 1;
-    }
-
-    fn end(&mut self) {
-        let end = v1::BackupEnd {
-            frames: self.frames,
-            bytes: self.bytes,
-            digest: Bytes::copy_from_slice(self.hasher.finalize().as_bytes()),
-        };
-        self.frame(Kind::End, &end.encode_to_vec());
-    }
-
     /// What was made since the last time, in messages.
     fn taken(&mut self) -> Vec<Frames> {
-        let mut bytes = Bytes::from(std::mem::take(&mut self.waiting));
+        let mut bytes = Bytes::from(std::mem::take(&mut self.file.waiting));
         let mut messages = Vec::new();
         while !bytes.is_empty() {
             let next = bytes.split_to(bytes.len().min(MESSAGE_BYTES_MAX));

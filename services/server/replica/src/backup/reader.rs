@@ -2,6 +2,7 @@
 //! beginning, its replay must give the ledger.
 
 use super::frame::{Frame, Kind, Reading};
+use super::trim::has_history;
 use super::{Contents, Error};
 use crate::codec::decode_group;
 use crate::history::Walk;
@@ -56,11 +57,7 @@ pub fn read<E: From<Error>>(
     watch: &dyn Fn(u64),
     take: &mut dyn FnMut(History) -> Result<(), E>,
 ) -> Result<Backup, E> {
-    let file = File::open(path).map_err(|source| Error::Open {
-        path: path.into(),
-        source,
-    })?;
-    let mut reading = Reading::new(BufReader::with_capacity(1 << 20, file))?;
+    let mut reading = open(path)?;
     let (header, ledger, with_facts, mut next) = state(&mut reading)?;
     let mut checking = Checking::new(&header)?;
     loop {
@@ -87,6 +84,31 @@ pub fn read<E: From<Error>>(
         replayed,
         bytes,
     })
+}
+
+/// Whether a file that was once verified is unchanged. It builds no ledger, so it is much faster. Returns whether it has a history.
+///
+/// # Errors
+/// Whatever is wrong with the file's bytes.
+pub fn check_sums(path: &Path) -> Result<bool, Error> {
+    let mut reading = open(path)?;
+    let mut has_history = false;
+    loop {
+        let frame = reading.next()?;
+        has_history |= frame.kind == Kind::History;
+        if frame.kind == Kind::End {
+            ended(&frame)?;
+            return reading.end().map(|()| has_history);
+        }
+    }
+}
+
+fn open(path: &Path) -> Result<Reading<BufReader<File>>, Error> {
+    let file = File::open(path).map_err(|source| Error::Open {
+        path: path.into(),
+        source,
+    })?;
+    Reading::new(BufReader::with_capacity(1 << 20, file))
 }
 
 type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
@@ -184,6 +206,9 @@ impl Checking {
     }
 
     fn ended(self, header: &v1::BackupHeader, ledger: &Ledger) -> Result<(u64, bool), Error> {
+        if !has_history(header) && self.walk.groups() == 0 {
+            return Ok((0, false));
+        }
         let (last, chain) = self.walk.reached();
         let first = self.walk.first();
         let first = first.map_or(header.history_first_revision, |first| first.0);
@@ -208,6 +233,11 @@ impl Checking {
 // === impl Backup ===
 
 impl Backup {
+    /// False for an older scheduled backup, which has only its ledger.
+    pub fn has_history(&self) -> bool {
+        has_history(&self.header)
+    }
+
     /// What people want to know of it.
     pub fn contents(&self) -> Contents {
         Contents::of(self)

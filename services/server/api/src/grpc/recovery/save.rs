@@ -27,6 +27,7 @@ pub(super) async fn save(
         with_facts,
         member,
         history: backend.reads.history().clone(),
+        is_compact: false,
     });
     // The check is part of the stream, so the call is answered before a large ledger has been checked.
     let warnings = stream::once(async {

@@ -1,0 +1,202 @@
+//! Adds a backup to a server's older ones, within their number and the disk's room.
+//!
+//! Only the two newest keep their history, so one damaged file never spoils all. The last sound one is never changed or deleted.
+
+use super::room::Room;
+use berth_client::chain;
+use berth_domain::id::Revision;
+use berthd_recovery::archive::{self, Archive, Name};
+use berthd_replica::backup::{self, Source};
+use berthd_replica::failure::Failure;
+use berthd_replica::history::Reader;
+use std::fs::{self, File, OpenOptions};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use tracing::warn;
+
+/// A backup that is not compressed is up to so many times as large as the stored history.
+const PLAIN_FACTOR: u64 = 3;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Error {
+    #[error(transparent)]
+    Archive(#[from] archive::Error),
+    #[error(transparent)]
+    Replica(#[from] Failure),
+    #[error("the new backup failed verification (check the cluster with `berthctl check`)")]
+    Unsound(#[from] backup::Error),
+    #[error(
+        "the backup would leave less than {0} MiB free on the disk, even without the older backups; free some space, or lower history_mib \
+         (Helm value `server.config.history_mib`)"
+    )]
+    NoRoom(u64),
+}
+
+/// One server's backups.
+pub(super) struct Rotation {
+    pub archive: Archive,
+    pub keep: u64,
+    /// Where a backup is written and verified.
+    pub partial: PathBuf,
+    pub reserve_min_bytes: u64,
+}
+
+/// The earlier backups during an attempt.
+struct Older {
+    /// The newest one that is whole and has a history.
+    sound: Option<Name>,
+    /// All others, the first to be deleted first.
+    spare: Vec<Name>,
+}
+
+impl Rotation {
+    /// `own`: the server's backups so far, oldest first.
+    pub async fn add(&self, own: Vec<Name>, source: Source, name: &Name) -> Result<(), Error> {
+        let mut older = self.sort(own, name.saved_s);
+        // A lowered backup_keep makes room even on a full disk.
+        self.prune(&mut older.spare, self.keep - 1).await;
+        if source.is_compact {
+            for name in &older.spare {
+                if let Err(error) = self.trim(name, &source.history).await {
+                    warn!(reason = chain(&error), %name, "cannot take the history out of an older backup; new backups continue");
+                }
+            }
+        }
+        let saved = self.save(source, name, &mut older).await;
+        // After a success in a folder it is gone already.
+        drop(fs::remove_file(&self.partial));
+        saved?;
+        // One of the same second and revision has just been replaced.
+        older
+            .spare
+            .extend(older.sound.filter(|sound| sound != name));
+        self.prune(&mut older.spare, self.keep - 1).await;
+        Ok(())
+    }
+
+    /// A bucket keeps its objects whole by itself.
+    fn sort(&self, mut own: Vec<Name>, now_s: u64) -> Older {
+        // A clock that was wrong must not keep an old backup for the newest.
+        own.sort_by_key(|name| (name.saved_s <= now_s, name.saved_s));
+        let mut damaged = Vec::new();
+        let mut without_history = Vec::new();
+        let mut sound = None;
+        while sound.is_none()
+            && let Some(name) = own.pop()
+        {
+            match self
+                .path(&name)
+                .map_or(Ok(true), |path| backup::check_sums(&path))
+            {
+                Ok(true) => sound = Some(name),
+                Ok(false) => without_history.insert(0, name),
+                Err(error) => {
+                    warn!(reason = chain(&error), %name, "a scheduled backup is damaged, and will be replaced; check its disk");
+                    damaged.push(name);
+                }
+            }
+        }
+        Older {
+            sound: sound.or_else(|| without_history.pop()),
+            spare: [damaged, own, without_history].concat(),
+        }
+    }
+
+    fn path(&self, name: &Name) -> Option<PathBuf> {
+        Some(self.archive.folder()?.join(name.to_string()))
+    }
+
+    /// What it takes of the disk on which backups are written.
+    fn size_bytes(&self, name: &Name) -> u64 {
+        let file = self.path(name).and_then(|path| fs::metadata(path).ok());
+        file.map_or(0, |file| file.len())
+    }
+
+    fn room(&self) -> Room {
+        let folder = self.partial.parent().unwrap_or(Path::new("."));
+        Room::of(folder, self.reserve_min_bytes)
+    }
+
+    fn create_partial(&self) -> Result<File, archive::Error> {
+        let mut options = OpenOptions::new();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let file = options.open(&self.partial);
+        file.map_err(archive::Error::disk("create", &self.partial))
+    }
+
+    async fn trim(&self, name: &Name, history: &Reader) -> Result<(), Error> {
+        let revision = Revision(name.revision);
+        let part = self.archive.ledger_part(name).await?;
+        let chain = history.chain_at(revision).await?;
+        // An earlier installation under the same names has another history, which only its own backups have.
+        let is_ours =
+            |its: &[u8]| revision < history.floor() || chain.is_some_and(|ours| ours.0 == its);
+        let Some(bytes) = part.without_history(is_ours)? else {
+            return Ok(());
+        };
+        let room = self.room();
+        let reserve_bytes = room.reserve_bytes(0);
+        if room.free_bytes < reserve_bytes.saturating_add(bytes.len() as u64) {
+            return Err(Error::NoRoom(reserve_bytes >> 20));
+        }
+        let mut file = self.create_partial()?;
+        let written = file.write_all(&bytes).and_then(|()| file.sync_all());
+        written.map_err(archive::Error::disk("write", &self.partial))?;
+        Ok(self.archive.put(&self.partial, name).await?)
+    }
+
+    async fn save(&self, source: Source, name: &Name, older: &mut Older) -> Result<(), Error> {
+        let factor = if source.is_compact { 1 } else { PLAIN_FACTOR };
+        let last_bytes = older.sound.as_ref().map_or(0, |last| self.size_bytes(last));
+        // The history may have shrunk since the last backup.
+        let expected_bytes = last_bytes.min(source.history.store.size_bytes() * factor);
+        let failed = || archive::Error::disk("write", &self.partial);
+        let mut file = self.create_partial()?;
+        let room = self.room();
+        let mut written_bytes = 0;
+        let mut frames = backup::frames(source);
+        while let Some(next) = frames.recv().await {
+            let bytes = next?.bytes;
+            let total_bytes = expected_bytes.max(written_bytes + bytes.len() as u64);
+            let reserve_bytes = room.reserve_bytes(total_bytes);
+            let needed_bytes = reserve_bytes.saturating_add(total_bytes - written_bytes);
+            if !self.make_room(needed_bytes, &mut older.spare).await? {
+                return Err(Error::NoRoom(reserve_bytes >> 20));
+            }
+            file.write_all(&bytes).map_err(failed())?;
+            written_bytes += bytes.len() as u64;
+        }
+        file.sync_all().map_err(failed())?;
+        for violation in backup::verify(&self.partial, &|_| {})?.violations {
+            warn!(
+                violation,
+                "the backup can be restored, but its ledger needs a repair; see `berthctl check`"
+            );
+        }
+        Ok(self.archive.put(&self.partial, name).await?)
+    }
+
+    /// Deletes the oldest backups until so much is free, but none in vain. Returns whether it is.
+    async fn make_room(&self, needed_bytes: u64, spare: &mut Vec<Name>) -> Result<bool, Error> {
+        while let missing_bytes @ 1.. = needed_bytes.saturating_sub(self.room().free_bytes) {
+            if spare.iter().map(|name| self.size_bytes(name)).sum::<u64>() < missing_bytes {
+                return Ok(false);
+            }
+            let name = spare.remove(0);
+            warn!(%name, "deleting an older backup early, to make room for a new one; free some space on the disk");
+            self.archive.delete(&name).await?;
+        }
+        Ok(true)
+    }
+
+    /// Deletes all but the last `keep`. A bucket that forbids deletion must not stop the backups.
+    pub async fn prune(&self, names: &mut Vec<Name>, keep: u64) {
+        let surplus = (names.len() as u64).saturating_sub(keep);
+        for name in names.drain(..surplus as usize) {
+            if let Err(error) = self.archive.delete(&name).await {
+                warn!(%error, %name, "cannot delete an old backup; new backups continue. Allow this server to delete there, or delete the backup yourself");
+            }
+        }
+    }
+}
