@@ -1,17 +1,20 @@
-//! A replica with many live allocations takes its snapshots under load, and then gets a second member.
+//! A replica with many live allocations takes its snapshots under load, and then gets a second member: under load, and when it is idle.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use berth_testkit_core::berthd::Server;
 use berth_testkit_core::measurement::Target::AtMost;
 use berth_testkit_core::measurement::{Row, Section, median};
 use rustix::process::Signal;
 use serde::Deserialize;
 
+use super::servers::Servers;
 use super::settings::LIVE_JUDGED;
 use super::{Bench, berth};
+use crate::child;
 use crate::error::{Error, Result};
 
 /// Arrivals per second under which snapshots are taken.
@@ -40,7 +43,7 @@ struct Member {
 /// Fills one replica, looks at windows of an open loop, then lets a member join.
 pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     let live = bench.settings.live;
-    let (mut servers, all) = berth::prepare(bench, 2)?;
+    let (mut servers, all) = berth::prepare(bench, 3)?;
     let first = &all[0];
     berth::launch(bench, &mut servers, first, ["--dev"])?;
     let mut faults = Vec::from_iter(bench.load.fill(&mut servers, live)?.fault(live));
@@ -60,8 +63,10 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
         snapshot_seconds.extend(has_ended.then_some(after.seconds));
         faults.extend(run.faults());
     }
+    let calm_p99_ms = median(p99_ms[1].clone());
     let mut rows = Vec::from(compare_windows(p99_ms));
     rows.push(Row::single("a snapshot", "s", median(snapshot_seconds)));
+    rows.extend(join_under_load(bench, &mut servers, &all, calm_p99_ms)?);
     let begun = Instant::now();
     berth::launch(
         bench,
@@ -75,9 +80,56 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     let section = Section::new(title, rows).note(format!(
         "One replica under {OFFERED} ADDs/s offered; medians of windows of {WINDOW_SECONDS} s. A snapshot counts from its freezing until \
          its last chunk was handed to the log's disk. Then a second replica joins with an empty directory, on the same machine; its time \
-         is from exec."
+         is from exec. It does so under the same load, where it yields the processor, and again without any."
     ));
     Ok(section.with_faults(faults).judged_if(live >= LIVE_JUDGED))
+}
+
+/// The last of the servers joins while ADDs arrive, and is removed again.
+fn join_under_load(
+    bench: &Bench<'_>,
+    servers: &mut Servers,
+    all: &[Server],
+    calm_p99_ms: f64,
+) -> Result<[Row; 2]> {
+    let endpoint = all[0].endpoint();
+    let new = &all[2];
+    // A real member has a machine of its own.
+    let mut command = child::tethered("nice".as_ref());
+    command.args(["-n", "19"]).arg(&bench.programs.berthd);
+    new.configure(&mut command)
+        .args(["--log-filter", "warn", "--join", &all[0].peer_endpoint()]);
+    let begun = Instant::now();
+    servers.start(&new.name, new.endpoint(), &mut command)?;
+    let mut p99_ms = Vec::new();
+    let is_voter = |member: &Member| member.name == new.name && member.role == "voter";
+    while !members(bench, &endpoint).is_ok_and(|now| now.members.iter().any(is_voter)) {
+        if begun.elapsed() > LIMIT {
+            return Err(Error::new("the new member has not caught up under load"));
+        }
+        let run = bench.load.offered(servers, OFFERED, WINDOW_SECONDS)?;
+        p99_ms.extend(
+            run.rounds
+                .iter()
+                .map(|round| round.ms(|latency| latency.p99_us)),
+        );
+    }
+    let seconds = begun.elapsed().as_secs_f64();
+    berthctl(
+        bench,
+        &endpoint,
+        &["member", "remove", &new.name, "--force"],
+    )?;
+    servers.forget_ended(LIMIT, bench.interrupt)?;
+    let cases = ["during a join", "without one"];
+    Ok([
+        Row::new("p99", "ms", cases, [median(p99_ms), calm_p99_ms]).ratio(
+            cases[0],
+            cases[1],
+            AtMost(2.0),
+        ),
+        Row::single("that join, until its vote", "s", seconds),
+    ])
 }
 
 fn compare_windows(p99_ms: [Vec<f64>; 2]) -> [Row; 2] {
@@ -121,21 +173,16 @@ fn caught_up(bench: &Bench<'_>, endpoint: &str, name: &str, begun: Instant) -> R
 }
 
 fn members(bench: &Bench<'_>, endpoint: &str) -> Result<Members> {
-    let mut command = Command::new(&bench.programs.berthctl);
-    command.args([
-        "-o",
-        "json",
-        "--timeout",
-        "2s",
-        "member",
-        "list",
-        "--endpoint",
-        endpoint,
-    ]);
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.map_err(|error| Error::system("cannot run berthctl", &error))?;
-    serde_json::from_slice(&output.stdout)
+    serde_json::from_slice(&berthctl(bench, endpoint, &["member", "list"])?)
         .map_err(|error| Error::new(format!("berthctl's answer is no JSON: {error}")))
+}
+
+fn berthctl(bench: &Bench<'_>, endpoint: &str, words: &[&str]) -> Result<Vec<u8>> {
+    let mut command = Command::new(&bench.programs.berthctl);
+    command.args(["-o", "json", "--timeout", "2s", "--endpoint", endpoint]);
+    let output = command.args(words).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| Error::system("cannot run berthctl", &error))?;
+    Ok(output.stdout)
 }
 
 /// What a replica's metrics say of its newest snapshot.

@@ -1,6 +1,6 @@
 //! The peers' view of this replica: [`Replica`] over the raft driver, the registry and the history.
 
-use super::{Greeting, Membership, Registry, Rejection, Replica, Vitals, VitalsTable};
+use super::{Greeting, Membership, Pacer, Registry, Rejection, Replica, Vitals, VitalsTable};
 use berth_domain::id::{MemberId, Revision};
 use berth_domain::version::VersionRange;
 use berth_proto::peer::v1;
@@ -13,6 +13,7 @@ use berthd_replica::versions::CannotApply;
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 use tracing::trace;
 
@@ -30,6 +31,20 @@ pub struct LocalReplica {
     pub vitals_table: VitalsTable,
     /// Told when this replica and another do not agree on who is a member.
     pub disagreed: Arc<Notify>,
+    /// The budget of transfers to other members.
+    pub pacer: Pacer,
+}
+
+impl LocalReplica {
+    async fn pace(&self, bytes: usize) {
+        let now = Instant::now();
+        let revision = self.backend.reads.history().newest();
+        let due = self.pacer.due(bytes, revision, now);
+        // A timer takes a millisecond even if it is due.
+        if due > now {
+            sleep_until(due).await;
+        }
+    }
 }
 
 #[tonic::async_trait]
@@ -57,6 +72,7 @@ impl Replica for LocalReplica {
     }
 
     fn heard(&self, from: MemberId, vitals: Vitals) {
+        self.backend.stale_backups.set(from, vitals.stale_backup_s);
         self.vitals_table.heard(from, vitals);
     }
 
@@ -113,6 +129,7 @@ impl Replica for LocalReplica {
             chunks.push(chunk.map_err(|error| Status::not_found(error.to_string()))?);
         }
         chunks.reverse();
+        self.pace(chunks.iter().map(Bytes::len).sum()).await;
         Ok(chunks)
     }
 
@@ -124,6 +141,8 @@ impl Replica for LocalReplica {
         let groups = reader
             .encoded_after(Revision(after), Revision(until), Query::LIMIT_MAX)
             .await?;
+        self.pace(groups.iter().map(|(_, group)| group.len()).sum())
+            .await;
         Ok(groups)
     }
 
