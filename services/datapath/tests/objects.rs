@@ -8,6 +8,8 @@ use std::process::Command;
 
 /// The object must not depend on the folder that it was built in.
 const FLAGS: &str = "-target bpfel -mcpu=v3 -O2 -g -fdebug-compilation-dir=. -Wall -Wextra -Werror";
+/// The C of the servers' tests, which has the same format.
+const TEST_SOURCE: &str = "../../server/tests/process/virtual_time.c";
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("bpf")
@@ -45,7 +47,8 @@ fn the_objects_are_built_from_the_sources() {
     run(Command::new("clang-format-14")
         .args(format)
         .args(&sources)
-        .args(files(".h")));
+        .args(files(".h"))
+        .args(["--style=file:.clang-format", TEST_SOURCE]));
     let scratch = tempfile::tempdir().expect("a folder");
     for source in sources {
         let name = Path::new(&source).with_extension("o");

@@ -1,6 +1,7 @@
 //! The shipped binary as a process: started, called over its sockets, stopped, killed and started again.
 
 mod admin;
+mod ageing;
 mod agentless;
 mod allocation;
 mod any_message;
