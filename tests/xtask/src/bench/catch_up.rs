@@ -1,5 +1,6 @@
 //! A replica with many live allocations takes its snapshots under load, and then gets a second member: under load, and when it is idle.
 
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
@@ -11,6 +12,7 @@ use berth_testkit_core::measurement::{Row, Section, median};
 use rustix::process::Signal;
 use serde::Deserialize;
 
+use super::reports::Latency;
 use super::servers::Servers;
 use super::settings::LIVE_JUDGED;
 use super::{Bench, berth};
@@ -21,6 +23,8 @@ use crate::error::{Error, Result};
 const OFFERED: u32 = 2_000;
 /// A window is measured for so long; most have no snapshot in them.
 pub(super) const WINDOW_SECONDS: u32 = 4;
+/// The load runs for so long before a member joins.
+const CALM_SECONDS: u32 = 10;
 /// A member that has not caught up within this is broken.
 const LIMIT: Duration = Duration::from_secs(5 * 60);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -38,6 +42,18 @@ struct Member {
     role: String,
     matched_index: Option<u64>,
     history_revision: Option<u64>,
+}
+
+/// The seconds of the load tester's report.
+#[derive(Deserialize)]
+struct Timeline {
+    timeline: Vec<Second>,
+}
+
+#[derive(Deserialize)]
+struct Second {
+    at_seconds: f64,
+    latency: BTreeMap<String, Latency>,
 }
 
 /// Fills one replica, looks at windows of an open loop, then lets a member join.
@@ -63,10 +79,9 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
         snapshot_seconds.extend(has_ended.then_some(after.seconds));
         faults.extend(run.faults());
     }
-    let calm_p99_ms = median(p99_ms[1].clone());
     let mut rows = Vec::from(compare_windows(p99_ms));
     rows.push(Row::single("a snapshot", "s", median(snapshot_seconds)));
-    rows.extend(join_under_load(bench, &mut servers, &all, calm_p99_ms)?);
+    rows.push(join_under_load(bench, &mut servers, &all)?);
     let begun = Instant::now();
     berth::launch(
         bench,
@@ -85,51 +100,55 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Section> {
     Ok(section.with_faults(faults).judged_if(live >= LIVE_JUDGED))
 }
 
-/// The last of the servers joins while ADDs arrive, and is removed again.
-fn join_under_load(
-    bench: &Bench<'_>,
-    servers: &mut Servers,
-    all: &[Server],
-    calm_p99_ms: f64,
-) -> Result<[Row; 2]> {
+/// The last of the servers joins while ADDs arrive, and is removed again. Compares the medians of each second's p99.
+fn join_under_load(bench: &Bench<'_>, servers: &mut Servers, all: &[Server]) -> Result<Row> {
     let endpoint = all[0].endpoint();
     let new = &all[2];
+    let revision = || Snapshots::of(all[0].listeners.metrics).map(|now| now.revision);
+    let before = revision()?;
+    let load_seconds = || revision().map(|now| (now - before) / f64::from(OFFERED));
+    let seconds = CALM_SECONDS + bench.settings.windows * WINDOW_SECONDS;
+    let running = bench.load.start("run", |command| {
+        command.args(["--endpoints", &endpoint, "--scenario", "allocate"]);
+        command.args(["--in-flight", "", "--open-loop", &OFFERED.to_string()]);
+        command.args(["--seconds", &seconds.to_string(), "--warm-up-seconds", "1"]);
+    })?;
+    let began = bench.interrupt.wait_for("the ADDs", LIMIT, || {
+        std::thread::sleep(LOOK_EVERY);
+        load_seconds()
+            .ok()
+            .filter(|now| *now >= CALM_SECONDS.into())
+    })?;
     // A real member has a machine of its own.
     let mut command = child::tethered("nice".as_ref());
     command.args(["-n", "19"]).arg(&bench.programs.berthd);
     new.configure(&mut command)
         .args(["--log-filter", "warn", "--join", &all[0].peer_endpoint()]);
-    let begun = Instant::now();
     servers.start(&new.name, new.endpoint(), &mut command)?;
-    let mut p99_ms = Vec::new();
     let is_voter = |member: &Member| member.name == new.name && member.role == "voter";
-    while !members(bench, &endpoint).is_ok_and(|now| now.members.iter().any(is_voter)) {
-        if begun.elapsed() > LIMIT {
-            return Err(Error::new("the new member has not caught up under load"));
-        }
-        let run = bench.load.offered(servers, OFFERED, WINDOW_SECONDS)?;
-        p99_ms.extend(
-            run.rounds
-                .iter()
-                .map(|round| round.ms(|latency| latency.p99_us)),
-        );
-    }
-    let seconds = begun.elapsed().as_secs_f64();
+    let ended = bench.interrupt.wait_for("the new member", LIMIT, || {
+        std::thread::sleep(10 * LOOK_EVERY);
+        let now = members(bench, &endpoint).ok()?;
+        load_seconds()
+            .ok()
+            .filter(|_| now.members.iter().any(is_voter))
+    })?;
+    let report: Timeline = running.report(servers)?;
     berthctl(
         bench,
         &endpoint,
         &["member", "remove", &new.name, "--force"],
     )?;
     servers.forget_ended(LIMIT, bench.interrupt)?;
-    let cases = ["during a join", "without one"];
-    Ok([
-        Row::new("p99", "ms", cases, [median(p99_ms), calm_p99_ms]).ratio(
-            cases[0],
-            cases[1],
-            AtMost(2.0),
-        ),
-        Row::single("that join, until its vote", "s", seconds),
-    ])
+    let p99_ms = [began..ended, 0.0..began].map(|period| {
+        let within = report
+            .timeline
+            .iter()
+            .filter(|one| period.contains(&one.at_seconds));
+        median(within.filter_map(|one| Some(one.latency.get("ADD")?.p99_us / 1e3)))
+    });
+    let cases = ["during a join", "before it"];
+    Ok(Row::new("p99", "ms", cases, p99_ms).ratio(cases[0], cases[1], AtMost(2.0)))
 }
 
 fn compare_windows(p99_ms: [Vec<f64>; 2]) -> [Row; 2] {
@@ -187,6 +206,8 @@ fn berthctl(bench: &Bench<'_>, endpoint: &str, words: &[&str]) -> Result<Vec<u8>
 
 /// What a replica's metrics say of its newest snapshot.
 struct Snapshots {
+    /// The ledger's newest.
+    revision: f64,
     index: f64,
     seconds: f64,
     /// The next one.
@@ -208,6 +229,7 @@ impl Snapshots {
             number.ok_or_else(|| Error::new(format!("the metrics have no {begin}")))
         };
         Ok(Self {
+            revision: line("berth_revision ")?,
             index: line("berth_raft{number=\"snapshot_index\"}")?,
             seconds: line("berth_raft_snapshot_seconds")?,
             is_running: line("berth_raft{number=\"is_taking_snapshot\"}")? > 0.0,
