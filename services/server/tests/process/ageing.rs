@@ -148,13 +148,17 @@ impl Cluster {
     async fn hand_over(&self, place: usize) {
         let all = Vec::from_iter(&self.servers);
         eventually("the chosen server leads", async || {
+            let now = leader(&all).await;
+            if now == place {
+                return Some(());
+            }
             let request = v1::TransferLeadershipRequest {
                 to_member_id: status(all[place]).await?.member_id,
                 reason: "a test wants it".into(),
             };
-            // It is refused if that server leads already.
-            drop(self.client.transfer_leadership(request).await);
-            (leader(&all).await == place).then_some(())
+            // The next look shows the result.
+            drop(all[now].admin().await.transfer_leadership(request).await);
+            None
         })
         .await;
     }
@@ -169,23 +173,24 @@ impl Cluster {
     }
 
     async fn size(&mut self, month: u8) -> Size {
-        let nodes = self.client.list_nodes(v1::ListNodesRequest::default());
-        let revision = nodes.await.expect("nodes").revision;
-        let scrape = self.servers[0].fresh_scrape();
+        // The last month's DELs are remembered until the leader's next round.
+        let scrape = eventually("old DELs are forgotten", async || {
+            let scrape = self.servers[0].fresh_scrape();
+            let tombstones = sum(&scrape, "berth_ledger_rows{kind=\"tombstone\"}");
+            (tombstones <= pods_per_month()).then_some(scrape)
+        })
+        .await;
         assert!(!scrape.contains(&name(month - 1)), "{scrape}");
         let series = scrape.lines().filter(|line| line.starts_with("berth_"));
-        let rows = series
-            .clone()
-            .filter(|line| line.starts_with("berth_ledger_rows"));
-        let rows = rows.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+        let revision = sum(&scrape, "berth_revision ");
         let backup = next_backup(&mut self.servers[0], revision);
         let data = self.plan.data(0);
         Size {
-            rows: rows.sum::<f64>() as u64,
+            rows: sum(&scrape, "berth_ledger_rows"),
             series: series.count() as u64,
             backup_bytes: bytes(&self.folder.path().join("backups").join(backup)),
             log_bytes: bytes(&Path::new(&data).join("log")),
-            history_bytes: bytes(&Path::new(&data).join("history")),
+            history_bytes: bytes(&Path::new(&data).join("events")),
         }
     }
 }
@@ -200,7 +205,18 @@ fn pod(month: &str, number: u64) -> String {
 }
 
 fn pods() -> impl stream::Stream<Item = u64> {
-    stream::iter(0..repetitions(100, 3_000))
+    stream::iter(0..pods_per_month())
+}
+
+fn pods_per_month() -> u64 {
+    repetitions(100, 3_000)
+}
+
+/// The sum of the series that begin so.
+fn sum(scrape: &str, begin: &str) -> u64 {
+    let lines = scrape.lines().filter(|line| line.starts_with(begin));
+    let values = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
+    values.sum::<f64>() as u64
 }
 
 fn change() -> Option<v1::Change> {

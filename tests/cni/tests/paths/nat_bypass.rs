@@ -51,7 +51,7 @@ fn skips_only_what_no_rule_concerns(mut world: World) {
     });
     let [listed, instead] = ["listed", "instead"].map(|name| world.nodes[1].run(name));
     for (from, to) in listed.addresses.iter().zip(&instead.addresses) {
-        redirect(&world.nodes[1], *from, *to);
+        redirect(&world.nodes[0], *from, *to);
         talk(&pod, &instead, (*from, PORT));
     }
     until("other pods still skip them", || {
