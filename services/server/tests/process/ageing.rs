@@ -78,7 +78,7 @@ impl Cluster {
         command.args(flags).arg("--tick-ms=50");
         command.args(["--snapshot-every-entries=100", "--snapshot-keep-entries=50"]);
         if place == 0 {
-            command.args(["--backup-interval-s=86400", "--backup-to"]);
+            command.args(["--backup-interval-s=5", "--backup-to"]);
             command.arg(self.folder.path().join("backups"));
         }
         Berthd::start(&mut command)
