@@ -12,8 +12,11 @@ use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::process::Command;
+use std::time::UNIX_EPOCH;
 
 const MONTHS: u8 = 36;
+/// As in virtual_time.c.
+const MONTH_MS: u64 = 365 * 86_400_000 / 12;
 /// The history's retention is a year.
 const FILLED_MONTH: u8 = 18;
 const CLAIMS_PER_MONTH: u64 = 3;
@@ -172,6 +175,35 @@ impl Cluster {
         self.hand_over(0).await;
     }
 
+    /// Makes an event, and returns the name of the next backup that has it.
+    async fn back_up(&mut self) -> String {
+        let client = &self.client;
+        client.register_node(node("passing")).await.expect("a node");
+        let request = v1::RemoveNodeRequest {
+            name: "passing".into(),
+            change: change(),
+            confirmed_dead: true,
+        };
+        client.remove_node(request).await.expect("removed");
+        let nodes = client.list_nodes(v1::ListNodesRequest::default()).await;
+        next_backup(&mut self.servers[0], nodes.expect("nodes").revision)
+    }
+
+    async fn keeps_only_a_year(&self, month: u8) -> bool {
+        let Some(oldest_month) = month.checked_sub(12) else {
+            return true;
+        };
+        let request = v1::ListHistoryRequest {
+            page_size: 1,
+            stale: true,
+            ..Default::default()
+        };
+        let page = self.servers[0].admin().await.list_history(request).await;
+        let now_ms = UNIX_EPOCH.elapsed().expect("after 1970").as_millis() as u64;
+        let oldest_ms = now_ms + u64::from(oldest_month) * MONTH_MS;
+        page.expect("a page").into_inner().kept_since_wall_ms > oldest_ms - MONTH_MS / 2
+    }
+
     async fn size(&mut self, month: u8) -> Size {
         // The last month's DELs are remembered until the leader's next round.
         let scrape = eventually("old DELs are forgotten", async || {
@@ -182,8 +214,15 @@ impl Cluster {
         .await;
         assert!(!scrape.contains(&name(month - 1)), "{scrape}");
         let series = scrape.lines().filter(|line| line.starts_with("berth_"));
-        let revision = sum(&scrape, "berth_revision ");
-        let backup = next_backup(&mut self.servers[0], revision);
+        // Retention waits for a moment without a backup.
+        for attempt in 0.. {
+            if self.keeps_only_a_year(month).await {
+                break;
+            }
+            assert!(attempt < 10, "the history outlasts its retention");
+            self.back_up().await;
+        }
+        let backup = self.back_up().await;
         let data = self.plan.data(0);
         Size {
             rows: sum(&scrape, "berth_ledger_rows"),
