@@ -57,7 +57,7 @@ const COLUMNS = {
 };
 // The columns of `berthctl holdings -o csv`.
 const EXPORTED = `address kind holder node vswitch from until end_cause cluster namespace pod pod_uid workload interface
-  container_id claim owner began_earlier end_reason ended_by end_revision`.split(/\s+/);
+  container_id claim owner began_earlier end_reason ended_by end_revision earliest_from latest_until`.split(/\s+/);
 const { compare: byName } = new Intl.Collator("en", { numeric: true });
 
 const warnings = (sentences) => [...new Set(sentences)].map((text) => h("p.warn", text));
@@ -91,9 +91,11 @@ function loaded(filter, most, render) {
 }
 
 // As in `berthctl holdings -o json`.
-function item({ from_wall_ms, until_wall_ms, end_revision, ...rest }) {
+function item({ from_wall_ms, until_wall_ms, end_revision, earliest_from_wall_ms, latest_until_wall_ms, ...rest }) {
   const fields = Object.fromEntries(Object.entries(rest).map(([name, value]) => [name, value === "" ? null : value]));
-  return { ...fields, from: utc(from_wall_ms), until: utc(until_wall_ms), end_revision: +end_revision || null };
+  const possible = { earliest_from: utc(earliest_from_wall_ms), latest_until: utc(latest_until_wall_ms) };
+  const times = { from: utc(from_wall_ms), until: utc(until_wall_ms), ...possible };
+  return { ...fields, ...times, end_revision: +end_revision || null };
 }
 
 function exportButtons(filter, { holdings }, leftOut) {

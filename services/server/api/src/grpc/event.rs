@@ -241,13 +241,14 @@ impl Writer<'_> {
                 let after = after.as_ref().map(|_| known);
                 sides("request", format!("{principal}/{id}"), before, after)
             }
-            Change::Cluster { before, after }
-                if before.clock_step != after.clock_step
-                    && let Some(step) = after.clock_step =>
-            {
-                let [from, to] =
-                    [step.from_wall_ms, step.to_wall_ms].map(berthd_leader::wall_clock::date);
-                sides("cluster", "clock".into(), Some(from), Some(to))
+            Change::Cluster { before, after } if before.clock_step != after.clock_step => {
+                let [before, after] = [before, after].map(|row| {
+                    let step = row.clock_step?;
+                    let [from, to] =
+                        [step.from_wall_ms, step.to_wall_ms].map(berthd_leader::wall_clock::date);
+                    Some(format!("jumped from {from} to {to}"))
+                });
+                sides("cluster", "clock".into(), before, after)
             }
             Change::Cluster { before, after }
                 if before.version == after.version && before != after =>

@@ -60,7 +60,7 @@ impl Corrections {
             };
             let step_ms = step.to_wall_ms.wrapping_sub(step.from_wall_ms);
             by_ms = by_ms.saturating_add(step_ms.cast_signed());
-            let is_likely = step.lasted_ms < LIKELY_WRONG_MS;
+            let is_likely = step.lasted_ms < LIKELY_WRONG_MS && !is_repeated(step, steps);
             let began_ms = step.from_wall_ms.saturating_sub(step.lasted_ms);
             if by_ms.unsigned_abs() > CLOCKS_DIFFER_MS
                 && step.lasted_ms < SURELY_RIGHT_MS
@@ -146,4 +146,14 @@ impl Corrections {
             period = wider;
         }
     }
+}
+
+/// A wrong clock is set right once. Several steps forward in a row are rather pauses of the machine.
+fn is_repeated(step: &ClockStep, steps: &[ClockStep]) -> bool {
+    let is_forward = |one: &ClockStep| one.since.is_some() && one.to_wall_ms > one.from_wall_ms;
+    let is_next = |other: &ClockStep| {
+        other.since == Some(step.revision) || step.since == Some(other.revision)
+    };
+    let mut others = steps.iter().filter(|other| other.revision != step.revision);
+    is_forward(step) && others.any(|other| is_forward(other) && is_next(other))
 }
