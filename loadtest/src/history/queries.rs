@@ -39,6 +39,7 @@ enum Scope {
 }
 
 const RARE: &str = "rare";
+const RARE_VSWITCH: &str = "storm-0";
 /// As `berthctl history` asks.
 const FIRST_PAGE_SIZE: u32 = 200;
 
@@ -197,7 +198,7 @@ impl Asker {
             Scope::Node => asked.subject = Some(Subject::Node(request(&self.prepared, pod).node)),
             Scope::Namespace => asked.namespace = RARE.into(),
             Scope::Workload => asked.holders.get_or_insert_default().workload = RARE.into(),
-            Scope::VSwitch => asked.holders.get_or_insert_default().vswitch = RARE.into(),
+            Scope::VSwitch => asked.holders.get_or_insert_default().vswitch = RARE_VSWITCH.into(),
         }
         let page = self.client.list_history(asked).await;
         let page = page.map_err(|source| failed("query the history", source))?;

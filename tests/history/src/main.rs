@@ -170,11 +170,12 @@ fn vswitch(number: u64) -> Result<Command> {
     }))
 }
 
+/// The names are those of another load test, since the load tester refuses a cluster that others use.
 fn job_vswitch() -> Result<Command> {
     let mut command = vswitch(0)?;
     if let Command::CreateVSwitch(create) = &mut command {
-        create.name = VSwitchName::new("rare")?;
-        create.zone = Zone::new("rare")?;
+        create.name = VSwitchName::new("storm-0")?;
+        create.zone = Zone::new("storm-zone-0")?;
         create.ipv4 = Some(Subnet {
             cidr: "172.16.0.0/16".parse()?,
             gateway: None,
@@ -186,7 +187,9 @@ fn job_vswitch() -> Result<Command> {
 fn job_node() -> Result<Command> {
     let mut command = node(999_999)?;
     if let Command::RegisterNode(register) = &mut command {
-        register.zone = Zone::new("rare")?;
+        register.name = NodeName::new("storm-node-000")?;
+        register.identity = NodeIdentity::new("machine-of-storm-node-000")?;
+        register.zone = Zone::new("storm-zone-0")?;
     }
     Ok(command)
 }
