@@ -428,7 +428,7 @@ spec:
         - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
       schema:
         openAPIV3Schema:
-          description: "A static address for one pod, or for pods that share a key. Berth keeps the address until you delete this object. Objects named generated.* show the addresses that an annotation or a rule has made."
+          description: "A static address for one pod, for pods that share a key, or for the outgoing calls of many pods. Berth keeps the address until you delete this object. Objects named generated.* show the addresses that an annotation or a rule has made."
           type: object
           required: [spec]
           properties:
@@ -441,6 +441,76 @@ spec:
                   items:
                     type: string
                   type: array
+                egress:
+                  description: Makes the address the source of many pods' calls to outside hosts.
+                    It needs an announced vSwitch and the overlay.
+                  properties:
+                    destinations:
+                      description: The addresses and CIDRs of the hosts that see the address. Defaults
+                        to all hosts outside the cluster.
+                      items:
+                        type: string
+                      maxItems: 256
+                      type: array
+                    podSelector:
+                      description: The pods of this namespace whose calls get the address. An empty
+                        selector selects all.
+                      properties:
+                        matchExpressions:
+                          items:
+                            properties:
+                              key:
+                                description: The label that this requirement tests.
+                                pattern: ^[A-Za-z0-9./_-]+$
+                                type: string
+                              operator:
+                                description: How the label is compared with the values.
+                                enum:
+                                - In
+                                - NotIn
+                                - Exists
+                                - DoesNotExist
+                                maxLength: 16
+                                type: string
+                              values:
+                                description: The label values for In and NotIn.
+                                items:
+                                  maxLength: 63
+                                  pattern: ^[A-Za-z0-9._-]*$
+                                  type: string
+                                type: array
+                            required:
+                            - key
+                            - operator
+                            type: object
+                            x-kubernetes-validations:
+                            - message: In and NotIn need values; Exists and DoesNotExist take none
+                              rule: (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values)
+                                > 0)
+                          maxItems: 64
+                          type: array
+                        matchLabels:
+                          additionalProperties:
+                            maxLength: 63
+                            pattern: ^[A-Za-z0-9._-]*$
+                            type: string
+                          description: Labels that must all be present with these values.
+                          maxProperties: 64
+                          type: object
+                          x-kubernetes-validations:
+                          - message: a label key may contain only letters, digits and ./_-
+                            rule: self.all(key, key.matches('^[A-Za-z0-9./_-]+$'))
+                      type: object
+                      x-kubernetes-map-type: atomic
+                    portsPerNode:
+                      description: The size of each node's block of source ports. Defaults to 2016,
+                        which allows 32 nodes. A change ends open connections.
+                      maximum: 64512
+                      minimum: 32
+                      type: integer
+                  required:
+                  - podSelector
+                  type: object
                 interface:
                   description: The pod's interface that gets the address. Defaults to eth0.
                   maxLength: 15
@@ -483,6 +553,12 @@ spec:
                   && (has(self.key) ? has(oldSelf.key) && self.key == oldSelf.key : !has(oldSelf.key))
                   && (has(self.interface) ? has(oldSelf.interface) && self.interface == oldSelf.interface
                   : !has(oldSelf.interface))'
+              - message: egress cannot be combined with pod, key, interface or securityGroupIDs;
+                  remove them
+                rule: '!has(self.egress) || !(has(self.pod) || has(self.key) || has(self.interface)
+                  || has(self.securityGroupIDs))'
+              - message: egress cannot be added or removed; create another claim
+                rule: has(self.egress) == has(oldSelf.egress)
             status:
               type: object
               properties:
@@ -491,15 +567,44 @@ spec:
                   items:
                     type: string
                   type: array
+                egress:
+                  description: The state of an egress address.
+                  properties:
+                    announcers:
+                      description: The nodes that announce the address, each while those before it
+                        are silent.
+                      items:
+                        type: string
+                      type: array
+                    nodes:
+                      description: The nodes that have selected pods.
+                      items:
+                        properties:
+                          name:
+                            description: The node's name.
+                            type: string
+                          ports:
+                            description: The node's block of source ports.
+                            type: string
+                        type: object
+                      type: array
+                    pods:
+                      description: The selected pods, at most 100.
+                      items:
+                        type: string
+                      type: array
+                  type: object
                 node:
-                  description: The node of the pod that uses the address.
+                  description: The node of the pod that uses the address, or the node that announces
+                    an egress address.
                   type: string
                 pod:
                   description: The pod that uses the address.
                   type: string
                 state:
                   description: One of held (no pod uses the address), bound (a pod uses it), handover
-                    (it is moving to another pod) or lost (something else in the cloud has taken it).
+                    (it is moving to another pod), lost (something else in the cloud has taken it)
+                    or egress (pods share it for their calls).
                   type: string
                 vSwitch:
                   description: The vSwitch that the addresses belong to.

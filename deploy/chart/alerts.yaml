@@ -158,7 +158,7 @@ groups:
 
       - alert: BerthAddressNotAnnounced
         expr: |
-          max by (job, reason) (berth_findings{reason=~"BgpPeerMissing|AddressNotAnnounced|AddressNotReached|OutsideIgnored"}) > 0
+          max by (job, reason) (berth_findings{reason=~"BgpPeerMissing|AddressNotAnnounced|AddressNotReached|OutsideIgnored|EgressFailed|EgressNotAccepted|EgressPodNotServed"}) > 0
             unless on (job, reason) berth_open_findings{alert="BerthAddressNotAnnounced"} == 0
         for: 1m
         labels: {severity: critical}

@@ -3,6 +3,7 @@
 //! Knows nothing of what the messages mean. The Rust is committed; `tests/generated.rs` re-derives and compares it. With the feature
 //! `json` what servers answer is written as JSON, too: `tests/generated/json.rs` says how.
 
+mod egress;
 pub mod flow_gap;
 #[cfg(feature = "json")]
 #[allow(clippy::ptr_arg, reason = "serde passes a reference to the field")]
@@ -14,6 +15,7 @@ pub mod rpc;
 #[allow(clippy::all, clippy::unwrap_used)]
 pub mod v1 {
     include!("gen/berth.v1.rs");
+    pub use crate::egress::is_egress_claim;
 }
 
 /// Which fields of a request are to be set.

@@ -11,10 +11,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const FILES: [&str; 19] = [
+const FILES: [&str; 20] = [
     "berth/v1/nouns.proto",
     "berth/v1/allocator.proto",
     "berth/v1/network.proto",
+    "berth/v1/egress.proto",
     "berth/v1/sessions.proto",
     "berth/v1/facts.proto",
     "berth/v1/network_policy.proto",
@@ -47,6 +48,7 @@ fn generate(into: &Path) {
         // Servers never see these, and their requests stay small.
         .boxed(".berth.v1.AllocateRequest.link")
         .boxed(".berth.v1.AllocateResponse.link")
+        .boxed(".berth.v1.Claim.egress")
         // Few requests have one.
         .boxed(".berth.v1.AllocateRequest.definition")
         .compile_fds(descriptors)

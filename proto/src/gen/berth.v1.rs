@@ -1165,6 +1165,9 @@ pub struct PodSubnets {
     /// All of them, with their passwords.
     #[prost(message, repeated, tag = "2")]
     pub bgp_peers: ::prost::alloc::vec::Vec<BgpPeer>,
+    /// The cluster has an egress claim, so nodes with an overlay call Sessions/SyncEgress.
+    #[prost(bool, tag = "900")]
+    pub has_egress: bool,
 }
 /// One CIDR of a routed vSwitch.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -1515,6 +1518,131 @@ pub mod network_server {
             }
         }
     }
+}
+/// Whose calls get an egress claim's addresses.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EgressSpec {
+    /// The labels of pods in the claim's namespace, as `kubectl --selector` takes them. Empty = all its pods.
+    #[prost(string, tag = "1")]
+    pub pod_selector: ::prost::alloc::string::String,
+    /// The addresses and CIDRs of the hosts that see the claim's addresses. Empty = all hosts outside the cluster.
+    #[prost(string, repeated, tag = "2")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The size of each node's block of ports, from 32 to 64,512. 0 = 2,016, which allows 32 nodes.
+    #[prost(uint32, tag = "3")]
+    pub ports_per_node: u32,
+}
+/// The state of an egress claim.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EgressStatus {
+    #[prost(message, optional, tag = "1")]
+    pub spec: ::core::option::Option<EgressSpec>,
+    #[prost(message, repeated, tag = "2")]
+    pub blocks: ::prost::alloc::vec::Vec<PortBlock>,
+    /// The nodes that announce the addresses. Each does so while those before it are silent.
+    #[prost(string, repeated, tag = "3")]
+    pub announcers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claim was deleted, and ends once its nodes have confirmed that.
+    #[prost(bool, tag = "4")]
+    pub is_ending: bool,
+    /// The selected pods, at most 1,000. Only the leader knows this field and the next two, and says them of a single claim only.
+    #[prost(message, repeated, tag = "5")]
+    pub pods: ::prost::alloc::vec::Vec<EgressPod>,
+    /// The nodes that announce the addresses now.
+    #[prost(string, repeated, tag = "6")]
+    pub announcing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Why some selected pod may not call from the addresses, and what to do. Empty = all do.
+    #[prost(string, tag = "7")]
+    pub unready: ::prost::alloc::string::String,
+}
+/// The source ports that one node uses.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PortBlock {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub first_port: u32,
+    #[prost(uint32, tag = "3")]
+    pub last_port: u32,
+}
+/// A pod that an egress claim selects.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EgressPod {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub container_id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What one node does for all egress claims.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeEgress {
+    /// The ledger's revision at which this was true.
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The oldest claim comes first, and wins where two have the same pod and destination.
+    #[prost(message, repeated, tag = "2")]
+    pub claims: ::prost::alloc::vec::Vec<EgressAssignment>,
+}
+/// What one node does for one egress claim.
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EgressAssignment {
+    /// The claim's name: "default/shop/egress=partner".
+    #[prost(string, tag = "1")]
+    pub claim: ::prost::alloc::string::String,
+    /// The revision of the ledger's last recovery. A ledger that lacks the claim after another recovery has lost it.
+    #[prost(uint64, tag = "2")]
+    pub recovered_revision: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub destinations: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The granted blocks of all nodes.
+    #[prost(message, repeated, tag = "5")]
+    pub blocks: ::prost::alloc::vec::Vec<PortBlock>,
+    #[prost(message, repeated, tag = "6")]
+    pub announcers: ::prost::alloc::vec::Vec<EgressAnnouncer>,
+    /// The selected pods of this node. Without a block, their calls are dropped.
+    #[prost(message, repeated, tag = "7")]
+    pub pods: ::prost::alloc::vec::Vec<EgressPod>,
+}
+#[cfg_attr(feature = "json", derive(serde::Serialize))]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EgressAnnouncer {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// A later announcer has a higher number, as in AddressLocations.
+    #[prost(uint32, tag = "2")]
+    pub handover: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SyncEgressRequest {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The epoch of the agent's session.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// The last answer that the node has stored and brought into its kernel.
+    #[prost(message, optional, tag = "3")]
+    pub applied: ::core::option::Option<NodeEgress>,
+    /// Why the node cannot apply a later answer; empty = nothing has failed.
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    /// The claims whose addresses the node could announce.
+    #[prost(string, repeated, tag = "5")]
+    pub can_announce: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The claims whose addresses it announces now.
+    #[prost(string, repeated, tag = "6")]
+    pub announcing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSessionRequest {
@@ -2068,6 +2196,20 @@ pub mod sessions_client {
                     .await?,
             )
         }
+        /// Says what the node does for egress claims, and returns what it should do: as soon as that differs, or after five seconds.
+        pub async fn sync_egress(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SyncEgressRequest>,
+        ) -> rpc::Reply<super::NodeEgress> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Sessions/SyncEgress",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod sessions_server {
@@ -2087,6 +2229,10 @@ pub mod sessions_server {
             &self,
             request: tonic::Request<super::ReportBindRequest>,
         ) -> rpc::Reply<super::ReportBindResponse>;
+        async fn sync_egress(
+            &self,
+            request: tonic::Request<super::SyncEgressRequest>,
+        ) -> rpc::Reply<super::NodeEgress>;
     }
     #[derive(Debug)]
     pub struct SessionsServer<T>(Arc<T>, rpc::Limits);
@@ -2170,6 +2316,25 @@ pub mod sessions_server {
                                     Ok(
                                         service
                                             .report_bind(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Sessions/SyncEgress" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .sync_egress(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )
@@ -2365,6 +2530,9 @@ pub struct PodFact {
     /// The owner's API group, unless the owner is one of Kubernetes' own kinds: "apps.kruise.io".
     #[prost(string, tag = "835")]
     pub owner_group: ::prost::alloc::string::String,
+    /// It runs on its host's network.
+    #[prost(bool, tag = "900")]
+    pub host_network: bool,
 }
 /// What Kubernetes says that a pod has.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -2557,7 +2725,7 @@ pub struct DeclaredFact {
     /// Its spec has changed since its creation.
     #[prost(bool, tag = "4")]
     pub is_edited: bool,
-    /// An IPClaim's claim, without cluster and namespace: "db-0", "db-0@net1" or "key=vip".
+    /// An IPClaim's claim, without cluster and namespace: "db-0", "db-0@net1", "key=vip" or "egress=partner".
     #[prost(string, tag = "5")]
     pub claim: ::prost::alloc::string::String,
     /// An IPClaimTemplate's workload: "Deployment/web".
@@ -4178,6 +4346,9 @@ pub struct Sighting {
     /// The connection began in the period, so connections that were already open do not count.
     #[prost(bool, tag = "6")]
     pub is_start: bool,
+    /// The port of `address`, which for an egress claim names the node. 0 = not known.
+    #[prost(uint32, tag = "900")]
+    pub source_port: u32,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5781,7 +5952,7 @@ pub struct ListClaimsResponse {
     pub cluster_version: u32,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Claim {
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -5857,6 +6028,9 @@ pub struct Claim {
     /// Only the leader knows it, and says it of a single claim only.
     #[prost(message, optional, tag = "830")]
     pub failover: ::core::option::Option<Failover>,
+    /// Only of an egress claim that has a spec.
+    #[prost(message, optional, boxed, tag = "900")]
+    pub egress: ::core::option::Option<::prost::alloc::boxed::Box<EgressStatus>>,
 }
 /// Whether a claim's address would leave a dead node without a person.
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
@@ -8332,6 +8506,9 @@ pub struct NodeReportRequest {
     /// Where other nodes reach this one; the backup may not know. Absent = unchanged.
     #[prost(message, optional, tag = "310")]
     pub endpoint: ::core::option::Option<NodeEndpoint>,
+    /// What the node does for egress claims. The ledger takes the node's own blocks from it.
+    #[prost(message, optional, tag = "900")]
+    pub egress: ::core::option::Option<NodeEgress>,
 }
 #[cfg_attr(feature = "json", derive(serde::Serialize))]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -10127,6 +10304,21 @@ pub struct MoveClaimRequest {
     #[prost(string, repeated, tag = "4")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetEgressClaimRequest {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<Change>,
+    /// "cluster/namespace/egress=NAME"
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// A new claim gets its addresses from the first of these vSwitches that has them. An existing claim ignores both fields.
+    #[prost(string, repeated, tag = "3")]
+    pub vswitches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "5")]
+    pub spec: ::core::option::Option<EgressSpec>,
+}
 pub mod claims_client {
     use crate::rpc;
     #[derive(Clone, Debug)]
@@ -10237,6 +10429,20 @@ pub mod claims_client {
                     .await?,
             )
         }
+        /// Creates an egress claim, or changes its spec. DeleteClaim ends it. Needs cluster version 11.
+        pub async fn set_egress_claim(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetEgressClaimRequest>,
+        ) -> rpc::Reply<super::Claim> {
+            rpc::decode_response(
+                rpc::call_unary(
+                        &mut self.0,
+                        "/berth.v1.Claims/SetEgressClaim",
+                        request.into_request().map(rpc::encode),
+                    )
+                    .await?,
+            )
+        }
     }
 }
 pub mod claims_server {
@@ -10271,6 +10477,10 @@ pub mod claims_server {
         async fn move_claim(
             &self,
             request: tonic::Request<super::MoveClaimRequest>,
+        ) -> rpc::Reply<super::Claim>;
+        async fn set_egress_claim(
+            &self,
+            request: tonic::Request<super::SetEgressClaimRequest>,
         ) -> rpc::Reply<super::Claim>;
     }
     #[derive(Debug)]
@@ -10431,6 +10641,25 @@ pub mod claims_server {
                                     Ok(
                                         service
                                             .move_claim(rpc::decode_request(request)?)
+                                            .await?
+                                            .map(rpc::encode),
+                                    )
+                                })
+                            }),
+                        ),
+                    )
+                }
+                "/berth.v1.Claims/SetEgressClaim" => {
+                    rpc::serve_unary(
+                        limits,
+                        request,
+                        rpc::Handler(
+                            Box::new(move |request| {
+                                let service = Arc::clone(&service);
+                                Box::pin(async move {
+                                    Ok(
+                                        service
+                                            .set_egress_claim(rpc::decode_request(request)?)
                                             .await?
                                             .map(rpc::encode),
                                     )

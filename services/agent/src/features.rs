@@ -3,6 +3,7 @@
 pub mod announce;
 pub mod bgp;
 mod egress;
+pub mod egress_ip;
 mod enis;
 pub mod fast_path;
 mod firewall;
@@ -11,6 +12,7 @@ pub mod health;
 mod nat_bypass;
 mod overlay;
 pub mod peers;
+mod ping;
 pub mod policy;
 pub mod preflight;
 pub mod reverse_path;
@@ -35,7 +37,7 @@ use crate::session::Session;
 use crate::watch::Streams;
 
 /// All features, in the order of their findings. The servers get only the first twenty findings.
-const FEATURES: [Feature; 16] = [
+const FEATURES: [Feature; 17] = [
     Feature(preflight::reconcilers, NOTHING),
     Feature(policy::reconcilers, remove_policies),
     Feature(overlay::reconcilers, || Overlay::remove().map(drop)),
@@ -48,6 +50,7 @@ const FEATURES: [Feature; 16] = [
     Feature(bgp::reconcilers, bgp::remove),
     Feature(announce::reconcilers, announce::remove),
     Feature(egress::reconcilers, berth_datapath::egress::remove),
+    Feature(egress_ip::reconcilers, berth_datapath::egress_ip::remove),
     Feature(flows::reconcilers, berth_datapath::flows::remove),
     // The filters' earlier values are in the state folder, so the clean-up restores them itself.
     Feature(reverse_path::reconcilers, NOTHING),
@@ -77,6 +80,7 @@ pub struct Parts {
     pub streams: &'static Streams,
     pub bgp: &'static bgp::Bgp,
     pub announcer: &'static announce::Announcer,
+    pub egress_ips: &'static egress_ip::EgressIps,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
     /// The recorder of flows; none = the node records no flows.

@@ -21,6 +21,7 @@ use crate::cni::spool::Spool;
 use crate::cni::{Service, socket};
 use crate::features::announce::{self, Announcer};
 use crate::features::bgp::Bgp;
+use crate::features::egress_ip::{self, EgressIps};
 use crate::features::flows::export::Export;
 use crate::features::flows::{self, Flows};
 use crate::features::health::limits;
@@ -140,12 +141,13 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (parts, asked) = open(arguments)?;
-    // Before a DEL writes the pods' table, which needs the saved settings for masquerading.
+    // Before a DEL writes the pods' table, which needs the saved settings for masquerading and egress claims.
     let saved = parts.cluster.subnets();
     parts
         .links
         .with(move |node| {
             node.set_cluster(saved);
+            egress_ip::restore(parts, node);
             Ok(())
         })
         .await?;
@@ -258,6 +260,7 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     let config = eni_config(arguments)?;
     let kernel = leak(Kernel::open(host, arguments, settings, config, pods)?);
     let policy = Policy::open(state_dir, &arguments.socket, mode, pods, &kernel.links);
+    let egress_ips = leak(EgressIps::open(state_dir, node));
     let parts = Parts {
         host,
         session,
@@ -274,7 +277,9 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
             cluster,
             streams,
             bgp,
+            egress_ips,
         })),
+        egress_ips,
         policy: leak(policy),
         services: leak(services),
         streams,
@@ -311,6 +316,9 @@ fn spawn_streams(
         cluster.wait_until_needed(links).await;
         watch::run(handler, client, session, streams).await;
     });
+    if cluster.settings.overlay.is_some() {
+        tokio::spawn(egress_ip::sync::run(parts, connect()?));
+    }
     if let Some(mode) = policy.mode {
         tokio::spawn(watch::run(policy, connect()?, session, streams));
         tokio::spawn(policy::local::run(policy));

@@ -259,6 +259,8 @@ calls! { Claims:
     transfer_claim = TransferClaim(TransferClaimRequest, change) -> Claim, REPEATABLE;
     /// A claim gets addresses of another vSwitch.
     move_claim = MoveClaim(MoveClaimRequest, change) -> Claim, REPEATABLE;
+    /// Creates an egress claim, or changes its spec.
+    set_egress_claim = SetEgressClaim(SetEgressClaimRequest, change) -> Claim, REPEATABLE;
 }
 
 calls! { Identities:
@@ -296,6 +298,8 @@ calls! { Sessions:
     renew_session = Renew(RenewSessionRequest) -> RenewSessionResponse, REPEATABLE;
     /// What the node's agent gave to a sandbox by itself.
     report_bind = ReportBind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
+    /// Reports what the node does for egress claims, and waits up to five seconds for something else to do.
+    sync_egress = SyncEgress(SyncEgressRequest) -> NodeEgress, REPEATABLE;
 }
 
 calls! { Disks:

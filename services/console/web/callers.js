@@ -1,4 +1,4 @@
-// Who may have been behind a node's address.
+// Who may have been behind the address of a node or an egress claim.
 import { call, read } from "./api.js";
 import { count, field, form, go, h, link, table } from "./dom.js";
 import { sentence } from "./hints.js";
@@ -31,11 +31,14 @@ async function narrowed({ address, at, peer, port }) {
 }
 
 // `known` is what WhoHas has said about the address.
-export async function callers(question, known) {
+export async function callers(question, known, claim) {
   const { candidates, count: left, gaps = [] } = question.peer || question.port ? await narrowed(question) : known;
   const verdict = left === 1 ? "One candidate is left." : `${count(left)} candidates are left.`;
+  const shared = claim
+    ? [`${question.address} belongs to `, link("claim", claim), ", whose pods share it. "]
+    : `${question.address} is a node's address, which its masqueraded pods share. `;
   return [
-    h("p", `${question.address} is a node's address, which its masqueraded pods share. `, h("b", verdict)),
+    h("p", shared, h("b", verdict)),
     gaps.map((gap) => h("p.warn", sentence(gap.message))),
     table(COLUMNS, candidates),
   ];

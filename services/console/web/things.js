@@ -54,7 +54,7 @@ export async function address({ name, at, peer, port }) {
 // Only the leader knows the addresses that Kubernetes reports.
 async function behindNode(question) {
   const answer = await readLeader("Admin/WhoHas", { address: question.address, at_wall_ms: question.at });
-  return answer.callers ? callers(question, answer.callers) : holder(question.address, question.at);
+  return answer.callers ? callers(question, answer.callers, answer.claim) : holder(question.address, question.at);
 }
 
 async function holder(address, at) {
@@ -199,9 +199,24 @@ export function claim({ name }) {
       Failover: one.failover?.explanation,
       "A hand-over waits for": one.awaits,
       "Address taken by": one.lost_to,
+      ...(one.egress && egressFacts(one)),
     });
   });
   return [`Claim ${name}`, section("Now", now), timeline({ claim: name })];
+}
+
+function egressFacts({ cluster, namespace, egress }) {
+  const lines = (all) => all.map((parts) => h("div", parts));
+  const podLink = ({ name }) => link("pod", `${cluster}/${namespace}/${name}`, name);
+  return {
+    Selects: egress.spec.pod_selector || "all pods",
+    Destinations: egress.spec.destinations.join(", "),
+    Pods: lines(egress.pods.map((pod) => [podLink(pod), " on ", link("node", pod.node)])),
+    Ports: lines(egress.blocks.map((block) => [`${block.first_port}-${block.last_port} on `, link("node", block.node)])),
+    "Announced by": links("node", egress.announcing),
+    Announcers: links("node", egress.announcers),
+    "Not ready": egress.unready,
+  };
 }
 
 export const eni = ({ name }) => [`ENI ${name}`, timeline({ eni: name })];

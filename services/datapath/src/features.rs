@@ -4,6 +4,7 @@ pub mod announce;
 pub mod counter;
 pub mod echo;
 pub mod egress;
+pub mod egress_ip;
 pub mod fast_path;
 pub mod fence;
 pub mod firewall;

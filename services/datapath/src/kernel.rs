@@ -27,7 +27,9 @@ mod wiring;
 pub mod xfrm;
 
 pub use berth_address::{from_octets, octets};
-pub use item::{Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, setting};
+pub use item::{
+    EGRESS_IP_PRIORITIES, Item, MAIN, POD_TABLE, Protocol, SOURCE_TABLES, Selector, set, setting,
+};
 pub use link::{DEVICE, IPV6_MTU_MIN, IPVS_LINK, Link, Stacked, Vxlan};
 pub use list::FAR_AWAY;
 pub use marks::{FAST_MARK, MARK, Mark, VIA_POD_MARK};

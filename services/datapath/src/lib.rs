@@ -32,7 +32,8 @@ pub use features::policy::denials::{Denials, DeniedPackets};
 pub use features::policy::remove as remove_policies;
 pub use features::reverse_path::ReversePathFilters;
 pub use features::{
-    announce, echo, egress, firewall, flows, nat_bypass, route_export, services, speakers,
+    announce, echo, egress, egress_ip, firewall, flows, nat_bypass, route_export, services,
+    speakers,
 };
 pub use host::Host;
 pub use host::monitor::Topic;
@@ -46,6 +47,7 @@ pub use model::attachment::{
 };
 pub use model::attachment::{GATEWAY_IPV4, NODE_LOCAL_DNS, node_hop};
 pub use model::cluster::{Changes, ClusterState, Location, NodeId, Peer, Problem};
+pub use model::egress_ip::EgressIp;
 pub use model::encoded::Encoded;
 pub use model::error::Error;
 pub use model::outside::{Announce, Outside};
@@ -54,6 +56,7 @@ pub use model::settings::{OverlaySettings, PolicyMode, Settings};
 pub use node::{
     ClusterSubnets, Held, Node, PodLink, Shaping, pod_links, remove_terways_rules, terway_veths,
 };
+pub use pods::egress_nat::EgressNat;
 pub use pods::preflight::FirstPod;
 pub use pods::ranges::PodRanges;
 

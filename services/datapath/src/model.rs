@@ -2,6 +2,7 @@
 
 pub mod attachment;
 pub mod cluster;
+pub mod egress_ip;
 pub mod encoded;
 pub mod error;
 pub mod outside;

@@ -4,6 +4,7 @@ mod alias;
 mod connections;
 mod detours;
 mod dhcp;
+mod egress_ip;
 mod enis;
 mod fast_path;
 mod filters;
@@ -75,6 +76,7 @@ pub struct Node {
     bridges: Bridges,
     own_sources: Arc<OwnSources>,
     cluster: ClusterSubnets,
+    egress: egress_ip::State,
     /// The subnets' settings and the pods of shared subnets, as the running flows have them.
     applied_outside: Option<(BTreeMap<IpNet, Outside>, BTreeSet<IpAddr>)>,
     /// Their static addresses may be on another node by now.
@@ -124,6 +126,7 @@ impl Node {
             own_sources: Arc::default(),
             applied_outside: None,
             cluster: ClusterSubnets::default(),
+            egress: egress_ip::State::default(),
             withdrawn: BTreeSet::new(),
             enis: BTreeMap::new(),
             has_unrecorded: false,

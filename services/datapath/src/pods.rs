@@ -1,6 +1,7 @@
 //! What every pod needs: its links, routes and rules, and the nftables table `inet berth`.
 
 pub mod detour;
+pub mod egress_nat;
 pub mod eni_marks;
 pub mod links;
 pub mod masquerade;

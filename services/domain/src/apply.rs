@@ -21,6 +21,7 @@ mod delete_node_pool;
 mod delete_pod_networking;
 mod delete_vswitch;
 mod describe_claim;
+mod egress;
 mod ending;
 mod expire;
 mod expire_session;
@@ -86,6 +87,7 @@ pub use bind_all::{INTERFACES_MAX, Interface, check_interfaces};
 pub use confirm_node::LIVE_MAX;
 pub(crate) use confirm_node::resolve_stray;
 pub use create_claim::{is_adoptable, taken_over};
+pub use egress::{ANNOUNCERS_MAX, check_egress_spec};
 pub(crate) use given::in_range;
 pub use given::in_use;
 pub use reclaim::settled_at_ms;
@@ -131,6 +133,7 @@ pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
         let mut decision = decide_command(context, proposal)?;
         auto_assign::set_defaults(context, &proposal.command, &mut decision.changes);
         integrity::enforce(context, &mut decision.changes)?;
+        egress::check(context, &proposal.command, &decision.changes)?;
         tenants::check(context, &proposal.command, &decision.changes)?;
         Ok(decision)
     })
@@ -178,6 +181,7 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::RefuseBoot(command) => refuse_boot::decide(context, command),
         Command::Forget(command) => forget::decide(context, command),
         Command::NoteClockStep(step) => note_clock_step::decide(context, step),
+        Command::SetEgress(command) => egress::decide(context, command),
         Command::SetNodeEndpoint(command) => set_node_endpoint::decide(context, command),
         Command::SetNodeGroups(command) => set_node_groups::decide(context, command),
         Command::SetNodeIdentity(command) => set_node_identity::decide(context, command),

@@ -15,6 +15,7 @@ mod bind;
 mod bind_all;
 mod claim;
 mod cloud;
+mod egress;
 mod entry;
 mod identity;
 mod import;
@@ -38,6 +39,7 @@ pub use claim::{
     SwitchSandbox, TransferClaim,
 };
 pub use cloud::NoteCloud;
+pub use egress::{EgressChange, SetEgress};
 pub use entry::{Entry, FactsVersion, Header, Proposal, decode_entry, encode_entry};
 pub use identity::{SetNodeCertificate, SetRevoked};
 pub use import::{DescribeClaim, Import, ImportStep};
@@ -141,6 +143,8 @@ stored! {
         Forget(command: Forget) = 592 hashed 192,
         /// Records that the leader's wall clock has jumped, so that the history can tell which times are wrong.
         NoteClockStep(step: crate::row::ClockStep) = 593 hashed 193,
+        /// Changes an egress claim's selector, blocks or announcers.
+        SetEgress(command: SetEgress) = 594 hashed 194,
         /// Changes a node's fences.
         SetFence(command: SetFence) = 680 hashed 168,
         /// Warm addresses become the agent's of their node, or are warm as before.
@@ -559,6 +563,7 @@ pub const NAMES: &[&str] = &[
     "refuse-boot",
     "forget",
     "note-clock-step",
+    "set-egress",
     "set-node-groups",
     "set-revoked",
     "set-node-certificate",
@@ -635,6 +640,7 @@ impl Command {
             Self::RefuseBoot(_) => "refuse-boot",
             Self::Forget(_) => "forget",
             Self::NoteClockStep(_) => "note-clock-step",
+            Self::SetEgress(_) => "set-egress",
             Self::SetNodeUid(_) => "set-node-uid",
             Self::SetRevoked(_) => "set-revoked",
             Self::SetNodeCertificate(_) => "set-node-certificate",

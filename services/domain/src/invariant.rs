@@ -5,6 +5,7 @@
 
 mod accounting;
 mod claims;
+mod egress;
 mod enis;
 mod history;
 mod holders;
@@ -137,6 +138,11 @@ pub const ALL: &[Invariant] = &[
         id: "A20",
         promise: "everything that a row refers to exists, such as an ENI's vSwitch or a node's pool",
         check: references::none_dangles,
+    },
+    Invariant {
+        id: "A21",
+        promise: "no two nodes hold the same port of an egress claim, and no pod holds its address",
+        check: egress::one_holder_per_port,
     },
 ];
 

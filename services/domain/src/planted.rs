@@ -42,6 +42,8 @@ pub enum Planted {
     OldRowsTrusted,
     /// The copy of the claims and settings does not say from which cluster it descends.
     LineageForgotten,
+    /// A revoked block of ports goes to another node before its holder has confirmed.
+    RevokedBlockFree,
     /// No defect: the program of a later release, which applies one cluster version more, to rehearse an upgrade.
     NextVersion,
 }

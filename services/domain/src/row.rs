@@ -18,6 +18,7 @@ mod bgp_peer;
 mod change;
 mod claim;
 mod claim_template;
+mod egress;
 mod endpoint;
 mod eni;
 mod fences;
@@ -39,6 +40,10 @@ pub use bgp_peer::{BgpPeer, Community, NodeNames, Password};
 pub use change::{Change, Record};
 pub use claim::{Claim, ClaimState, LastUse, LifeCycle, Lost, Migration, Policy};
 pub use claim_template::{ClaimTemplate, Overflow};
+pub use egress::{
+    Announcer, BlockState, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE, PORTS_PER_NODE_MIN,
+    PortBlock, PortRange,
+};
 pub use endpoint::NodeEndpoint;
 pub use eni::{Eni, EniKind, EniState, LateDetach, NO_NODE};
 pub use fences::{FencedBind, Fences, TunnelledNetwork};

@@ -49,7 +49,7 @@ pub const OWNERS: ClusterVersion = ClusterVersion(9);
 pub const INTEGRITY: ClusterVersion = ClusterVersion(10);
 /// Recoveries that remember an earlier loss of claims. Binds in another zone while a cloud job has the claim's old addresses.
 /// Long leases, refused boots and tunnel epochs. vSwitches that store whether they serve pods that name none.
-/// Free addresses without rows, steps of the clock, and compressed backups.
+/// Free addresses without rows, steps of the clock, compressed backups, and egress claims.
 pub const LOSSES: ClusterVersion = ClusterVersion(11);
 /// A version that no release has. A program applies it when an upgrade is rehearsed.
 pub const REHEARSAL: ClusterVersion = ClusterVersion(12);

@@ -158,7 +158,7 @@ impl Oracle {
             ClaimIdentity::Vm(_) => fleet
                 .pod_named(pod.as_str())
                 .is_some_and(|pod| fleet.instance_of(pod).is_some()),
-            ClaimIdentity::Key(_) | ClaimIdentity::IpamClaim(_) => false,
+            ClaimIdentity::Key(_) | ClaimIdentity::IpamClaim(_) | ClaimIdentity::Egress(_) => false,
         }
     }
 

@@ -25,6 +25,8 @@ pub struct Mirror {
     pub state: ClusterState,
     /// All of the cluster, with their passwords.
     pub bgp_peers: Vec<BgpPeer>,
+    /// The cluster has an egress claim.
+    pub has_egress: bool,
     former: macs::Former,
     origin: String,
     /// 0 = the node knows nothing yet.
@@ -154,6 +156,7 @@ impl Mirror {
                 }
             }
             self.state.subnets = subnets;
+            self.has_egress = listed.has_egress;
             self.apply_outside(listed, update.partial);
             changes.topology = true;
         }
@@ -264,6 +267,7 @@ impl Mirror {
             subnets: Some(PodSubnets {
                 subnets,
                 bgp_peers: self.bgp_peers.clone(),
+                has_egress: self.has_egress,
             }),
             nodes: self
                 .state

@@ -12,8 +12,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use berth_datapath::announce::{Interface, is_in_networks};
 use berth_datapath::echo::Echoes;
-use berth_datapath::{Error, Problem, Topic, announce};
+use berth_datapath::{Announce, Error, Peer, Problem, Topic, announce};
 use berth_proto::v1::{AddressProbe, OutsideReport};
 use ipnet::IpNet;
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use tokio::task::spawn_blocking;
 use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::features::bgp::Bgp;
+use crate::features::egress_ip::EgressIps;
 use crate::kernel::Kernel;
 use crate::mutex::Mutex;
 use crate::pods::Pods;
@@ -40,6 +42,7 @@ pub struct Parts {
     pub cluster: &'static Cluster,
     pub streams: &'static Streams,
     pub bgp: &'static Bgp,
+    pub egress_ips: &'static EgressIps,
 }
 
 pub struct Announcer {
@@ -88,6 +91,34 @@ impl Announcer {
         }
     }
 
+    /// Whether outside hosts would hear this node announce the address. Blocks.
+    pub fn can_announce(&self, address: IpAddr) -> bool {
+        let cluster = self.parts.cluster;
+        let subnets = cluster.mirror().state.outside.clone();
+        let Some((&subnet, outside)) = subnets.iter().find(|(subnet, _)| subnet.contains(&address))
+        else {
+            return false;
+        };
+        match outside.announce {
+            Announce::None => false,
+            Announce::Bgp => {
+                self.parts.bgp.route_table() != 0
+                    || !probe::established_peers(self.parts, &outside.vswitch).is_empty()
+            }
+            Announce::Link => {
+                // If no node is in the subnet's network, the router has a route to it on the nodes' link.
+                let is_on_link = outside.interface.is_some() || {
+                    let state = &cluster.mirror().state;
+                    let is_in = |peer: &Peer| is_in_networks(subnet, &peer.networks);
+                    state.own().is_some_and(is_in) || !state.nodes.values().any(is_in)
+                };
+                is_on_link
+                    && Interface::of_subnet(&cluster.settings, &subnets, subnet)
+                        .is_ok_and(|link| link.is_up())
+            }
+        }
+    }
+
     /// The node may be shutting down, so routers should prefer other nodes for the subnets. Nothing is withdrawn.
     pub async fn stop(&self) {
         self.parts.bgp.stop(plan::STALE_SUBNET_MED).await;
@@ -130,6 +161,7 @@ pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
         .on(Cause::Cluster, parts.cluster.changed())
         .on(Cause::Pods, parts.links.changed())
         .on(Cause::Signal, parts.session.state.subscribe())
+        .on(Cause::Signal, parts.egress_ips.role())
         .on(Cause::Signal, announcer.defender.conflicts.subscribe())
         .on_host(Topic::Links);
     vec![

@@ -60,6 +60,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             .after(has_state)
             .on(Cause::Cluster, cluster.changed())
             .on(Cause::Signal, bgp.sessions())
+            .on(Cause::Signal, parts.egress_ips.applied())
             .on(Cause::Pods, links.changed())
             .on_host(Topic::Links),
     ]
@@ -109,7 +110,11 @@ impl Egress {
                 session: self.state(&peer.name, &sessions),
             })
         });
-        Input::new(&mirror.state, &cluster.settings, &ranges, routers.collect())
+        let mut input = Input::new(&mirror.state, &cluster.settings, &ranges, routers.collect());
+        input
+            .egress_addresses
+            .extend(self.parts.egress_ips.addresses());
+        input
     }
 
     fn state(&mut self, peer: &str, sessions: &[BgpSession]) -> SessionState {

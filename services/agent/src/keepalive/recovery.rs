@@ -150,6 +150,7 @@ impl Recovery {
                 boot_id: self.parts.session.identity.boot_id.clone(),
                 live: live.clone(),
                 endpoint: self.parts.cluster.for_renewal().0,
+                egress: Some(self.parts.egress_ips.settled().await),
             };
             match client.node_report(request).await {
                 Err(Error::Refused(refusal))

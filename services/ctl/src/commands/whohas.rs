@@ -3,6 +3,8 @@
 pub mod name;
 mod range;
 
+use std::net::SocketAddr;
+
 use berth_proto::v1;
 use clap::Args;
 
@@ -21,15 +23,15 @@ const MARGIN_MS: u64 = 2_000;
 /// Show who has an address or the addresses of a CIDR, now or at a past time
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Examples:\n  berthctl whohas 10.0.3.7\n  berthctl whohas 10.0.3.7 --at 14:02:11\n  berthctl whohas 192.168.0.5 --at 14:02:11 --peer 203.0.113.9:443\n  berthctl whohas 10.0.3.0/28 -o csv"
+    after_help = "Examples:\n  berthctl whohas 10.0.3.7\n  berthctl whohas 10.0.3.7 --at 14:02:11\n  berthctl whohas 192.168.0.5 --at 14:02:11 --peer 203.0.113.9:443\n  berthctl whohas 198.51.100.130:3517 --at 14:02:11\n  berthctl whohas 10.0.3.0/28 -o csv"
 )]
 pub struct WhoHas {
-    /// An address, a CIDR, or a range such as 10.0.3.10-20. For a CIDR or range, all addresses that are not free are listed
+    /// An address, a CIDR, or a range such as 10.0.3.10-20. For a CIDR or range, all addresses that are not free are listed. For an egress claim's address, add the source port: ADDRESS:PORT
     address: String,
     /// Show the state at this past time [default: now]
     #[arg(long, value_name = "TIME", value_parser = time::parse_past)]
     at: Option<Moment>,
-    /// For a node's address: what it called, as an address, a port or both. The node's flows then tell which pod that was
+    /// For the address of a node or an egress claim: what it called, as an address, a port or both. The node's flows then tell which pod that was
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer: Option<Peer>,
     #[command(flatten)]
@@ -52,16 +54,18 @@ impl WhoHas {
             }
             return Ok(Box::new(Holders(range::holders(session, self).await?)));
         }
+        let with_port = self.address.trim().parse::<SocketAddr>().ok();
         let request = v1::WhoHasRequest {
-            address: self.address,
+            address: with_port.map_or(self.address, |both| both.ip().to_string()),
             at_wall_ms: self.at.map_or(0, |moment| moment.0),
             stale: self.freshness.stale,
         };
         let mut holder = Holder::new(session.client().who_has(request.clone()).await?, self.at);
-        if let Some(peer) = self.peer.filter(|_| holder.answer.callers.is_some()) {
+        if holder.answer.callers.is_some() && (self.peer.is_some() || with_port.is_some()) {
+            let source_port = with_port.map_or(0, |both| both.port());
             let mut answer = session
                 .patient_client()
-                .list_callers(call(request, peer))
+                .list_callers(call(request, source_port, self.peer.unwrap_or_default()))
                 .await?;
             holder.answer.callers = answer.callers.pop();
             holder.gaps = answer.gaps;
@@ -71,7 +75,7 @@ impl WhoHas {
 }
 
 /// Asks as `enrich` does about a line with this time, so a whole second stands for all of it.
-fn call(request: v1::WhoHasRequest, peer: Peer) -> v1::ListCallersRequest {
+fn call(request: v1::WhoHasRequest, source_port: u16, peer: Peer) -> v1::ListCallersRequest {
     let at_ms = request.at_wall_ms;
     let is_whole_second = at_ms != 0 && at_ms.is_multiple_of(1_000);
     let sighting = v1::Sighting {
@@ -81,6 +85,7 @@ fn call(request: v1::WhoHasRequest, peer: Peer) -> v1::ListCallersRequest {
         peers: peer.address.iter().map(ToString::to_string).collect(),
         ports: peer.port.into_iter().map(u32::from).collect(),
         is_start: false,
+        source_port: source_port.into(),
     };
     v1::ListCallersRequest {
         sightings: vec![sighting],

@@ -67,19 +67,31 @@ impl Hops {
         let paths = self.kernel.paths_to(to, Some(origin));
         let ways = paths.into_iter().flat_map(|paths| paths.hops);
         let hops = ways.filter_map(|way| {
-            let via = way.gateway.or(router)?;
-            let link = self.kernel.link_at(way.link).ok()??;
-            if link.is_berths() || link.is_loopback || via.is_ipv6() != pod.is_ipv6() {
-                return None;
-            }
+            let via = way
+                .gateway
+                .or(router)
+                .filter(|via| via.is_ipv6() == pod.is_ipv6())?;
+            let hop = self.through(way.link, via)?;
             Some(Hop {
                 router: router.unwrap_or(via),
-                via,
-                own: self.own_address(link.index, via)?,
-                link: link.name,
+                ..hop
             })
         });
         hops.collect()
+    }
+
+    /// The hop to a router on this link.
+    pub(crate) fn through(&mut self, link: u32, via: IpAddr) -> Option<Hop> {
+        let link = self.kernel.link_at(link).ok()??;
+        if link.is_berths() || link.is_loopback {
+            return None;
+        }
+        Some(Hop {
+            router: via,
+            via,
+            own: self.own_address(link.index, via)?,
+            link: link.name,
+        })
     }
 
     fn own_address(&self, link: u32, via: IpAddr) -> Option<IpAddr> {
@@ -88,6 +100,12 @@ impl Hops {
         let (_, nearest) = of_family.min_by_key(|(at, own)| (*at != link, !own.contains(&via)))?;
         Some(nearest.addr())
     }
+}
+
+/// A whole echo request that is tracked like any other, with this identifier.
+pub fn tracked_request(from: IpAddr, to: IpAddr, identifier: u16) -> Vec<u8> {
+    let [high, low] = identifier.to_be_bytes();
+    packet::request(from, to, 0, [high, low, 0, 0, 0, 0, 0, 0])
 }
 
 impl Echoes {

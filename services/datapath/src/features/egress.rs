@@ -25,8 +25,7 @@ use plan::Plan;
 pub use problems::WARNINGS;
 use routers::Candidates;
 use routing::Routing;
-use tables::Tables;
-pub(crate) use tables::retain;
+pub(crate) use tables::{Tables, retain};
 
 /// No event tells of a silent router.
 const CHECK_EVERY: Duration = Duration::from_secs(5);

@@ -21,7 +21,7 @@ use crate::host::uplink::is_strict;
 use crate::kernel::nftables::ManagedTable;
 use crate::kernel::{DEVICE, Item, Kernel, Link, Protocol, Selector, Vxlan, set};
 use crate::model::cluster::{Changes, ClusterState, NodeId, Problem, tunnel_mac};
-use crate::pods::plan::{Items, POD_TABLE};
+use crate::pods::plan::{Items, METRIC, POD_TABLE};
 use crate::{Error, Host, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
 use plan::{Plan, Underlay};
@@ -258,6 +258,13 @@ impl Overlay {
             Some((*node, paths.max_by_key(|path| *path != Path::Direct)?))
         };
         hops.filter_map(path).collect()
+    }
+
+    /// A route in this table that sends an address' packets to another node. None = the overlay does not reach that node.
+    pub(crate) fn route_through(&self, node: NodeId, to: IpAddr, table: u32) -> Option<Item> {
+        let (_, plan) = self.applied.as_ref()?;
+        let hop = plan.hops.get(&node)?[usize::from(to.is_ipv6())]?;
+        Some(hop.route(to, table, METRIC))
     }
 
     /// Whether the VXLAN device is missing or down, although some node can only be reached through it.

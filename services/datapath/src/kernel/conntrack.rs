@@ -6,7 +6,7 @@ mod entries;
 pub use entries::{Conntrack, Phase, Tuple};
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_sys::protocols::NETLINK_NETFILTER;
@@ -26,7 +26,10 @@ const FILTER: u16 = 25;
 const ADDRESSES: u16 = 1;
 const PORTS: u16 = 2;
 const PROTOCOL: u16 = 1;
+const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
+const ICMP_ID: u16 = 4;
+const ICMPV6_ID: u16 = 7;
 // Bits of a filter; see nf_conntrack_netlink.c.
 const BY_SOURCE: u32 = 1 << 0;
 const BY_PROTOCOL_AND_DESTINATION_PORT: u32 = 1 << 3 | 1 << 5;
@@ -43,6 +46,46 @@ pub struct Flow {
     pub destination: IpAddr,
     pub protocol: u8,
     pub is_answered: bool,
+}
+
+/// A tracked connection, as the called host sees it.
+#[derive(Clone, Copy, Debug)]
+pub struct Translation {
+    /// The source before any translation.
+    pub source: IpAddr,
+    /// The source that the host sees. A ping's identifier stands for its port.
+    pub seen_as: SocketAddr,
+    /// The host behind any Service. A ping's port is 0.
+    pub destination: SocketAddr,
+    pub protocol: u8,
+    pub is_answered: bool,
+}
+
+/// Shows `visit` each connection, perhaps twice, and deletes those for which it returns true.
+pub fn sweep(is_ipv6: bool, mut visit: impl FnMut(&Translation) -> bool) -> io::Result<()> {
+    delete(is_ipv6, Attributes::new(), |entry| {
+        translation(entry).is_some_and(|translation| visit(&translation))
+    })
+}
+
+fn translation(entry: &[u8]) -> Option<Translation> {
+    let [source, _] = ends(entry, ORIGINAL)?;
+    let [destination, seen_as] = ends(entry, REPLY)?;
+    let port = |kind| {
+        Some(u16::from_be_bytes(
+            *find(entry, &[REPLY, PORTS, kind])?.first_chunk()?,
+        ))
+    };
+    let own_port = [DESTINATION_PORT, ICMP_ID, ICMPV6_ID]
+        .into_iter()
+        .find_map(port);
+    Some(Translation {
+        source,
+        seen_as: SocketAddr::new(seen_as, own_port.unwrap_or(0)),
+        destination: SocketAddr::new(destination, port(SOURCE_PORT).unwrap_or(0)),
+        protocol: *find(entry, &[ORIGINAL, PORTS, PROTOCOL])?.first()?,
+        is_answered: find_number(entry, &[STATUS])? & ANSWERED != 0,
+    })
 }
 
 /// The connections that `is_meant` picks, except those to Services and host ports.
@@ -138,7 +181,11 @@ fn filter(direction: u16, tuple: Attributes, bits: u32) -> Attributes {
 }
 
 /// `filter` only saves work; `is_meant` decides.
-fn delete(is_ipv6: bool, filter: Attributes, is_meant: impl Fn(&[u8]) -> bool) -> io::Result<()> {
+fn delete(
+    is_ipv6: bool,
+    filter: Attributes,
+    mut is_meant: impl FnMut(&[u8]) -> bool,
+) -> io::Result<()> {
     let (socket, family) = (
         &mut Socket::open(NETLINK_NETFILTER)?,
         (if is_ipv6 { 10 } else { 2 }, 0),

@@ -14,7 +14,12 @@ use super::{Kernel, MAIN, Mark, Message, POD_TABLE, Protocol, as_route};
 use crate::Transport;
 use crate::model::error::Error;
 
-pub(super) const OWN: [Protocol; 3] = [Protocol::Announce, Protocol::Overlay, Protocol::Pods];
+pub(super) const OWN: [Protocol; 4] = [
+    Protocol::Announce,
+    Protocol::EgressIp,
+    Protocol::Overlay,
+    Protocol::Pods,
+];
 /// The kernel's table of the node's own addresses.
 pub const LOCAL_TABLE: u32 = 255;
 

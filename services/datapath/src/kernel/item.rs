@@ -20,12 +20,15 @@ pub const MAIN: u32 = 254;
 pub const POD_TABLE: u32 = 97_000;
 /// One for each announced subnet that has a router.
 pub const SOURCE_TABLES: Range<u32> = 97_100..98_000;
+/// The priorities of the rules for egress claims, behind the overlay's.
+pub const EGRESS_IP_PRIORITIES: Range<u32> = 980..983;
 
 /// Marks routes, rules and proxy entries as Berth's: `ip route show table all proto 98`. Each part removes only its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// The kernel's defaults, which Terway uses, and so may other programs.
     Terway = 3,
+    EgressIp = 94,
     /// Routes that only a routing daemon reads.
     Export = 95,
     Announce = 96,
@@ -156,7 +159,11 @@ impl Kernel {
             Item::Address { .. } | Item::Rule { .. } => NLM_F_EXCL,
             Item::Fdb { .. } | Item::Neighbour { .. } | Item::Proxy { .. } => NLM_F_REPLACE,
             // A moved address must never be without a route. A local pod's has another metric, and stays.
-            Item::Route { .. } if self.protocol == Protocol::Overlay => NLM_F_REPLACE,
+            Item::Route { .. }
+                if [Protocol::Overlay, Protocol::EgressIp].contains(&self.protocol) =>
+            {
+                NLM_F_REPLACE
+            }
             Item::Route { .. } | Item::Unreachable { .. } => 0,
         };
         let Some(message) = encode(item, self.protocol, true) else {

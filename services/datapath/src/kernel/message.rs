@@ -14,7 +14,7 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 
-use super::{Item, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector};
+use super::{EGRESS_IP_PRIORITIES, Item, MAIN, Mark, Message, Protocol, SOURCE_TABLES, Selector};
 use crate::model::attachment::{Mac, SIDE_PREFIX};
 
 pub fn family(is_ipv6: bool) -> AddressFamily {
@@ -30,10 +30,10 @@ pub fn protocol(own: Protocol) -> RouteProtocol {
 }
 
 /// systemd-networkd deletes all other rules when it restarts. So the overlay's are known by their priorities, 970 to 979, or
-/// by their tables, 97000 and 97001; and those of announced subnets by [`SOURCE_TABLES`].
+/// by their tables, 97000 and 97001; those of announced subnets by [`SOURCE_TABLES`]; and those of egress claims by their priorities.
 fn rule_protocol(own: Protocol) -> RouteProtocol {
     match own {
-        Protocol::Announce | Protocol::Overlay => RouteProtocol::Kernel,
+        Protocol::Announce | Protocol::Overlay | Protocol::EgressIp => RouteProtocol::Kernel,
         Protocol::Pods | Protocol::Export => protocol(own),
         Protocol::Terway => RouteProtocol::Unspec,
     }
@@ -281,7 +281,9 @@ fn read_rule(message: RuleMessage, own: Protocol) -> Option<Item> {
         },
     };
     is_own &= own != Protocol::Overlay || [priority / 10, table / 1_000].contains(&(own as u32));
-    is_own &= (own == Protocol::Announce) == SOURCE_TABLES.contains(&table);
+    is_own &= (own == Protocol::EgressIp) == EGRESS_IP_PRIORITIES.contains(&priority);
+    is_own &=
+        own == Protocol::EgressIp || (own == Protocol::Announce) == SOURCE_TABLES.contains(&table);
     is_own.then_some(Item::Rule {
         priority,
         selector,

@@ -91,6 +91,7 @@ impl Node {
         all_pods.exclusive.extend(&self.settings.beside_cidrs);
         let own_sources = OwnSources::new(&requests, &self.cluster.outside, &all_pods);
         own_sources.add_to(&mut wanted);
+        self.egress_nat().add_to(&mut wanted);
         if !wanted.chains.is_empty() {
             wanted.sets.extend(peers.sets());
         }
@@ -165,7 +166,7 @@ impl Node {
     }
 
     /// The pods that see this node's pods under their own addresses.
-    fn peers(&self) -> PodRanges {
+    pub(super) fn peers(&self) -> PodRanges {
         let (cluster, named) = (&self.cluster, &self.settings.pod_cidrs);
         let mut peers = cluster.ranges.clone();
         if named.is_empty() && self.settings.overlay.is_none() {
@@ -219,7 +220,7 @@ impl Node {
 
     /// Whether the pod cannot work without the table.
     pub(super) fn needs_table(&self, request: &Request) -> bool {
-        netfilter::is_needed_by(request) || self.masquerades(request)
+        netfilter::is_needed_by(request) || self.masquerades(request) || self.is_selected(request)
     }
 
     fn masquerades(&self, request: &Request) -> bool {
@@ -306,7 +307,7 @@ impl Node {
     }
 
     /// The node's addresses, without the Services' that IPVS adds.
-    fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
+    pub(super) fn own_addresses(&self) -> impl Iterator<Item = IpAddr> {
         let all = self.addresses.iter();
         all.filter(|(link, _)| Some(*link) != self.ipvs_link)
             .map(|(_, own)| own.addr())

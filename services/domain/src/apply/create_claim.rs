@@ -155,6 +155,7 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
         handover: 0,
         is_explicit: false,
         first_add_wall_ms: 0,
+        egress: None,
         life_cycle: (context.ledger.version() >= LIFE_CYCLE).then(Arc::default),
     }
 }

@@ -1,7 +1,7 @@
 //! Ends a claim; its addresses cool. With a live holder only on an audited word.
 
 use super::ending::{self, Ending};
-use super::{Context, Decided, Decision, extend_claim, migration, recovering};
+use super::{Context, Decided, Decision, egress, extend_claim, migration, recovering};
 use crate::command::DeleteClaim;
 use crate::id::{AttachmentKey, NodeId};
 use crate::outcome::{Outcome, Refusal};
@@ -22,6 +22,9 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
     }
     if command.policy_fired && context.ledger.version() >= LIFE_CYCLE && !may_fire(context, claim) {
         return Ok(Decision::nothing(Outcome::Done));
+    }
+    if claim.egress.is_some() {
+        return Ok(egress::end(context, claim));
     }
     migration::none_under_way(claim)?;
     let mut changes = Vec::new();

@@ -66,7 +66,12 @@ impl ImportStep {
     }
 
     pub(super) fn needs_version_11(&self) -> bool {
-        matches!(self, Self::Note(command) if matches!(command.note, Note::AutoAssign(_)))
+        match self {
+            Self::Note(command) => matches!(command.note, Note::AutoAssign(_)),
+            Self::CreateClaim(command) => command.name.is_egress(),
+            Self::DescribeClaim(command) => command.name.is_egress(),
+            _ => false,
+        }
     }
 
     pub(super) fn needs_version_8(&self) -> bool {

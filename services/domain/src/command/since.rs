@@ -45,6 +45,10 @@ impl Command {
     pub fn since(&self) -> ClusterVersion {
         match self {
             Self::RefuseBoot(_) | Self::Forget(_) | Self::NoteClockStep(_) => LOSSES,
+            Self::SetEgress(_) => LOSSES,
+            Self::CreateClaim(create) if create.name.is_egress() => LOSSES,
+            Self::DescribeClaim(describe) if describe.name.is_egress() => LOSSES,
+            Self::TransferClaim(transfer) if transfer.to.is_egress() => LOSSES,
             Self::OpenSession(open) if open.long_lease => LOSSES,
             Self::SetNodeEndpoint(set) if set.endpoint.tunnel_epoch.is_some() => LOSSES,
             Self::NoteVSwitch(command) if matches!(command.note, Note::AutoAssign(_)) => LOSSES,

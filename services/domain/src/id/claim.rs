@@ -39,6 +39,8 @@ pub enum ClaimIdentity {
     Vm(Box<VmInterface>),
     /// Any pod that names this IPAMClaim, and may use it: "ipamclaim=db.blue". Objects and pods have names of one form.
     IpamClaim(PodName),
+    /// No pod, because the selected ones share the addresses for their outgoing calls: "egress=partner".
+    Egress(PodName),
 }
 
 /// One interface of a virtual machine's pods.
@@ -80,6 +82,7 @@ const KEY: &str = "key=";
 const ADDRESS: &str = "address-";
 const VM: &str = "vm=";
 const IPAM_CLAIM: &str = "ipamclaim=";
+const EGRESS: &str = "egress=";
 /// An id's lower bits are the revision that made the claim; revisions stay far below, as they jump by microseconds at most.
 const REVISION_BITS: u32 = 56;
 
@@ -115,8 +118,14 @@ impl ClaimName {
             ClaimIdentity::Slot { .. }
             | ClaimIdentity::Key(_)
             | ClaimIdentity::Vm(_)
-            | ClaimIdentity::IpamClaim(_) => None,
+            | ClaimIdentity::IpamClaim(_)
+            | ClaimIdentity::Egress(_) => None,
         }
+    }
+
+    /// Whether pods share its addresses for their outgoing calls.
+    pub fn is_egress(&self) -> bool {
+        matches!(self.identity, ClaimIdentity::Egress(_))
     }
 
     /// Whether it lives as long as an object of Kubernetes: a virtual machine or an IPAMClaim.
@@ -138,7 +147,8 @@ impl ClaimName {
         if matches!(&self.identity, ClaimIdentity::Vm(of) if of.interface != key.interface) {
             return false;
         }
-        self.cluster == key.cluster
+        !self.is_egress()
+            && self.cluster == key.cluster
             && self.namespace == pod.namespace
             && self.pod().is_none_or(|name| *name == pod.name)
     }
@@ -185,6 +195,7 @@ impl Message for ClaimName {
                 to.field(220, &of.interface);
             }
             ClaimIdentity::IpamClaim(name) => to.field(221, name),
+            ClaimIdentity::Egress(name) => to.field(222, name),
         }
     }
 
@@ -197,15 +208,19 @@ impl Message for ClaimName {
             from.field(23)?,
             from.field(220)?,
             from.field(221)?,
+            from.field(222)?,
         ) {
-            (None, None, None, None, None) => ClaimIdentity::Pod(pod),
-            (None, None, Some(interface), None, None) => {
+            (None, None, None, None, None, None) => ClaimIdentity::Pod(pod),
+            (None, None, Some(interface), None, None, None) => {
                 ClaimIdentity::of_interface(pod, interface)
             }
-            (Some(template), None, None, None, None) => ClaimIdentity::Slot { template, number },
-            (None, Some(key), None, None, None) => ClaimIdentity::Key(key),
-            (None, None, None, Some(interface), None) => ClaimIdentity::of_vm(pod, interface),
-            (None, None, None, None, Some(name)) => ClaimIdentity::IpamClaim(name),
+            (Some(template), None, None, None, None, None) => {
+                ClaimIdentity::Slot { template, number }
+            }
+            (None, Some(key), None, None, None, None) => ClaimIdentity::Key(key),
+            (None, None, None, Some(interface), None, None) => ClaimIdentity::of_vm(pod, interface),
+            (None, None, None, None, Some(name), None) => ClaimIdentity::IpamClaim(name),
+            (None, None, None, None, None, Some(name)) => ClaimIdentity::Egress(name),
             _ => return Err(stored::Error::Malformed { what: Self::WHAT }),
         };
         Ok(Self {
@@ -244,6 +259,10 @@ impl Message for ClaimName {
                 to.no_text(221);
                 to.put(name);
             }
+            ClaimIdentity::Egress(name) => {
+                to.no_text(222);
+                to.put(name);
+            }
         }
     }
 }
@@ -270,7 +289,7 @@ impl ClaimIdentity {
         Self::Vm(Box::new(VmInterface { vm, interface }))
     }
 
-    /// Reads what is written: "db-0", "db-0@net1", "web#2", "key=vip", "vm=db", "ipamclaim=db.blue".
+    /// Reads what is written: "db-0", "db-0@net1", "web#2", "key=vip", "vm=db", "ipamclaim=db.blue", "egress=partner".
     pub fn parse(text: &str) -> Result<Self, Error> {
         if let Some(rest) = text.strip_prefix(VM) {
             let (vm, interface) = rest.split_once(AT).unwrap_or((rest, CLUSTER_INTERFACE));
@@ -281,6 +300,9 @@ impl ClaimIdentity {
         }
         if let Some(name) = text.strip_prefix(IPAM_CLAIM) {
             return object_name(name).map(Self::IpamClaim);
+        }
+        if let Some(name) = text.strip_prefix(EGRESS) {
+            return object_name(name).map(Self::Egress);
         }
         if let Some(key) = text.strip_prefix(KEY) {
             return ClaimKey::new(key).map(Self::Key);
@@ -341,6 +363,7 @@ impl fmt::Display for ClaimIdentity {
             }
             Self::Vm(of) => write!(f, "{VM}{}{AT}{}", of.vm, of.interface),
             Self::IpamClaim(name) => write!(f, "{IPAM_CLAIM}{name}"),
+            Self::Egress(name) => write!(f, "{EGRESS}{name}"),
         }
     }
 }
@@ -424,7 +447,7 @@ mod tests {
             assert_eq!(ClaimIdentity::parse(text).as_ref(), Ok(&identity));
             assert_eq!(identity.to_string(), text);
         }
-        for text in ["vm=db", "vm=db@net1", "ipamclaim=db.blue"] {
+        for text in ["vm=db", "vm=db@net1", "ipamclaim=db.blue", "egress=partner"] {
             assert_eq!(ClaimIdentity::parse(text).expect(text).to_string(), text);
         }
         for (text, reason) in [

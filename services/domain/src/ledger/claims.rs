@@ -25,6 +25,8 @@ pub(crate) struct Claims {
     namespaces: Arc<BTreeMap<(ClusterName, Namespace), u32>>,
     /// Somebody else has an address of these.
     lost: Sorted<ClaimId, ()>,
+    /// The egress claims that have a selector.
+    egress: Sorted<ClaimId, ()>,
 }
 
 fn name_hash(name: &ClaimName) -> u64 {
@@ -42,6 +44,7 @@ fn name_hash(name: &ClaimName) -> u64 {
         ClaimIdentity::Key(key) => hash(&[cluster, namespace, key.as_bytes(), b"key"]),
         ClaimIdentity::Vm(of) => hash(&[cluster, namespace, of.vm.as_bytes(), b"vm"]),
         ClaimIdentity::IpamClaim(name) => hash(&[cluster, namespace, name.as_bytes(), b"ipam"]),
+        ClaimIdentity::Egress(name) => hash(&[cluster, namespace, name.as_bytes(), b"egress"]),
     }
 }
 
@@ -140,6 +143,10 @@ impl Claims {
         self.lost.iter().filter_map(|(id, ())| self.get(id))
     }
 
+    pub(crate) fn egress(&self) -> impl Iterator<Item = &Arc<Claim>> {
+        self.egress.iter().filter_map(|(id, ())| self.get(id))
+    }
+
     /// Puts or ends a claim.
     pub(crate) fn set(&mut self, id: ClaimId, after: Option<Arc<Claim>>) {
         let slot = self.by_id.get(&id).copied();
@@ -157,6 +164,11 @@ impl Claims {
         };
         let at = slot.or(self.by_id.get(&id).copied());
         self.reindex(at, before.as_deref(), after.as_deref());
+        if after.as_ref().is_some_and(|after| after.egress.is_some()) {
+            self.egress.insert(id, ());
+        } else {
+            self.egress.remove(&id);
+        }
         match after.is_some_and(|after| after.lost.is_some()) {
             true => self.lost.insert(id, ()),
             false => self.lost.remove(&id),

@@ -50,6 +50,12 @@ impl Ledger {
         }
     }
 
+    /// The number of an egress claim's next announcer, after the one with `last`.
+    pub(crate) fn next_announcer(&self, last: u32, wall_ms: u64) -> u32 {
+        let lowest = ticks(wall_ms).max(self.handover_floor());
+        lowest.max(last.saturating_add(1)).min(HANDOVER_MAX)
+    }
+
     /// Above all numbers of the lost cluster; 0 if there was no restore.
     fn handover_floor(&self) -> u32 {
         self.recovery().map_or(0, |row| {

@@ -8,8 +8,8 @@ use crate::event::Chain;
 use crate::id::*;
 use crate::outcome::Refusal;
 use crate::row::{
-    AddressState, Allocation, Claim, Cluster, Eni, EniKind, Job, Member, Node, Phase, Recovery,
-    RequestResult, Stray, Tombstone, VSwitch,
+    AddressState, Allocation, Claim, Cluster, Egress, Eni, EniKind, Job, Member, Node, Phase,
+    Recovery, RequestResult, Stray, Tombstone, VSwitch,
 };
 use crate::version::ClusterVersion;
 use std::net::IpAddr;
@@ -392,6 +392,12 @@ impl Ledger {
     /// Claims of which somebody else has an address in the cloud.
     pub fn claims_lost(&self) -> impl Iterator<Item = &Arc<Claim>> {
         self.claims.lost()
+    }
+
+    /// The egress claims that have a selector, the oldest first.
+    pub fn egress_claims(&self) -> impl Iterator<Item = (&Arc<Claim>, &Egress)> {
+        let all = self.claims.egress();
+        all.filter_map(|claim| Some((claim, claim.egress.as_deref()?)))
     }
 
     pub fn claims_len(&self) -> usize {

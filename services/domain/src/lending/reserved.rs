@@ -53,6 +53,12 @@ pub fn reserved(ledger: &Ledger, lent: &BTreeSet<VSwitchId>) -> Reserved {
         };
         reserved.add((Some(cluster.clone()), namespace.to_string()), pods);
     }
+    // A selected pod must not start before its node translates it.
+    for (claim, _) in ledger.egress_claims() {
+        let name = &claim.name;
+        let place = (Some(name.cluster.clone()), name.namespace.to_string());
+        reserved.add(place, Pods::All);
+    }
     // A slot's claim may have ended; the next pod makes it again.
     for row in ledger.claim_templates() {
         let place = (

@@ -1,6 +1,6 @@
 //! A claim: a durable right to addresses.
 
-use super::Allocation;
+use super::{Allocation, Egress};
 use crate::event::Writer;
 use crate::id::*;
 use crate::planted::{self, Planted};
@@ -83,7 +83,13 @@ stored! {
         pub is_explicit: bool = 561 => (hash_explicit),
         /// When a pod's ADD made it, ms since 1970, from cluster version 9 on. It is 0 once somebody has moved or transferred it, or set its policy.
         pub first_add_wall_ms: u64 = 620 => (hash_first_add),
+        /// The pods and ports of an egress claim. None = it is another kind, or has no selector yet.
+        pub egress: Option<Arc<Egress>> = 900 => (hash_egress),
     }
+}
+
+fn hash_egress(row: &Claim, to: &mut Writer<'_>) {
+    to.marked(90, &row.egress);
 }
 
 fn hash_first_add(row: &Claim, to: &mut Writer<'_>) {

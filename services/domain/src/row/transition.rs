@@ -196,7 +196,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
         ),
         (Cooling, Bound, "confirm-node: it lives there"),
         (Held, Bound, "bind, confirm-node: it lives there"),
-        (Held, Cooling, "delete-claim, expire, repair"),
+        (Held, Cooling, "delete-claim, set-egress, expire, repair"),
         (
             NeverUsed,
             Quarantined,
@@ -211,7 +211,11 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
             Held,
             "release, remove-node: the stray is gone; recover",
         ),
-        (Disputed, Quarantined, "delete-claim, expire, confirm-node"),
+        (
+            Disputed,
+            Quarantined,
+            "delete-claim, set-egress, expire, confirm-node",
+        ),
         (
             Quarantined,
             Cooling,

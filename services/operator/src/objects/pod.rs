@@ -199,7 +199,11 @@ impl Pod {
     }
 
     fn needs_no_address(&self) -> bool {
-        self.spec.host_network || matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
+        self.spec.host_network || self.has_ended()
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.status.phase.as_str(), "Succeeded" | "Failed")
     }
 }
 
@@ -223,6 +227,7 @@ impl Object for Pod {
             owner: self.owner(),
             owner_group: self.owner_group().unwrap_or_default(),
             no_address: self.needs_no_address(),
+            host_network: self.spec.host_network && !self.has_ended(),
             addresses: Some(self.addresses()),
             requests: self.requests(),
             ports: self.named_ports(),

@@ -1,6 +1,7 @@
 //! `IPClaim`: a static address that lives as long as its object. It replaces only a claim that a faster pod has just made.
 
 mod changes;
+mod egress;
 pub(super) mod generated;
 
 use std::collections::{BTreeSet, HashMap};
@@ -32,6 +33,7 @@ pub struct IpClaim {
     addresses: Vec<String>,
     #[serde(rename = "securityGroupIDs")]
     security_groups: BTreeSet<String>,
+    egress: Option<egress::Egress>,
 }
 
 // === impl IpClaim ===
@@ -57,6 +59,11 @@ impl Spec for IpClaim {
         Ok(DeclaredFact {
             addresses: singles.map(|range| range.first.to_string()).collect(),
             claim: self.identity(name),
+            pod_selector: self
+                .egress
+                .as_ref()
+                .map(egress::Egress::selector)
+                .transpose()?,
             ..DeclaredFact::default()
         })
     }
@@ -68,6 +75,9 @@ impl Spec for IpClaim {
     }
 
     async fn put(&self, at: &Target<'_>, before: Option<&Row>) -> Result<(), Problem> {
+        if let Some(egress) = &self.egress {
+            return egress.put(self, at, before).await;
+        }
         let Some(Row { settings, .. }) = before else {
             at.berth.create_claim(self.to_create(at)).await?;
             return Ok(());
@@ -143,6 +153,9 @@ impl Spec for IpClaim {
 impl IpClaim {
     /// The claim's name in its namespace.
     fn identity(&self, object: &str) -> String {
+        if self.egress.is_some() {
+            return format!("egress={object}");
+        }
         self.pod(object)
             .unwrap_or_else(|| format!("key={}", self.key))
     }
@@ -224,7 +237,7 @@ impl From<Claim> for Row {
             "the cloud has assigned this claim's address to {}; run `berthctl check --cloud`",
             row.lost_to
         );
-        Self {
+        let mut shown = Self {
             settings: json!({
                 "vSwitch": row.vswitch, "addresses": row.addresses, "securityGroupIDs": row.security_groups, "policy": row.policy,
             }),
@@ -235,6 +248,10 @@ impl From<Claim> for Row {
             is_used: false,
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
             unservable: None,
+        };
+        if let Some(state) = row.egress {
+            egress::show(*state, &mut shown);
         }
+        shown
     }
 }

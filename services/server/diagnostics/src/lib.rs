@@ -10,6 +10,7 @@ mod cache;
 mod claims;
 mod cloud;
 mod declared;
+pub mod egress;
 pub mod finding;
 pub mod gateways;
 pub mod leader;

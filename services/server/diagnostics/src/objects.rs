@@ -48,6 +48,7 @@ pub(crate) async fn list(
             Finding::new(Reason::NoNodeCanServe, subject, one.message)
         }));
         found.extend(crate::declared::findings(&facts));
+        found.extend(crate::egress::findings(&ledger, &backend));
         found.extend(crate::operator::findings(&facts));
         let blocked = crate::moving::blocked_nodes(&ledger, &backend);
         found.extend(crate::pod_network::findings(&ledger, &facts, &blocked));

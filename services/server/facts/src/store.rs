@@ -68,6 +68,8 @@ pub struct PodFact {
     pub parent: String,
     /// It needs no address: it is on its host's network, or has ended.
     pub no_address: bool,
+    /// It runs on its host's network.
+    pub host_network: bool,
     /// Its containers' named ports.
     pub ports: Vec<v1::NamedPort>,
     /// Why a filter inside the pod would not bind it; empty = it would.

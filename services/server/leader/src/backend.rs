@@ -4,6 +4,7 @@ use crate::admission::AdmissionGate;
 use crate::auditor::Auditor;
 use crate::cloud::CloudQueries;
 use crate::disk::Disk;
+use crate::egress::EgressController;
 use crate::guard::LedgerGuard;
 use crate::reads::Reads;
 use crate::refusals::Refusals;
@@ -23,6 +24,7 @@ pub struct Backend {
     pub sessions: Arc<NodeSessions>,
     pub auditor: Arc<Auditor>,
     pub cloud: Arc<CloudQueries>,
+    pub egress: Arc<EgressController>,
     pub disk: Disk,
     pub stale_backups: crate::StaleBackups,
     /// The ADDs that this replica has refused.

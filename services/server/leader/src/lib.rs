@@ -6,12 +6,14 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod auditor;
+pub mod egress;
 pub mod engine;
 pub mod guard;
 pub mod old_claims;
 pub mod outside;
 pub mod refusals;
 pub mod registration;
+pub mod release;
 pub mod reservation_expiry;
 pub mod scheduling;
 pub mod sessions;

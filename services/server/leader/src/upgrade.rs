@@ -1,7 +1,7 @@
 //! The leader raises the cluster version once every member has supported a higher one for a while. Until then every member can go
 //! back to the older program.
 
-pub mod agents;
+mod agents;
 
 use crate::backend::Backend;
 use berth_domain::Ledger;

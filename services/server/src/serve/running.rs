@@ -174,6 +174,8 @@ impl Running {
             .push(tokio::spawn(self.engine.backend().auditor.run()));
         let old_claims = berthd_leader::old_claims::supervise(self.engine.backend());
         self.helpers.push(tokio::spawn(old_claims));
+        self.helpers
+            .push(tokio::spawn(self.engine.backend().egress.run()));
         let labels = self.engine.backend().registration.watch_labels();
         self.helpers.push(tokio::spawn(labels));
         let refusals = self.engine.backend().refusals.clone();

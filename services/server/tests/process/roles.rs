@@ -10,10 +10,10 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor, Value};
 use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
 
-const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind ReportTerway NodeReport Watch \
+const OF_NODES: &str = "AllocateAll Release Check Collect Status Open Renew Report ReportBind SyncEgress ReportTerway NodeReport Watch \
     Answer Export";
 const OF_OPERATORS: &str = "CreateVSwitch SetVSwitch DeleteVSwitch RegisterNode RemoveNode SetNodePool DeleteNodePool CreateClaim \
-    DeleteClaim ExtendClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking SetNamespaces SetQuota DeleteQuota \
+    DeleteClaim ExtendClaim SetEgressClaim SetClaimTemplate DeleteClaimTemplate SetPodNetworking DeletePodNetworking SetNamespaces SetQuota DeleteQuota \
     SetBgpPeer DeleteBgpPeer PromoteMember RemoveMember ConfirmNode TakeOver CopyLedger";
 const OTHER_READS: &str = "CloudStatus CompareCloud ExplainPod WhoHas WatchHistory ClusterStatus LedgerDigest Capacity ValidatePlan \
     MatchPod HashAt VerifyHistory PlanRepair Trace";

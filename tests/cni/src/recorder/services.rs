@@ -240,6 +240,13 @@ impl Sessions for Services {
         }))
     }
 
+    async fn sync_egress(
+        &self,
+        _: Request<SyncEgressRequest>,
+    ) -> Result<Response<NodeEgress>, Status> {
+        Err(Status::internal("it has no egress claim"))
+    }
+
     async fn report_bind(
         &self,
         _: Request<ReportBindRequest>,

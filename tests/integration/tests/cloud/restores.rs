@@ -31,7 +31,7 @@ pub fn report(live: &[(String, v1::AllocateResponse)]) -> v1::NodeReportRequest 
         identity: "i-1".into(),
         boot_id: "boot-1".into(),
         live: live.collect(),
-        endpoint: None,
+        ..Default::default()
     }
 }
 

@@ -272,6 +272,27 @@ pub const STATEMENTS: &[Draw] = &[
             ..Default::default()
         }))
     },
+    |rows| {
+        let mut create = claim(rows)?;
+        create.name.identity = ClaimIdentity::Egress(text(&rows.word(), PodName::new));
+        Some(Command::CreateClaim(create))
+    },
+    |rows| {
+        let egress = rows.pick(rows.ledger.claims().filter(|row| row.name.is_egress()));
+        let node = rows.node()?.id;
+        let spec = EgressSpec {
+            ports_per_node: PORTS_PER_NODE,
+            ..EgressSpec::default()
+        };
+        let change = rows.pick([
+            EgressChange::Configure(spec),
+            EgressChange::Grant(node),
+            EgressChange::Announce(vec![node]),
+            EgressChange::NodeDead(node),
+        ])?;
+        let claim = egress.or_else(|| rows.claim())?.id;
+        Some(Command::SetEgress(SetEgress { claim, change }))
+    },
     |rows| Some(Command::AdoptEni(eni(rows)?)),
     |rows| Some(Command::RecoverEni(eni(rows)?)),
     |rows| {

@@ -37,7 +37,7 @@ impl Fleet {
             identity: self.identity(machine).to_string(),
             boot_id: self.boot_id(machine).to_string(),
             live: self.survey(machine, has_state),
-            endpoint: None,
+            ..Default::default()
         };
         let report =
             decode_report(make::principal("local"), request).expect("an agent's report is valid");

@@ -243,6 +243,7 @@ fn with_bgp(is_announced: bool, handover: u32) -> NetworkUpdate {
     update.subnets = Some(PodSubnets {
         subnets: vec![subnet],
         bgp_peers: Vec::from_iter(is_announced.then_some(peer)),
+        ..PodSubnets::default()
     });
     update
 }

@@ -22,6 +22,8 @@ pub struct Assigned {
     /// Only those that are announced.
     pub subnets: BTreeMap<IpNet, Outside>,
     pub addresses: BTreeMap<IpAddr, Holding>,
+    /// The egress claims' addresses that the node announces now, each with its hand-over number.
+    pub egress: BTreeMap<IpAddr, u32>,
     /// The node can forward packets to all pods of these subnets.
     pub carried: Vec<IpNet>,
     /// False = the subnets come from the file of an earlier run.
@@ -89,6 +91,7 @@ impl Assigned {
         Self {
             subnets,
             addresses,
+            egress: BTreeMap::new(),
             carried,
             is_confirmed: mirror.is_current,
         }
@@ -128,6 +131,16 @@ impl Plan {
                 Announce::None => {}
                 Announce::Link => plan.add_on_link(&live, observed),
                 Announce::Bgp => plan.add_routes(subnet, &live, assigned, observed),
+            }
+            for (&address, &handover) in
+                assigned.egress.range(subnet.network()..=subnet.broadcast())
+            {
+                if outside.announce == Announce::Link {
+                    plan.on_link.insert(address, subnet);
+                } else {
+                    plan.bgp
+                        .insert(address.into(), FIRST_HOLDER_MED.saturating_sub(handover));
+                }
             }
         }
         plan

@@ -142,7 +142,7 @@ fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
 }
 
 /// Those that get the vSwitch's routes from this node.
-fn established_peers(parts: Parts, vswitch: &String) -> Vec<IpAddr> {
+pub(super) fn established_peers(parts: Parts, vswitch: &String) -> Vec<IpAddr> {
     let mut sessions = parts.bgp.sessions().borrow().clone();
     sessions.retain(is_established);
     let mirror = parts.cluster.mirror();

@@ -105,7 +105,10 @@ impl Rounds {
         let attachments = pods.attachments();
         let mirror = cluster.mirror();
         (mirror.revision > 0 && attachments.is_exhaustive()).then(|| Input {
-            assigned: Assigned::new(&mirror, attachments.iter().map(|(_, one)| one), carried),
+            assigned: Assigned {
+                egress: self.parts.egress_ips.announced(),
+                ..Assigned::new(&mirror, attachments.iter().map(|(_, one)| one), carried)
+            },
             peers: mirror.bgp_peers.clone(),
             is_synced: is_checked && mirror.is_current && attachments.is_synced(),
         })
@@ -165,7 +168,7 @@ impl Rounds {
         if observed.is_connected && !was_connected {
             self.link.repeat(|_| true);
         }
-        let wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
+        let mut wanted = self.interfaces(&plan, &input.assigned, &mut status.problems);
         match self.link.apply(&wanted, &plan.passive, boot_time_ms()) {
             Ok(()) => {
                 let answered = wanted.iter().filter(|(_, link)| link.is_up());
@@ -173,6 +176,8 @@ impl Rounds {
             }
             Err(error) => status.problems.extend([failure(&error)]),
         }
+        // Two nodes may announce an egress claim's address, and neither must contest it.
+        wanted.retain(|address, _| !input.assigned.egress.contains_key(address));
         self.defender
             .set(&wanted, &input.assigned, observed, self.last_ms);
         status

@@ -49,6 +49,8 @@ pub struct Cache {
     entries: HashMap<IpAddr, Entry>,
     /// The addresses that a node has had at some time.
     nodes: HashSet<IpAddr>,
+    /// The addresses that an egress claim has had.
+    egress: HashSet<IpAddr>,
     gaps: Vec<v1::HistoryGap>,
     margin_ms: u64,
     used_bytes: usize,
@@ -60,6 +62,7 @@ impl Cache {
         Self {
             entries: HashMap::new(),
             nodes: HashSet::new(),
+            egress: HashSet::new(),
             gaps: Vec::new(),
             margin_ms,
             used_bytes: 0,
@@ -155,6 +158,9 @@ impl Cache {
                 if holder.is_node() {
                     self.nodes.insert(question.address);
                 }
+                if holder.is_egress_claim() {
+                    self.egress.insert(question.address);
+                }
                 if self.used_bytes <= self.budget_bytes || question.needs(holder.period) {
                     self.used_bytes += bytes(&holder);
                     question.answer.push(holder);
@@ -212,6 +218,10 @@ impl Cache {
 
     pub fn is_node(&self, address: IpAddr) -> bool {
         self.nodes.contains(&address)
+    }
+
+    pub fn is_egress(&self, address: IpAddr) -> bool {
+        self.egress.contains(&address)
     }
 
     /// The earliest first. Without a holder it is the last pod, because the line may have been logged after its session.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use berth_proto::v1;
 
 use super::cache::{Cache, Candidate};
-use super::connection::{OtherEnd, other_end};
+use super::connection::{OtherEnd, other_end, own_port};
 use super::holder::Holder;
 use super::input::Batch;
 use super::parser::{Mention, Record, content};
@@ -43,6 +43,8 @@ struct Sighting {
     period: Period,
     is_start: bool,
     other_end: OtherEnd,
+    /// Only an egress claim's port says something, and every other would make each line a question of its own.
+    source_port: Option<u16>,
 }
 
 impl Callers {
@@ -54,8 +56,10 @@ impl Callers {
             let bytes = &batch.bytes[start..start + record.length];
             start += record.length;
             for (place, mention) in record.mentions.iter().enumerate() {
-                if cache.is_node(mention.address)
-                    && let Some(sighting) = sighting(content(bytes), record, mention, peer)
+                let is_egress = cache.is_egress(mention.address);
+                if (is_egress || cache.is_node(mention.address))
+                    && let Some(sighting) =
+                        sighting(content(bytes), record, mention, peer, is_egress)
                 {
                     mentions
                         .entry(sighting)
@@ -75,6 +79,7 @@ impl Callers {
                 from_wall_ms: sighting.period.from_ms,
                 until_wall_ms: sighting.period.until_ms,
                 is_start: sighting.is_start,
+                source_port: sighting.source_port.map_or(0, u32::from),
                 peers: sighting
                     .other_end
                     .addresses
@@ -138,14 +143,26 @@ impl Callers {
     }
 }
 
-fn sighting(text: &[u8], record: &Record, mention: &Mention, peer: Peer) -> Option<Sighting> {
+fn sighting(
+    text: &[u8],
+    record: &Record,
+    mention: &Mention,
+    peer: Peer,
+    is_egress: bool,
+) -> Option<Sighting> {
     let event = &text[mention.event.clone()];
     let columns = record.table.as_ref().map(|table| table.fields(event));
+    let columns = columns.unwrap_or_default();
     let period = mention.period?;
+    let other_end = other_end(event, &columns, mention.address, peer);
     Some(Sighting {
         address: mention.address,
         period: mention.start.map_or(period, |start| start.period),
         is_start: mention.start.is_some_and(|start| start.is_handshake),
-        other_end: other_end(event, &columns.unwrap_or_default(), mention.address, peer)?,
+        // An egress claim's address is never the server.
+        other_end: other_end.or_else(|| is_egress.then(OtherEnd::default))?,
+        source_port: is_egress
+            .then(|| own_port(event, &columns, mention.address))
+            .flatten(),
     })
 }

@@ -55,6 +55,26 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Op
     })
 }
 
+/// The port of `own`, if the event gives it exactly one.
+pub fn own_port(event: &[u8], columns: &[Field], own: IpAddr) -> Option<u16> {
+    let ends = [
+        by_keys(event, columns, own),
+        by_place(event),
+        of_palo_alto(event),
+    ]
+    .concat();
+    let own_ends = ends.iter().filter(|end| end.address == Some(own));
+    let mut ports = Vec::from_iter(own_ends.filter_map(|end| end.port));
+    keys::scan(event, columns, |key, Field { value, .. }| {
+        if matches!(key, Key::Port) && host_before(event, value) == Some(own) {
+            let digits = value.split(|byte| !byte.is_ascii_digit()).next();
+            ports.extend(digits.and_then(port));
+        }
+    });
+    let first = *ports.first()?;
+    ports.iter().all(|port| *port == first).then_some(first)
+}
+
 fn agree<T: PartialEq>(given: Option<T>, logged: Option<T>) -> bool {
     given
         .zip(logged)

@@ -76,6 +76,10 @@ impl Holder {
         self.facts.starts_with("node\t")
     }
 
+    pub fn is_egress_claim(&self) -> bool {
+        self.facts.starts_with("claim\t") && self.facts().into_iter().any(v1::is_egress_claim)
+    }
+
     /// A claim or a reservation only keeps an address from others.
     pub fn uses_address(&self) -> bool {
         !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")

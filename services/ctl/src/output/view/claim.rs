@@ -48,7 +48,12 @@ impl Item for v1::Claim {
     }
 
     fn in_full(&self) -> String {
-        table::fields(&[
+        let egress = self
+            .egress
+            .as_deref()
+            .map(egress_fields)
+            .unwrap_or_default();
+        let own = [
             ("name", self.name.clone()),
             ("description", self.description.clone()),
             ("addresses", self.addresses.join(", ")),
@@ -70,8 +75,41 @@ impl Item for v1::Claim {
             ("security groups", self.security_groups.join(", ")),
             ("generation", self.generation.to_string()),
             ("revision", self.revision.to_string()),
-        ])
+        ];
+        table::fields(&[own.as_slice(), &egress].concat())
     }
+}
+
+fn egress_fields(egress: &v1::EgressStatus) -> Vec<(&'static str, String)> {
+    let spec = egress.spec.clone().unwrap_or_default();
+    let selector = if spec.pod_selector.is_empty() {
+        "all pods"
+    } else {
+        &spec.pod_selector
+    };
+    let pods = egress
+        .pods
+        .iter()
+        .map(|pod| format!("{} on {}", pod.name, pod.node));
+    let blocks = egress.blocks.iter();
+    let blocks =
+        blocks.map(|block| format!("{}-{} on {}", block.first_port, block.last_port, block.node));
+    let ending = if egress.is_ending {
+        "once its nodes have confirmed"
+    } else {
+        ""
+    };
+    vec![
+        ("selects", selector.to_owned()),
+        ("destinations", spec.destinations.join(", ")),
+        ("pods", Vec::from_iter(pods).join(", ")),
+        ("ports per node", spec.ports_per_node.to_string()),
+        ("ports", Vec::from_iter(blocks).join(", ")),
+        ("announced by", egress.announcing.join(", ")),
+        ("announcers", egress.announcers.join(", ")),
+        ("not ready", egress.unready.clone()),
+        ("ends", ending.to_owned()),
+    ]
 }
 
 fn in_cloud(claim: &v1::Claim) -> &'static str {

@@ -208,3 +208,32 @@ pub fn callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
         "{address}: node {node}, whose masqueraded pods share it; {count} candidates ({moment})\n{table}"
     )
 }
+
+/// The pods that may have been behind an egress claim's address.
+pub fn egress_callers(address: &str, callers: &v1::Callers, moment: &str) -> String {
+    let candidates = callers.candidates.iter();
+    let pods = Vec::from_iter(
+        candidates.filter_map(|candidate| Some((candidate.holding.as_ref()?, candidate.called))),
+    );
+    if let [(only, true)] = pods[..] {
+        let pod = holding::holder(only);
+        return format!(
+            "{address}: pod {pod} on node {}, by an egress claim ({moment})",
+            only.node
+        );
+    }
+    let lines = pods.iter().map(|(pod, has_called)| {
+        let called = if *has_called { "yes" } else { "" };
+        vec![
+            holding::holder(pod),
+            pod.node.clone(),
+            pod.address.clone(),
+            called.to_owned(),
+        ]
+    });
+    let table = table::columns(&["CANDIDATE", "NODE", "ADDRESS", "CALLED"], lines);
+    let count = callers.count;
+    format!(
+        "{address}: an egress claim, whose pods share it; {count} candidates ({moment})\n{table}"
+    )
+}

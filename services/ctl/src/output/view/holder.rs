@@ -43,6 +43,9 @@ impl Holder {
         };
         let v1::WhoHasResponse { address, host, .. } = &self.answer;
         if let Some(callers) = &self.answer.callers {
+            if v1::is_egress_claim(&self.answer.claim) {
+                return flow::egress_callers(address, callers, &moment);
+            }
             return flow::callers(address, callers, &moment);
         }
         if let Some(v1::Holding {

@@ -327,6 +327,7 @@ fn wire_claim() -> v1::Claim {
         is_in_cloud: Some(true),
         failover: None,
         orphaned_by: String::new(),
+        egress: None,
     }
 }
 

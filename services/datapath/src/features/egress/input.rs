@@ -19,6 +19,8 @@ pub struct Input {
     pub(super) node_macs: BTreeSet<Mac>,
     /// For each subnet, a pod on another node, whose route stands for all.
     pub(super) samples: BTreeMap<IpNet, Option<IpAddr>>,
+    /// The addresses of egress claims. Their subnets need a table even without a pod.
+    pub egress_addresses: BTreeSet<IpAddr>,
 }
 
 /// A BGP peer of this node.
@@ -94,6 +96,7 @@ impl Input {
                 .copied()
                 .collect(),
             samples,
+            egress_addresses: BTreeSet::new(),
         }
     }
 
@@ -103,6 +106,9 @@ impl Input {
 
     /// Whether both lead to the same routes.
     pub fn routes_like(&self, other: &Self) -> bool {
-        self.subnets == other.subnets && self.peers == other.peers && self.cluster == other.cluster
+        self.subnets == other.subnets
+            && self.peers == other.peers
+            && self.cluster == other.cluster
+            && self.egress_addresses == other.egress_addresses
     }
 }

@@ -47,7 +47,15 @@ impl<'a> Plan<'a> {
                 .map(|hop| hop.link),
         );
         let sources = if routing.has_address_in(subnet) {
-            routing.pods_in(subnet).map(IpNet::from).collect()
+            let claims = input
+                .egress_addresses
+                .iter()
+                .filter(|address| subnet.contains(*address));
+            routing
+                .pods_in(subnet)
+                .chain(claims.copied())
+                .map(IpNet::from)
+                .collect()
         } else {
             vec![subnet]
         };

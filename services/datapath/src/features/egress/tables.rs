@@ -72,7 +72,7 @@ impl Tables {
         .collect()
     }
 
-    fn table_of(&self, subnet: IpNet) -> Option<u32> {
+    pub fn table_of(&self, subnet: IpNet) -> Option<u32> {
         let rule = self.rules.iter().find(|rule| subnet.contains(&rule.from))?;
         Some(rule.table)
     }

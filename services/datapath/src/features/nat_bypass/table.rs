@@ -1,14 +1,9 @@
 //! The table `inet berth-nat-bypass`. Pure.
 
-use std::sync::Arc;
-
 use super::proof::{Exceptions, Proof};
 use super::{PRIORITY, Scope};
 use crate::Transport;
-use crate::kernel::nftables::{
-    Chain, Family, Field, Hook, Key, Rule, Set, SetKind, Step, Table, TableId,
-};
-use crate::kernel::octets;
+use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Set, Step, Table, TableId};
 use crate::pods::netfilter::LOCAL;
 
 /// The table has no chains unless some connections may skip the others.
@@ -27,13 +22,7 @@ pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
         let to_pods = to_pods.map(|to_pod| vec![to_pod, is_remote.clone()]);
         let name = format!("to_pods{version}");
         rules.extend(add_class(&mut table, &name, is_ipv6, to_pods, &proof.pods));
-        let nodes = scope.nodes.iter().filter(|node| node.is_ipv6() == is_ipv6);
-        let nodes = Set {
-            name: format!("nodes{version}"),
-            key: Key::Address { is_ipv6 },
-            kind: SetKind::Plain,
-            elements: Arc::new(nodes.map(|node| octets(*node).into()).collect()),
-        };
+        let nodes = Set::of_addresses(&format!("nodes{version}"), is_ipv6, &scope.nodes);
         let outer = scope.tunnel_port.map(|port| {
             vec![
                 Field::Protocol.is(&[Transport::Udp as u8]),

@@ -350,7 +350,7 @@ impl Plan {
 }
 
 impl Hop {
-    fn route(self, to: IpAddr, table: u32, metric: u32) -> Item {
+    pub fn route(self, to: IpAddr, table: u32, metric: u32) -> Item {
         Item::Route {
             via: Some(self.gateway),
             to: to.into(),

@@ -1,6 +1,6 @@
 //! Rules as values, and their translation into the kernel's expressions. Pure.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 
@@ -12,10 +12,14 @@ const VERDICT_REGISTER: u32 = 0;
 /// Sixteen bytes each.
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
+const THIRD_REGISTER: u32 = 3;
 /// The same memory in words of four bytes, which a key of two fields needs.
 const FIRST_WORD: u32 = 8;
 const SNAT: u32 = 0;
 const DNAT: u32 = 1;
+/// Flags of a translation. Without the first, the kernel ignores a range of ports.
+const PORTS_SPECIFIED: u32 = 1 << 1;
+const FULLY_RANDOM: u32 = 1 << 4;
 const DROP: i32 = 0;
 const ACCEPT: i32 = 1;
 const JUMP: i32 = -3;
@@ -61,6 +65,8 @@ pub enum Step {
     /// The same, with a port in this range.
     MasqueradePorts(u16, u16),
     Dnat(SocketAddr),
+    /// SNAT to this address, with a random port from the first to the last.
+    Snat(IpAddr, u16, u16),
     /// DNAT to the same address, after which no other chain translates it.
     KeepDestination {
         is_ipv6: bool,
@@ -206,6 +212,7 @@ impl Step {
             Self::Masquerade => vec![("masq", Attributes::new())],
             Self::MasqueradePorts(first, last) => masquerade_ports(*first, *last),
             Self::Dnat(to) => dnat(*to),
+            &Self::Snat(address, first, last) => snat(address, first, last),
             Self::Jump(chain) => vec![verdict(code(JUMP).text(2, chain))],
             Self::Goto(chain) => vec![verdict(code(GOTO).text(2, chain))],
             Self::Return => vec![verdict(code(RETURN))],
@@ -272,9 +279,20 @@ fn dnat(to: SocketAddr) -> Vec<Expression> {
     ]
 }
 
+fn snat(address: IpAddr, first: u16, last: u16) -> Vec<Expression> {
+    let nat = nat_to_register(SNAT, address.is_ipv6())
+        .number(5, SECOND_REGISTER)
+        .number(6, THIRD_REGISTER)
+        .number(7, PORTS_SPECIFIED | FULLY_RANDOM);
+    vec![
+        immediate(REGISTER, data(&octets(address))),
+        immediate(SECOND_REGISTER, data(&first.to_be_bytes())),
+        immediate(THIRD_REGISTER, data(&last.to_be_bytes())),
+        ("nat", nat),
+    ]
+}
+
 fn masquerade_ports(first: u16, last: u16) -> Vec<Expression> {
-    // Without it, the kernel ignores the range.
-    const PORTS_SPECIFIED: u32 = 1 << 1;
     let masq = Attributes::new().number(1, PORTS_SPECIFIED);
     vec![
         immediate(REGISTER, data(&first.to_be_bytes())),

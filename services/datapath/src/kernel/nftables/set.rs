@@ -1,6 +1,7 @@
 //! Sets and their elements as values, and in the kernel's encoding. Pure.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -181,6 +182,23 @@ impl Key {
 }
 
 impl Set {
+    /// A plain set with those of the addresses that are of this family.
+    pub fn of_addresses<'a>(
+        name: &str,
+        is_ipv6: bool,
+        addresses: impl IntoIterator<Item = &'a IpAddr>,
+    ) -> Self {
+        let same = addresses
+            .into_iter()
+            .filter(|address| address.is_ipv6() == is_ipv6);
+        Self {
+            name: name.to_owned(),
+            key: Key::Address { is_ipv6 },
+            kind: SetKind::Plain,
+            elements: Arc::new(same.map(|address| octets(*address).into()).collect()),
+        }
+    }
+
     /// A set of ranges with those of the networks that are of this family.
     pub fn of_networks(name: &str, is_ipv6: bool, networks: &[IpNet]) -> Self {
         let same = networks

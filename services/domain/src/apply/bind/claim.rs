@@ -409,6 +409,7 @@ pub(super) fn bind(
                 0
             },
             life_cycle: None,
+            egress: None,
         })),
     }
 }

@@ -70,6 +70,8 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "set-claim-template",
                 "advance-job",
                 "recover-eni",
+                "set-egress",
+                "delete-claim",
                 "release",
                 "open-session",
                 "remove-node",
@@ -83,6 +85,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
             &[
                 "expire",
                 "delete-claim",
+                "set-egress",
                 "note-claim",
                 "set-claim-template",
                 "delete-claim-template",

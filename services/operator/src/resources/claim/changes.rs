@@ -25,7 +25,8 @@ pub async fn update<T>(
     let Versions { rows, passing, .. } = &mut versions;
     let were_passing = std::mem::take(passing);
     let mut insert = |rows: &mut HashMap<String, T>, claim: Claim| {
-        if claim.state == "handover" {
+        // An egress claim's pods and announcement change without an event.
+        if claim.state == "handover" || claim.egress.is_some() {
             passing.push(claim.name.clone());
         }
         rows.insert(claim.name.clone(), keep(claim));

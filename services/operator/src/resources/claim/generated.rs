@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_client::generated_claim;
-use berth_proto::v1::{Change, Claim, DeleteClaimRequest, ListClaimsRequest};
+use berth_proto::v1::{Change, Claim, DeleteClaimRequest, ListClaimsRequest, is_egress_claim};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -142,8 +142,9 @@ impl Generator<'_> {
         self.due
             .extend(self.shown.extract_if(is_outdated).map(|(key, _)| key));
         for new in current.values() {
-            let is_ours =
-                new.claim.cluster == self.context.cluster && !new.claim.namespace.is_empty();
+            let is_ours = new.claim.cluster == self.context.cluster
+                && !new.claim.namespace.is_empty()
+                && !is_egress_claim(&new.claim.name);
             if is_ours && !self.shown.contains_key(&new.key) {
                 self.shown.insert(new.key.clone(), Arc::clone(new));
                 self.due.insert(new.key.clone());

@@ -147,7 +147,10 @@ fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
                 && (0..template.slots).filter(has_replica).count() < replicas;
             (has_replica(number) || is_needed, version)
         }
-        ClaimIdentity::Key(_) | ClaimIdentity::Vm(_) | ClaimIdentity::IpamClaim(_) => return None,
+        ClaimIdentity::Key(_)
+        | ClaimIdentity::Vm(_)
+        | ClaimIdentity::IpamClaim(_)
+        | ClaimIdentity::Egress(_) => return None,
     };
     (!has_place).then_some(version)
 }

@@ -190,9 +190,9 @@ impl AdminService {
 
 /// Takes the caller off a request and answers it by one of the service's functions, named alike.
 macro_rules! answered {
-    ($self:ident, $request:ident, $noun:ident::$function:ident) => {{
+    ($self:ident, $request:ident, $function:path) => {{
         let (caller, request) = super::taken($request)?;
-        let answer = $noun::$function($self, &caller, request).await?;
+        let answer = $function($self, &caller, request).await?;
         Ok(Response::new(answer))
     }};
 }
@@ -502,6 +502,9 @@ impl Claims for AdminService {
     }
     async fn extend_claim(&self, request: Request<ExtendClaimRequest>) -> Answered<Claim> {
         answered!(self, request, claim::extend)
+    }
+    async fn set_egress_claim(&self, request: Request<SetEgressClaimRequest>) -> Answered<Claim> {
+        answered!(self, request, claim::egress::set)
     }
     async fn transfer_claim(&self, request: Request<TransferClaimRequest>) -> Answered<Claim> {
         answered!(self, request, claim::transfer)

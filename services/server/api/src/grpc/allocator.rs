@@ -17,6 +17,8 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::Span;
 
@@ -30,6 +32,9 @@ mod requests;
 pub(super) use encode::{assigned, fencing, fencing_of, gateway};
 pub(super) use requests::allocate;
 use requests::{allocate_all, collect, release};
+
+/// An ADD is answered this long before its deadline; see allocator.proto.
+const ANSWERED_WITHIN_MS: u64 = 500;
 
 #[derive(Clone)]
 pub struct AllocatorService {
@@ -76,7 +81,12 @@ impl AllocatorService {
             .clone()
             .filter(|_| caller.role == Role::Node);
         async move {
-            let request = request?;
+            let mut request = request?;
+            let egress_deadline = self.egress_deadline(&request).await?;
+            if egress_deadline.is_some() {
+                // The agent would take a refusal to mean that its offer is still its own.
+                Arc::make_mut(&mut request).offered.clear();
+            }
             if !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
                 Box::pin(omitted::check_add(&self.backend, &request)).await?;
             }
@@ -89,6 +99,13 @@ impl AllocatorService {
                     Box::pin(first_add::allocate(&self.backend, &request, certificate)).await
                 }
                 allocated => allocated,
+            };
+            let allocated = match (allocated, egress_deadline) {
+                (Ok(allocated), Some(deadline)) => {
+                    let admitted = Box::pin(self.backend.egress.admit(&allocated, deadline)).await;
+                    admitted.map(|()| allocated)
+                }
+                (allocated, _) => allocated,
             };
             let failure = match allocated {
                 Ok(allocated) => {
@@ -104,6 +121,19 @@ impl AllocatorService {
                 .count(&request, &failure, now_wall_ms());
             Err(failure.into())
         }
+    }
+
+    /// Until when the ADD may wait for its node's egress rules. None = its namespace has no egress claim.
+    async fn egress_deadline(
+        &self,
+        request: &request::Allocate,
+    ) -> Result<Option<Instant>, Failure> {
+        let covers = self
+            .backend
+            .egress
+            .covers(&request.key.cluster, &request.pod.namespace);
+        let wait = Duration::from_millis(request.deadline_ms.saturating_sub(ANSWERED_WITHIN_MS));
+        Ok(covers.await?.then(|| Instant::now() + wait))
     }
 
     fn checked(
@@ -215,6 +245,10 @@ impl Allocator for AllocatorService {
             omitted::check_add(&self.backend, request).await?;
         }
         let first = requests.first();
+        let egress_deadline = match first {
+            Some(first) => self.egress_deadline(first).await?,
+            None => None,
+        };
         let mut allocated = self.backend.admission.allocate_all(requests.clone()).await;
         if let (Err(failure), Some(first)) = (&allocated, first)
             && self.backend.registration.is_first_add(first, failure)
@@ -226,6 +260,11 @@ impl Allocator for AllocatorService {
             self.backend.refusals.count(first, failure, now_wall_ms());
         }
         let allocated = allocated?;
+        if let Some(deadline) = egress_deadline {
+            for interface in &allocated {
+                self.backend.egress.admit(interface, deadline).await?;
+            }
+        }
         let encode = |one| encode::allocated(one, self.backend.reads.facts());
         Ok(Response::new(AllocateAllResponse {
             interfaces: allocated.iter().map(encode).collect(),

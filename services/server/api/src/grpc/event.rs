@@ -122,6 +122,8 @@ impl Names {
                     ids.extend(before.iter().chain(after).map(|row| row.node));
                 }
                 Change::Claim { before, after, .. } => {
+                    let egress = before.iter().chain(after).flat_map(|row| &row.egress);
+                    ids.extend(egress.flat_map(|state| state.holders()));
                     ids.extend(
                         before
                             .iter()
@@ -543,6 +545,12 @@ impl Writer<'_> {
         };
         match &row.state {
             ClaimState::Held { .. } => match &row.lost {
+                None if let Some(egress) = &row.egress => {
+                    format!(
+                        "{addresses}, {policy}, {}",
+                        rows::egress(egress, |node| self.node_name(node))
+                    )
+                }
                 None => format!("{addresses}, {policy}, held"),
                 Some(lost) => format!("{addresses}, {policy}, lost to {}", lost.owner),
             },

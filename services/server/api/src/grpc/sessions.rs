@@ -20,8 +20,8 @@ use berth_proto::v1::*;
 use berthd_allocator::sessions::{Former, MissingEnis, Unshaped};
 use berthd_leader::Backend;
 use berthd_leader::registration::Opening;
+use berthd_leader::release::is_upgraded;
 use berthd_leader::sessions::{GivenBind, Lent, Opened, Renewal, Seen};
-use berthd_leader::upgrade::agents;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::request::Carrier;
@@ -66,7 +66,7 @@ impl Sessions for SessionsService {
         let opening = opening(&caller, &request).map_err(Failure::from)?;
         own_node(&caller, &opening.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&opening.node, agents::is_upgraded(&user_agent));
+        versions.hear_agent(&opening.node, is_upgraded(&user_agent));
         let opened = self.backend.sessions.open(opening).await?;
         let sessions = &self.backend.sessions.sessions;
         sessions.report_user_agent(opened.epoch, &user_agent);
@@ -112,7 +112,7 @@ impl Sessions for SessionsService {
         let renewal = renewal.map_err(Failure::from)?;
         own_node(&caller, &renewal.node)?;
         let versions = self.backend.reads.versions();
-        versions.hear_agent(&renewal.node, agents::is_upgraded(&user_agent));
+        versions.hear_agent(&renewal.node, is_upgraded(&user_agent));
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {
@@ -167,6 +167,18 @@ impl Sessions for SessionsService {
                 macs: macs.iter().map(ToString::to_string).collect(),
             }),
         }))
+    }
+
+    async fn sync_egress(
+        &self,
+        request: Request<SyncEgressRequest>,
+    ) -> Result<Response<NodeEgress>, Status> {
+        let (caller, request) = taken(request)?;
+        let node = name("node", &request.node, NodeName::said).map_err(Failure::from)?;
+        own_node(&caller, &node)?;
+        Ok(Response::new(
+            self.backend.egress.sync(node, request).await?,
+        ))
     }
 
     async fn report_bind(

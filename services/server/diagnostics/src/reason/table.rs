@@ -393,6 +393,24 @@ reasons! {
         SourceTranslatedAsAllowed(Node: Note) alert "",
             "another program's rule changes the source of pods that only have `masquerade: false`, or the rule has the comment `berth-allow`",
             "nothing if that is wanted; else remove the rule";
+        EgressFailed(IPClaim: Error) alert "BerthAddressNotAnnounced",
+            "selected pods cannot call from an egress claim's address: no block of ports is left, no node can announce it, a node cannot translate, or a recovery has lost the claim",
+            "follow the message";
+        EgressBlocksLow(IPClaim: Warning) alert "",
+            "nodes hold four fifths of an egress claim's blocks of ports",
+            "lower its portsPerNode";
+        EgressPortsLow(Node: Warning) alert "",
+            "a node's connections to one destination use four fifths of its block of ports",
+            "raise the claim's portsPerNode, or spread its pods over more nodes";
+        EgressNotAccepted(Node: Error) alert "BerthAddressNotAnnounced",
+            "a router answers pings from the node, but not those that the node sends from an egress claim's address",
+            "let the network accept that source from every node, and route it to the announcers";
+        EgressClaimsOverlap(Pod: Warning) alert "",
+            "two egress claims select the pod for the same destinations, so only the older one counts",
+            "narrow the selector or the destinations of one";
+        EgressPodNotServed(Pod: Error, Node: Error) alert "BerthAddressNotAnnounced",
+            "an egress claim selects a pod whose packets Berth does not carry, so outside hosts see another address",
+            "move the pod to Berth's network, or narrow the selector";
         AnnouncementFailed(Node: Error) alert "BerthNetworkBroken",
             "the interface of a vSwitch that is announced on the link is missing, down or without an address, or the kernel refused an entry",
             "bring the interface up, or correct the vSwitch";

@@ -118,6 +118,10 @@ impl Declared {
             (CLAIM, Some(ClaimIdentity::Key(key))) => {
                 names(&pod.fact, CLAIM_ANNOTATION, key.as_str())
             }
+            (CLAIM, Some(ClaimIdentity::Egress(_))) => {
+                let mut selector = self.pods.iter();
+                !is_reported || selector.all(|own| own.mismatch(&pod.fact.labels).is_none())
+            }
             (TEMPLATE, _) if is_reported => pod.fact.is_selected_by(selection),
             (TEMPLATE, _) => selection.may_select(&pod.name),
             (RULE, _) if self.pods.is_some() || self.namespaces.is_some() => {

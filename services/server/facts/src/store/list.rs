@@ -255,6 +255,7 @@ impl List {
             owner_group: pod.owner_group,
             parent: String::new(),
             no_address: pod.no_address,
+            host_network: pod.host_network,
             ports: pod.ports,
             unconfined: pod.unconfined,
             ipam_claims: pod.ipam_claims.into_iter().collect(),

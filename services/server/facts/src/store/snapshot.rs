@@ -81,6 +81,20 @@ impl Facts {
         (!lists.is_empty()).then(|| pods.collect())
     }
 
+    /// The pods of one namespace, also those that need no address. Empty unless the cluster's facts can be used now.
+    pub fn pods_in(
+        &self,
+        cluster: &ClusterName,
+        namespace: &Namespace,
+    ) -> Vec<(PodName, Arc<PodFact>)> {
+        let lists = self.usable_snapshots();
+        let own = lists.iter().filter(|list| list.cluster == *cluster);
+        let pods = own.flat_map(|list| list.pods.iter());
+        pods.filter(|((of, _), _)| of == namespace)
+            .map(|((_, name), fact)| (name.clone(), Arc::clone(fact)))
+            .collect()
+    }
+
     /// The number of reported pods in all clusters.
     pub fn pods_len(&self) -> usize {
         let state = self.state();

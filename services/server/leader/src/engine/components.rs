@@ -9,6 +9,7 @@ use crate::backend::Backend;
 use crate::cloud::CloudQueries;
 use crate::disk::Disk;
 use crate::dispatch::Dispatcher;
+use crate::egress::EgressController;
 use crate::guard::{LedgerGuard, Process};
 use crate::reads::{ClientEndpoints, Reads, Sources};
 use crate::registration::Registration;
@@ -245,6 +246,7 @@ impl Components {
             sessions: self.sessions.clone(),
         });
         Backend {
+            egress: Arc::new(EgressController::new(Arc::clone(&admission))),
             reads,
             admission,
             guard,

@@ -8,17 +8,6 @@ use berthd_facts::Kubelet;
 use berthd_replica::versions::Wait;
 use std::collections::BTreeSet;
 
-/// Whether a user agent, such as "berth/0.4.0", names this release or a later one.
-pub fn is_upgraded(user_agent: &str) -> bool {
-    let theirs = user_agent.strip_prefix("berth/");
-    theirs.is_some_and(|theirs| numbers(theirs).ge(numbers(env!("CARGO_PKG_VERSION"))))
-}
-
-fn numbers(release: &str) -> impl Iterator<Item = u32> {
-    let parts = release.split(['.', '-', '+', ' ']).take(3);
-    parts.map_while(|part| part.parse().ok())
-}
-
 /// In lower case, as Kubernetes names them. An ended session counts: the new agent may be failing to start.
 pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
     ledger

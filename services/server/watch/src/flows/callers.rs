@@ -1,4 +1,4 @@
-//! Decides who may have been behind a node's address. Pure.
+//! Decides who may have been behind the address of a node or an egress claim. Pure.
 
 use super::holders::{Holders, distance_ms};
 use super::{NodeFlows, Record, gaps};
@@ -20,6 +20,10 @@ pub struct Sighting {
     pub ports: Vec<u32>,
     /// The connection began in the period, so older ones do not count.
     pub is_start: bool,
+    /// The port of `address`; 0 = not known.
+    pub source_port: u32,
+    /// The address was an egress claim's.
+    pub is_egress: bool,
 }
 
 /// What is known of one node in the sightings' time.
@@ -37,6 +41,34 @@ pub struct Suspect<'a> {
     has_called: bool,
 }
 
+/// The suspects on one node that held a block of an egress claim.
+pub struct BlockSuspects<'a> {
+    /// The block has the sighting's source port.
+    pub has_port: bool,
+    pub suspects: Vec<Suspect<'a>>,
+    pub gaps: Vec<FlowGap>,
+}
+
+/// Keeps the nodes that may have sent a sighting. The port's node always stays. Other callers stay beside it only if it has no such call,
+/// because a gateway may have changed the port.
+pub fn narrow_by_block(mut blocks: Vec<BlockSuspects<'_>>) -> Vec<BlockSuspects<'_>> {
+    let has_called =
+        |block: &BlockSuspects| block.suspects.iter().any(|suspect| suspect.has_called);
+    let may_have_called = |block: &BlockSuspects| has_called(block) || !block.gaps.is_empty();
+    if blocks
+        .iter()
+        .any(|block| block.has_port && may_have_called(block))
+    {
+        blocks.retain(|block| block.has_port && may_have_called(block));
+    } else if blocks
+        .iter()
+        .any(|block| block.has_port || has_called(block))
+    {
+        blocks.retain(|block| block.has_port || may_have_called(block));
+    }
+    blocks
+}
+
 impl Sighting {
     /// The period with its margins.
     pub fn near(&self) -> [u64; 2] {
@@ -50,9 +82,10 @@ impl Sighting {
         distance_ms(holding, self.from_wall_ms, self.until_wall_ms) <= self.margin_ms
     }
 
-    /// A line without the other end may be about any connection, also one that was opened days ago.
+    /// A line without the other end may be about any connection, also one that was opened days ago. Only a few pods use an egress
+    /// claim's address, so there that narrows the suspects too.
     pub fn names_a_call(&self) -> bool {
-        !self.peers.is_empty() || !self.ports.is_empty()
+        self.is_egress || !self.peers.is_empty() || !self.ports.is_empty()
     }
 
     fn overlaps(&self, from_wall_ms: u64, until_wall_ms: u64) -> bool {
@@ -82,6 +115,7 @@ impl Sighting {
                 &one.holding.pod,
             )
         });
+        suspects.dedup_by_key(|suspect| suspect.holding);
         let count = suspects.len();
         let is_lost = lost.iter().any(|gap| {
             gap.cause == "recovery" && self.overlaps(gap.from_wall_ms, gap.until_wall_ms)
@@ -108,7 +142,8 @@ impl NodeView {
     pub fn selector(&self, sighting: &Sighting) -> FlowSelector {
         let [from_wall_ms, until_wall_ms] = sighting.near();
         let is_own = |address: &IpAddr| {
-            address.is_ipv4() == sighting.address.is_ipv4()
+            !sighting.is_egress
+                && address.is_ipv4() == sighting.address.is_ipv4()
                 && self
                     .holders
                     .of(*address)
@@ -147,7 +182,7 @@ impl NodeView {
     }
 
     /// Lists the holders that the records do not rule out, and the gaps that are to blame.
-    /// `node`: the holding of the sighting's address. `selector`: the sighting's place in the query, if it names a call.
+    /// `node`: the holding of the sighting's address, or of its block. `selector`: the sighting's place in the query, if it names a call.
     pub fn suspects<'a>(
         &'a self,
         sighting: &Sighting,
@@ -184,13 +219,22 @@ impl NodeView {
         gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
         // A line that matches no record has a wrong time or peer, so it rules nobody out.
         if called == 0 || !is_complete {
+            let is_block = node.kind == "claim";
+            let is_translated = |pod: &Holding| {
+                if is_block {
+                    pod.cluster == node.cluster && pod.namespace == node.namespace
+                } else {
+                    !self.unmasqueraded.contains(&pod.vswitch)
+                }
+            };
             let pods = self.holders.all().filter(|one| {
                 one.kind == "pod"
                     && one.address.contains(':') == sighting.address.is_ipv6()
                     && sighting.is_near(one)
-                    && !self.unmasqueraded.contains(&one.vswitch)
+                    && is_translated(one)
             });
-            let others = Vec::from_iter(pods.chain([node]).filter(|one| !holdings.contains(one)));
+            let all = pods.chain((!is_block).then_some(node));
+            let others = Vec::from_iter(all.filter(|one| !holdings.contains(one)));
             holdings.extend(others);
         }
         let suspect = |(place, holding)| Suspect {

@@ -2,11 +2,11 @@
 
 use super::{CLOCKS_DIFFER_MS, Record};
 use berth_domain::address::octets;
-use berth_proto::v1::{AddressChange, Holding};
+use berth_proto::v1::{AddressChange, Holding, is_egress_claim};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-/// The holdings of pods and nodes, by their addresses.
+/// The holdings of pods, nodes and egress claims, by their addresses.
 #[derive(Debug, Default)]
 pub struct Holders(HashMap<IpAddr, Vec<Holding>>);
 
@@ -21,8 +21,9 @@ impl FromIterator<Holding> for Holders {
     fn from_iter<I: IntoIterator<Item = Holding>>(holdings: I) -> Self {
         let mut all = Self::default();
         for holding in holdings {
-            if let ("pod" | "node", Ok(address)) = (holding.kind.as_str(), holding.address.parse())
-            {
+            let sends =
+                ["pod", "node"].contains(&holding.kind.as_str()) || is_egress_claim(&holding.claim);
+            if sends && let Ok(address) = holding.address.parse() {
                 all.0.entry(address).or_default().push(holding);
             }
         }

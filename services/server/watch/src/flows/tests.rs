@@ -236,6 +236,8 @@ fn candidates(records: Vec<Record>, gaps: Vec<FlowGap>, is_start: bool) -> Strin
         peers: vec![address(OUTSIDE)],
         ports: vec![80],
         is_start,
+        source_port: 0,
+        is_egress: false,
     };
     let announced = Holding {
         vswitch: "announced".into(),

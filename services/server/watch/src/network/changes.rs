@@ -4,7 +4,7 @@ use super::{settings, strays};
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
 use berth_domain::event::EventGroup;
-use berth_domain::id::{BgpPeerName, MemberId, NetworkName, NodeId, Revision, VSwitchId};
+use berth_domain::id::{BgpPeerName, ClaimId, MemberId, NetworkName, NodeId, Revision, VSwitchId};
 use berth_domain::row::{
     AddressState, Allocation, Announce, BgpPeer, Change, Claim, ClaimState, Node, VSwitch,
 };
@@ -59,6 +59,7 @@ pub struct Tracker {
     contested: BTreeSet<IpAddr>,
     stray_subnets: BTreeMap<IpNet, BTreeSet<NetworkName>>,
     bgp_peers: BTreeMap<BgpPeerName, Arc<BgpPeer>>,
+    egress_claims: BTreeSet<ClaimId>,
     subnets_changed: bool,
     changes: Changes,
 }
@@ -113,6 +114,7 @@ impl Tracker {
                 .bgp_peers()
                 .map(|row| (row.name.clone(), Arc::clone(row)))
                 .collect(),
+            egress_claims: ledger.egress_claims().map(|(row, _)| row.id).collect(),
             subnets_changed: false,
             changes: Changes::default(),
         };
@@ -268,6 +270,13 @@ impl Tracker {
                 }
             }
             Change::VSwitch { id, after, .. } => self.set_vswitch(*id, after.as_ref()),
+            Change::Claim { id, after, .. } => {
+                self.subnets_changed |= if after.as_ref().is_some_and(|row| row.egress.is_some()) {
+                    self.egress_claims.insert(*id)
+                } else {
+                    self.egress_claims.remove(id)
+                };
+            }
             Change::BgpPeer { name, after, .. } => {
                 self.bgp_peers.remove(name);
                 self.bgp_peers
@@ -361,6 +370,7 @@ impl Tracker {
         });
         v1::PodSubnets {
             subnets: subnets.collect(),
+            has_egress: !self.egress_claims.is_empty(),
             bgp_peers: self
                 .bgp_peers
                 .values()

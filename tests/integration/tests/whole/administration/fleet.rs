@@ -187,7 +187,7 @@ impl Fleet {
             identity: identity(node),
             boot_id: boot(node),
             live: live.collect(),
-            endpoint: None,
+            ..Default::default()
         };
         self.runtime
             .block_on(self.client.node_report(report))

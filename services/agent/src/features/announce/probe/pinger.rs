@@ -1,18 +1,14 @@
 //! Sends one tick's pings, and reads at the next what became of them. Blocks.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use berth_datapath::Error;
 use berth_datapath::echo::{Echoes, Hop};
-use nix::sys::socket::{setsockopt, sockopt};
-use rustix::net::{
-    AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with,
-};
 use tracing::debug;
 
 use super::schedule::{Attempt, Outcome};
+use crate::features::ping;
 
 pub struct Pinger {
     echoes: Echoes,
@@ -84,35 +80,10 @@ impl Pinger {
     fn ping(&mut self, from: IpAddr, hop: &Hop, copies: u32) -> Sent {
         self.sequence = self.sequence.wrapping_add(1);
         let packet = self.echoes.request(from, hop.router, self.sequence);
-        if let Err(reason) = send(&packet, hop, copies) {
+        if let Err(reason) = ping::send(&packet, hop, copies) {
             debug!(%reason, %from, to = %hop.router, "cannot send a ping");
             return None;
         }
         Some(self.sequence)
     }
-}
-
-/// Such a socket routes by the address of the call, not by the packet's, so a ping and its control take the same way.
-fn send(packet: &[u8], hop: &Hop, copies: u32) -> io::Result<()> {
-    let family = if hop.via.is_ipv6() {
-        AddressFamily::INET6
-    } else {
-        AddressFamily::INET
-    };
-    let socket = socket_with(
-        family,
-        SocketType::RAW,
-        SocketFlags::CLOEXEC,
-        Some(ipproto::RAW),
-    )?;
-    setsockopt(&socket, sockopt::BindToDevice, &hop.link.clone().into())?;
-    for _ in 0..copies {
-        sendto(
-            &socket,
-            packet,
-            SendFlags::DONTWAIT,
-            &SocketAddr::new(hop.via, 0),
-        )?;
-    }
-    Ok(())
 }

@@ -1,6 +1,7 @@
 //! Claims: create, delete, show, list.
 
 mod change;
+pub(super) mod egress;
 mod orphans;
 
 pub(super) use change::{extend, relocate, transfer};
@@ -257,6 +258,7 @@ pub(super) async fn delete(
         return Ok(ended);
     }
     let missing = missing(&claim);
+    let name = claim.clone();
     let claim = service
         .backend
         .reads
@@ -270,7 +272,11 @@ pub(super) async fn delete(
         override_holder: request.override_holder,
         policy_fired: false,
     });
-    service.propose_end(caller, change, command).await
+    let answer = service.propose_end(caller, change, command).await?;
+    if name.is_egress() {
+        egress::wait_for_end(service, &name).await?;
+    }
+    Ok(answer)
 }
 
 /// The word that a claim's holder is gone. The bind that is seen is named, so that no later one ends.
@@ -382,6 +388,7 @@ pub(super) async fn list(
 
 async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v1::Claim, Failure> {
     let missing = missing(&claim);
+    let status = egress::status(service, &claim).await?;
     let backend = service.backend.clone();
     let found = service.look(stale, move |ledger| {
         let mut shown = view::claim_named(ledger, &claim)?;
@@ -393,6 +400,9 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
         Some((shown, view::session_of(ledger, &claim)))
     });
     let (mut shown, session) = found.await?.ok_or(Failure::Refused(missing))?;
+    if let Some(egress) = &mut shown.egress {
+        egress::add_status(egress, status);
+    }
     let left = session.and_then(|epoch| service.backend.sessions.time_left(epoch));
     // An agent that was heard of lately will be again, and keeps its session.
     if let Some(left) = left.filter(|left| left.heard_ms_ago > left.expires_in_ms) {

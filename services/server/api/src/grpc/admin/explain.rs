@@ -9,7 +9,7 @@ use berth_proto::v1;
 use berthd_allocator::holder::Judge;
 use berthd_allocator::request::Pod;
 use berthd_diagnostics::outside::OutsideView;
-use berthd_diagnostics::{mismatches, moving};
+use berthd_diagnostics::{egress, mismatches, moving};
 use berthd_facts::Lookup;
 use berthd_leader::scheduling;
 use berthd_leader::wall_clock::date;
@@ -57,6 +57,12 @@ pub(super) async fn pod(
         )),
         _ => None,
     };
+    let is_no_pod =
+        reported.is_none() && explained.allocations.is_empty() && explained.claim.is_none();
+    if is_no_pod && facts.is_some() && egress::names_a_claim(&ledger, &pod) {
+        explained.findings = egress::explain(&ledger, backend, &pod);
+        return Ok(explained);
+    }
     let wanted = reported.as_ref().map(|pod| wanted(service, &ledger, pod));
     let elsewhere = reported
         .as_ref()
@@ -76,6 +82,9 @@ pub(super) async fn pod(
             .findings
             .extend(judge.obstacle(&claim.name).map(|text| text + "."));
     }
+    explained
+        .findings
+        .extend(egress::explain(&ledger, backend, &pod));
     let (asked, shared) = (pod.clone(), backend.clone());
     explained.outside =
         blocking(move || Ok(OutsideView::new(&ledger, &shared.sessions.sessions).explain(&asked)))

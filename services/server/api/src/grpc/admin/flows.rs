@@ -3,6 +3,7 @@
 pub(super) mod callers;
 mod export;
 mod listing;
+mod port_blocks;
 
 use super::{AdminService, holdings, other_network};
 use crate::grpc::allocator::own_node;

@@ -10,8 +10,8 @@ use berth_domain::Ledger;
 use berth_domain::event::EventGroup;
 use berth_domain::id::*;
 use berth_domain::row::AddressState;
-use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject as Asked;
+use berth_proto::v1::{self, is_egress_claim};
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 use berthd_replica::history::holdings::Period;
@@ -210,7 +210,7 @@ pub(super) async fn who_has(
         v1::AddressState::Excluded,
         v1::AddressState::Foreign,
     ];
-    if others.contains(&answer.state()) {
+    if others.contains(&answer.state()) || is_egress_claim(&answer.claim) {
         answer.callers = flows::callers::at(service, caller, &request).await?;
     }
     if answer.vswitch.is_empty() && answer.callers.is_none() {

@@ -1,7 +1,7 @@
 //! vSwitches: create, set, delete, show, list.
 
 pub(super) mod cloud;
-mod outside;
+pub(super) mod outside;
 pub(super) mod overlaps;
 mod router;
 mod set;

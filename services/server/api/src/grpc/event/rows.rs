@@ -1,8 +1,9 @@
 //! Describes each kind of row in a sentence.
 
+use berth_domain::id::NodeId;
 use berth_domain::row::{
-    Acknowledgement, BgpPeer, ClaimTemplate, Identity, Job, Member, Node, NodePool, PodNetworking,
-    Quota, Recovery, Revocation, Session, VSwitch,
+    Acknowledgement, BgpPeer, BlockState, ClaimTemplate, Egress, Identity, Job, Member, Node,
+    NodePool, PodNetworking, Quota, Recovery, Revocation, Session, VSwitch,
 };
 use berthd_allocator::release_policy;
 
@@ -115,6 +116,33 @@ pub(super) fn claim_template(row: &ClaimTemplate) -> String {
         row.overflow.name(),
         release_policy::text(row.policy)
     )
+}
+
+/// "for pods app=billing, ports 1024-3039 on n1, announced by n1 n2"
+pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
+    let mut parts = vec![match row.spec.selector.to_string().as_str() {
+        _ if row.is_ending => "ending".to_owned(),
+        "" => "for all pods".to_owned(),
+        selector => format!("for pods {selector}"),
+    }];
+    parts.extend(row.spec.destinations.iter().map(|to| format!("to {to}")));
+    for block in row.blocks.iter().filter(|block| block.is_held()) {
+        let revoked = if block.state == BlockState::Revoked {
+            " (revoked)"
+        } else {
+            ""
+        };
+        parts.push(format!(
+            "ports {} on {}{revoked}",
+            block.ports,
+            name(block.node)
+        ));
+    }
+    let announcers = Vec::from_iter(row.announcers.iter().map(|announcer| name(announcer.node)));
+    if !announcers.is_empty() {
+        parts.push(format!("announced by {}", announcers.join(" ")));
+    }
+    parts.join(", ")
 }
 
 /// "cloud job create-eni is at step attach, for 10 addresses"

@@ -16,12 +16,18 @@ use berthd_replica::failure::Failure;
 pub(super) async fn report(
     service: &RecoveryService,
     caller: &Caller,
-    request: v1::NodeReportRequest,
+    mut request: v1::NodeReportRequest,
 ) -> Result<v1::ConfirmNodeResponse, Failure> {
+    let egress = request.egress.take().unwrap_or_default();
     let mut report = decode_report(caller.principal.clone(), request)?;
     own_node(caller, &report.node)?;
     report.trace_id = caller.trace_id;
     report.is_ahead = caller.is_ahead;
+    service
+        .backend
+        .egress
+        .adopt(report.node.clone(), egress)
+        .await?;
     confirmed(&service.backend.sessions.report_node(report).await?)
 }
 

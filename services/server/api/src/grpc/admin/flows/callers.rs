@@ -1,5 +1,6 @@
-//! Lists who may have been behind nodes' addresses. `enrich`, `whohas` and the console all get their answer here.
+//! Lists who may have been behind the addresses of nodes and egress claims. `enrich`, `whohas` and the console all get their answer here.
 
+use super::port_blocks::PortBlocks;
 use super::{AdminService, RECORDS_MAX, holders, of_addresses};
 use crate::grpc::admin::holders::rewind;
 use crate::grpc::decode::{self, Decoded, invalid, name};
@@ -12,10 +13,10 @@ use berth_proto::v1;
 use berthd_allocator::sessions::Expected;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
-use berthd_watch::flows::callers::{NodeView, Sighting};
+use berthd_watch::flows::callers::{BlockSuspects, NodeView, Sighting, narrow_by_block};
 use berthd_watch::flows::{NodeFlows, RECORD_REACH_MS, gaps};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -59,7 +60,7 @@ pub(super) async fn list(
     caller: &Caller,
     request: v1::ListCallersRequest,
 ) -> Result<v1::ListCallersResponse, Failure> {
-    let sightings = sightings(&request)?;
+    let mut sightings = sightings(&request)?;
     let periods = Vec::from_iter(sightings.iter().map(|sighting| {
         let [from_wall_ms, until_wall_ms] = sighting.near();
         v1::AddressPeriod {
@@ -69,14 +70,21 @@ pub(super) async fn list(
         }
     }));
     let (owners, lost) = holders(service, caller, of_addresses(&periods, request.stale)).await?;
+    let blocks = PortBlocks::read(service, &owners, &sightings).await?;
+    for sighting in &mut sightings {
+        let has_block = blocks.near(sighting).next().is_some();
+        sighting.is_egress = has_block;
+    }
     let nodes_of = |sighting: &Sighting| {
         let all = owners.of(sighting.address).iter();
         Vec::from_iter(all.filter(|one| one.kind == "node" && sighting.is_near(one)))
     };
     let mut by_node: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (place, sighting) in sightings.iter().enumerate() {
-        for holding in nodes_of(sighting) {
-            by_node.entry(holding.node.clone()).or_default().push(place);
+        let of_blocks = blocks.near(sighting).map(|block| &block.holding);
+        let holdings = nodes_of(sighting).into_iter().chain(of_blocks);
+        for node in BTreeSet::from_iter(holdings.map(|holding| &holding.node)) {
+            by_node.entry(node.clone()).or_default().push(place);
         }
     }
     let all = &sightings;
@@ -102,6 +110,20 @@ pub(super) async fn list(
             let (found, doubts) = view.suspects(sighting, holding, selectors.get(&place).copied());
             suspects.extend(found);
             gaps.extend(doubts);
+        }
+        let of_blocks = blocks.near(sighting).map(|block| {
+            let Asked { view, selectors } = &asked[&block.holding.node];
+            let (suspects, gaps) =
+                view.suspects(sighting, &block.holding, selectors.get(&place).copied());
+            BlockSuspects {
+                has_port: block.has(sighting.source_port),
+                suspects,
+                gaps,
+            }
+        });
+        for block in narrow_by_block(of_blocks.collect()) {
+            suspects.extend(block.suspects);
+            gaps.extend(block.gaps);
         }
         callers.push(sighting.callers(suspects, &lost, limit));
     }
@@ -138,6 +160,8 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
                 .collect::<Decoded<_>>()?,
             ports: one.ports.clone(),
             is_start: one.is_start,
+            source_port: one.source_port,
+            is_egress: false,
         })
     };
     request.sightings.iter().map(sighting).collect()

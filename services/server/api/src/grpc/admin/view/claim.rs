@@ -4,8 +4,8 @@ use super::pool::texts;
 use super::{Page, page};
 use crate::grpc::encode;
 use berth_domain::Ledger;
-use berth_domain::id::{ClaimId, ClaimName, JobId, Namespace, SessionEpoch};
-use berth_domain::row::{AddressState, Allocation, Claim, ClaimState};
+use berth_domain::id::{ClaimId, ClaimName, JobId, Namespace, NodeId, SessionEpoch};
+use berth_domain::row::{AddressState, Allocation, Claim, ClaimState, Egress};
 use berth_proto::v1;
 use berthd_allocator::hand_over;
 use berthd_allocator::release_policy;
@@ -85,6 +85,10 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
         ends_in_ms: ends_in_ms(ledger, row),
         security_groups: texts(&row.security_groups),
         is_in_cloud: ledger.is_in_cloud(row),
+        egress: row
+            .egress
+            .as_ref()
+            .map(|state| Box::new(egress(ledger, state))),
         ..Default::default()
     };
     if let Some(lost) = &row.lost {
@@ -129,6 +133,34 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
         }
     }
     claim
+}
+
+fn egress(ledger: &Ledger, state: &Egress) -> v1::EgressStatus {
+    let name = |node: NodeId| {
+        ledger
+            .node(node)
+            .map_or(node.to_string(), |row| row.name.to_string())
+    };
+    let blocks = state.granted().map(|block| v1::PortBlock {
+        node: name(block.node),
+        first_port: block.ports.first.into(),
+        last_port: block.ports.last.into(),
+    });
+    v1::EgressStatus {
+        spec: Some(v1::EgressSpec {
+            pod_selector: state.spec.selector.to_string(),
+            destinations: texts(&state.spec.destinations),
+            ports_per_node: state.spec.ports_per_node,
+        }),
+        blocks: blocks.collect(),
+        announcers: state
+            .announcers
+            .iter()
+            .map(|announcer| name(announcer.node))
+            .collect(),
+        is_ending: state.is_ending,
+        ..Default::default()
+    }
 }
 
 fn migrating(ledger: &Ledger, row: &Claim) -> Option<String> {

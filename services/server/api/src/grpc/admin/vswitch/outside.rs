@@ -43,7 +43,7 @@ fn merged(said: &v1::Outside, old: &Outside, is_named: impl Fn(&str) -> bool) ->
     }
     if is_named(EXEMPT) {
         new.exempt = decode::items(&said.masquerade_exempt)
-            .map(destination)
+            .map(|text| destination(EXEMPT, text))
             .collect::<Decoded<_>>()?;
         new.exempt.sort();
         new.exempt.dedup();
@@ -86,16 +86,16 @@ pub(super) fn announce(text: &str) -> Decoded<Announce> {
 }
 
 /// A CIDR, or one address.
-fn destination(text: &str) -> Decoded<IpNet> {
+pub(in crate::grpc::admin) fn destination(field: &'static str, text: &str) -> Decoded<IpNet> {
     let network = match parse::network(text) {
-        Err(parse::Error::NoLength(_)) => decode::address(EXEMPT, text)?.into(),
-        network => network.map_err(|error| invalid(EXEMPT, error))?,
+        Err(parse::Error::NoLength(_)) => decode::address(field, text)?.into(),
+        network => network.map_err(|error| invalid(field, error))?,
     };
     let (whole, host) = (network.trunc(), network.addr());
     match whole == network {
         true => Ok(network),
         false => Err(invalid(
-            EXEMPT,
+            field,
             format_args!(
                 "{network} has host bits set; write {whole} for the network, or {host} for one host"
             ),

@@ -14,6 +14,7 @@ pub fn claim_name() -> impl Strategy<Value = ClaimName> {
     let interface = "net[0-9]".prop_map(|text: String| InterfaceName::new(&text).expect("allowed"));
     let identity = prop_oneof![
         pod_name().prop_map(ClaimIdentity::Pod),
+        "egress=[a-z]{1,9}".prop_map(|text| ClaimIdentity::parse(&text).expect("allowed")),
         (pod_name(), interface)
             .prop_map(|(pod, interface)| ClaimIdentity::of_interface(pod, interface)),
         shared_identity()
@@ -183,7 +184,11 @@ pub fn command() -> impl Strategy<Value = Command> {
             generation: row.generation,
             owners: Owners::new("CronJob/report,Job/now").expect("allowed"),
         })),
-        template_name().prop_map(|name| Command::DeleteClaimTemplate(DeleteClaimTemplate { name })),
+        prop_oneof![
+            template_name()
+                .prop_map(|name| Command::DeleteClaimTemplate(DeleteClaimTemplate { name })),
+            (claim(), any::<u64>()).prop_map(|(claim, number)| set_egress(claim, number)),
+        ],
         (claim(), option::of(policy()), option::of(any::<u64>())).prop_map(
             |(claim, policy, for_ms)| {
                 Command::ExtendClaim(ExtendClaim {
@@ -263,6 +268,70 @@ pub fn claim() -> impl Strategy<Value = Claim> {
                 is_explicit: numbers[0] > numbers[1],
                 first_add_wall_ms: numbers[2] % 3,
                 life_cycle: life_cycle(numbers[2]),
+                egress: egress(numbers[0]),
             },
         )
+}
+
+/// Every state of a block, for every other claim.
+fn egress(number: u64) -> Option<Arc<Egress>> {
+    let states = [
+        BlockState::Granted,
+        BlockState::Revoked,
+        BlockState::Cooling(number / 2),
+    ];
+    let blocks = states.map(|state| PortBlock {
+        ports: egress_ports(number),
+        node: NodeId(number / 3),
+        state,
+    });
+    number.is_multiple_of(2).then(|| {
+        Arc::new(Egress {
+            spec: egress_spec(number),
+            blocks: blocks.into(),
+            announcers: vec![Announcer {
+                node: NodeId(number),
+                handover: number as u32,
+            }],
+            former_announcers: vec![NodeId(number / 5)],
+            revoked_at: Revision(number / 7),
+            is_ending: number.is_multiple_of(3),
+        })
+    })
+}
+
+fn egress_spec(number: u64) -> EgressSpec {
+    EgressSpec {
+        selector: LabelSelector::parse("app=billing").expect("a selector"),
+        destinations: vec!["203.0.113.0/24".parse().expect("a CIDR")],
+        ports_per_node: number as u32,
+    }
+}
+
+fn egress_ports(number: u64) -> PortRange {
+    PortRange {
+        first: number as u16,
+        last: (number >> 16) as u16,
+    }
+}
+
+fn set_egress(claim: ClaimId, number: u64) -> Command {
+    let node = NodeId(number / 7);
+    let change = match number % 7 {
+        0 => EgressChange::Configure(egress_spec(number)),
+        1 => EgressChange::Grant(node),
+        2 => EgressChange::Revoke(node),
+        3 => EgressChange::Announce(vec![node; (number % 4) as usize]),
+        4 => EgressChange::Confirm {
+            node,
+            session: SessionEpoch(number / 2),
+            seen: Revision(number / 3),
+        },
+        5 => EgressChange::NodeDead(node),
+        _ => EgressChange::Reported {
+            node,
+            ports: egress_ports(number),
+        },
+    };
+    Command::SetEgress(SetEgress { claim, change })
 }

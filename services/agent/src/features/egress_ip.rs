@@ -1,0 +1,212 @@
+//! Egress claims: the node translates its selected pods, passes other nodes' answers on, and may announce the addresses.
+
+mod check;
+mod election;
+mod orders;
+pub mod sync;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::{fs, io};
+
+use berth_datapath::egress_ip::{EgressRoutes, Plan, end_outdated_connections};
+use berth_datapath::{EgressIp, Error, Node, Topic};
+use berth_proto::v1::NodeEgress;
+use prost::Message;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use super::Parts;
+use crate::clock::boot_time_ms;
+use crate::journal::{self, Journal};
+use crate::mutex::Mutex;
+use crate::pods::record;
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+
+pub struct EgressIps {
+    node: String,
+    file: PathBuf,
+    /// The leader's last orders that the kernel and the file have.
+    applied: watch::Sender<NodeEgress>,
+    role: watch::Sender<Role>,
+    /// Whoever changes the kernel holds this lock, so that a repair cannot undo new orders.
+    routes: Mutex<EgressRoutes>,
+    /// When the leader last answered.
+    heard_at_ms: AtomicU64,
+}
+
+/// The node's part in announcing, by the claims' names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Role {
+    can_announce: BTreeSet<String>,
+    announcing: BTreeSet<String>,
+}
+
+impl EgressIps {
+    /// Reads the orders of an earlier run. A first announcer goes on at once.
+    pub fn open(state_dir: &Path, node: &str) -> Self {
+        let file = state_dir.join("egress");
+        let records = journal::read(&fs::read(&file).unwrap_or_default()).records;
+        let saved = records
+            .first()
+            .and_then(|record| NodeEgress::decode(&record[..]).ok());
+        let saved = saved.unwrap_or_default();
+        let mut role = Role::default();
+        for claim in &saved.claims {
+            if let Some(rank) = orders::rank(claim, node) {
+                role.can_announce.insert(claim.claim.clone());
+                role.announcing
+                    .extend((rank == 0).then(|| claim.claim.clone()));
+            }
+        }
+        Self {
+            node: node.to_owned(),
+            file,
+            applied: watch::Sender::new(saved),
+            role: watch::Sender::new(role),
+            routes: Mutex::default(),
+            heard_at_ms: AtomicU64::new(boot_time_ms()),
+        }
+    }
+
+    pub fn applied(&self) -> watch::Receiver<NodeEgress> {
+        self.applied.subscribe()
+    }
+
+    /// The applied orders, after any that are just being applied. A recovery must hear of a block from the lost cluster's last answer.
+    pub async fn settled(&'static self) -> NodeEgress {
+        drop(spawn_blocking(|| drop(self.routes.lock())).await);
+        self.applied.borrow().clone()
+    }
+
+    pub fn role(&self) -> watch::Receiver<Role> {
+        self.role.subscribe()
+    }
+
+    /// The addresses of all claims.
+    pub fn addresses(&self) -> Vec<IpAddr> {
+        let applied = self.applied.borrow();
+        let claims = applied.claims.iter();
+        claims
+            .flat_map(|claim| record::addresses(&claim.addresses))
+            .collect()
+    }
+
+    /// The addresses to announce now, each with its hand-over number. New orders end an announcement without waiting for an election.
+    pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
+        let announcing = self.role.borrow().announcing.clone();
+        let mut all = BTreeMap::new();
+        for claim in &self.applied.borrow().claims {
+            if let Some(rank) =
+                orders::rank(claim, &self.node).filter(|_| announcing.contains(&claim.claim))
+            {
+                let addresses = record::addresses(&claim.addresses).into_iter();
+                all.extend(addresses.map(|address| (address, claim.announcers[rank].handover)));
+            }
+        }
+        all
+    }
+
+    fn claims(&self) -> Vec<EgressIp> {
+        orders::decode(&self.applied.borrow(), &self.node)
+    }
+
+    fn save(&self, orders: &NodeEgress) -> io::Result<()> {
+        if orders.claims.is_empty() {
+            return fs::remove_file(&self.file).or_else(|error| match error.kind() {
+                io::ErrorKind::NotFound => Ok(()),
+                _ => Err(error),
+            });
+        }
+        Journal::open(&self.file)?
+            .0
+            .replace([orders.encode_to_vec()])
+    }
+}
+
+/// Gives the node its saved claims, before anything writes the pods' table.
+pub fn restore(parts: &Parts, node: &mut Node) {
+    node.set_egress(parts.egress_ips.claims(), node_addresses(parts));
+}
+
+fn node_addresses(parts: &Parts) -> BTreeSet<IpAddr> {
+    parts.cluster.mirror().state.node_addresses().collect()
+}
+
+/// Brings new orders into the kernel and the file. Blocks.
+fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
+    let egress = parts.egress_ips;
+    let mut routes = egress.routes.lock();
+    let before = egress.claims();
+    let claims = orders::decode(&orders, &egress.node);
+    let is_written = write(parts, &mut routes, &claims)?;
+    if orders::translates_otherwise(&before, &claims) {
+        let nat = parts.links.read(Node::egress_nat);
+        end_outdated_connections(&nat, &egress.addresses())?;
+    }
+    if !is_written {
+        // The old table may still use a block, so the node confirms the end of none.
+        orders.revision = 0;
+    }
+    egress.save(&orders).map_err(|source| Error::System {
+        step: "save the egress claims in --state-dir".into(),
+        source,
+    })?;
+    egress.applied.send_replace(orders);
+    Ok(())
+}
+
+/// The routes come first, so that the first call is answered. Returns false if the pods' table had to stay as it was.
+fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Result<bool, Error> {
+    let plan = {
+        let cluster = parts.cluster.routes();
+        let overlay = cluster.overlay.as_ref();
+        overlay.map(|overlay| Plan::new(claims, &parts.cluster.mirror().state, overlay))
+    };
+    let routed = plan.map_or(Ok(()), |plan| routes.repair(plan));
+    let nodes = node_addresses(parts);
+    let written = parts.links.change(|node| {
+        node.set_egress(claims.to_vec(), nodes);
+        node.write_egress()
+    });
+    routed.and(written)
+}
+
+/// No reconciler starts before the cluster's first claim.
+pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
+    let egress = parts.egress_ips;
+    let repair = Reconciler::new("repair the rules of egress claims", move |round| {
+        let mut routes = egress.routes.lock();
+        let claims = egress.claims();
+        round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
+        // Before the overlay's first plan, the kernel's routes to other nodes are the best that there is.
+        let is_planned = !parts.cluster.overlay_subnets().is_empty();
+        if claims.is_empty() || !is_planned || matches!(round.cause, Cause::Signal) {
+            return Ok(());
+        }
+        write(parts, &mut routes, &claims).map(drop)
+    });
+    let repair = repair.on(Cause::Cluster, parts.cluster.check_now.subscribe());
+    let all = [
+        repair.on_host(Topic::Links),
+        election::ability(parts),
+        election::reconciler(parts),
+        check::reconciler(parts),
+    ];
+    let with_claims = all.map(|reconciler| {
+        let has_claim = async {
+            drop(
+                egress
+                    .applied()
+                    .wait_for(|orders| !orders.claims.is_empty())
+                    .await,
+            );
+        };
+        reconciler
+            .after(has_claim)
+            .on(Cause::Signal, egress.applied())
+    });
+    with_claims.into()
+}

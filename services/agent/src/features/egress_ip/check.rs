@@ -1,0 +1,211 @@
+//! Finds what keeps this node's selected pods from their outside hosts: too few ports, a network that drops the address, or another plugin.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::net::{IpAddr, SocketAddr};
+
+use berth_datapath::announce::routed_addresses;
+use berth_datapath::echo::{Hop, tracked_request};
+use berth_datapath::egress_ip::{Translation, router, sweep};
+use berth_datapath::{EgressIp, Error, Problem};
+use tracing::debug;
+
+use crate::features::{Parts, ping};
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+
+/// A fault counts after this many rounds in a row, which outlasts a failover and an ADD.
+const ROUNDS_MIN: u32 = 3;
+/// Once a router has answered, it is asked only in one of this many rounds.
+const PING_EVERY_ROUNDS: u32 = 12;
+
+/// Two pings to a router: one from a claim's address, and the control from the node's own.
+struct Ping {
+    claim: String,
+    address: IpAddr,
+    hop: Hop,
+    /// The first port of the node's block, so that the answer finds the node.
+    identifier: u16,
+}
+
+#[derive(Default)]
+struct Check {
+    /// The pings of the last round.
+    pings: Vec<Ping>,
+    /// The rounds until each address is tried again.
+    rests: BTreeMap<IpAddr, u32>,
+    /// For how many rounds each fault has lasted.
+    faults: BTreeMap<Problem, u32>,
+}
+
+/// What one walk through the tracked connections finds.
+#[derive(Default)]
+struct Connections {
+    /// The sources and identifiers of the answered pings.
+    answered: HashSet<SocketAddr>,
+    /// The ports in use, by a claim's address, the protocol and the destination.
+    ports: HashMap<(IpAddr, u8, SocketAddr), HashSet<u16>>,
+}
+
+pub fn reconciler(parts: &'static Parts) -> Reconciler {
+    let mut check = Check::default();
+    Reconciler::new("check the egress claims", move |round| {
+        let mut claims = parts.egress_ips.claims();
+        claims.retain(|claim| !claim.pods.is_empty());
+        round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
+        if claims.is_empty() {
+            check = Check::default();
+            round.problems.clear();
+        } else if matches!(round.cause, Cause::Timer) {
+            round.problems = check.run(parts, &claims)?;
+        }
+        Ok(())
+    })
+}
+
+impl Check {
+    fn run(&mut self, parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error> {
+        let mut connections = Connections::default();
+        sweep(|connection| connections.note(connection, claims, &self.pings))?;
+        let mut found = not_served(parts, claims)?;
+        for ping in std::mem::take(&mut self.pings) {
+            let is_answered = |source| {
+                connections
+                    .answered
+                    .contains(&SocketAddr::new(source, ping.identifier))
+            };
+            if !is_answered(ping.address) && is_answered(ping.hop.own) {
+                found.push(not_accepted(&ping));
+            } else {
+                self.rests.insert(ping.address, PING_EVERY_ROUNDS);
+            }
+        }
+        if parts.probes_announced {
+            self.send_pings(parts, claims)?;
+        }
+        let before = std::mem::take(&mut self.faults);
+        for fault in found {
+            let rounds = before
+                .get(&fault)
+                .map_or(1, |rounds| rounds.saturating_add(1));
+            self.faults.insert(fault, rounds);
+        }
+        let lasting = self
+            .faults
+            .iter()
+            .filter(|(_, rounds)| **rounds >= ROUNDS_MIN);
+        let mut problems = Vec::from_iter(lasting.map(|(fault, _)| fault.clone()));
+        problems.extend(
+            claims
+                .iter()
+                .filter_map(|claim| connections.ports_low(claim)),
+        );
+        Ok(problems)
+    }
+
+    fn send_pings(&mut self, parts: &Parts, claims: &[EgressIp]) -> Result<(), Error> {
+        self.rests.retain(|_, rounds| {
+            *rounds -= 1;
+            *rounds > 0
+        });
+        for claim in claims {
+            for &address in claim
+                .addresses
+                .iter()
+                .filter(|address| !self.rests.contains_key(address))
+            {
+                let subnet = parts
+                    .cluster
+                    .mirror()
+                    .outside_of(address)
+                    .map(|(subnet, _)| subnet);
+                let hop = subnet.map(router).transpose()?.flatten();
+                let Some((hop, ports)) = hop.zip(claim.own_ports.as_ref()) else {
+                    continue;
+                };
+                let identifier = *ports.start();
+                // The control goes last, so that a rate limit drops it too.
+                for source in [address, hop.own] {
+                    if let Err(reason) =
+                        ping::send(&tracked_request(source, hop.router, identifier), &hop, 1)
+                    {
+                        debug!(%reason, %source, "cannot send a ping");
+                    }
+                }
+                self.pings.push(Ping {
+                    claim: claim.name.clone(),
+                    address,
+                    hop,
+                    identifier,
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Connections {
+    /// Returns true for the node's own pings, whose entries must go before the next ones.
+    fn note(&mut self, connection: &Translation, claims: &[EgressIp], pings: &[Ping]) -> bool {
+        let seen_as = connection.seen_as;
+        let is_own = pings.iter().any(|ping| {
+            connection.destination == SocketAddr::new(ping.hop.router, 0)
+                && seen_as.port() == ping.identifier
+                && [ping.address, ping.hop.own].contains(&connection.source)
+        });
+        if is_own {
+            self.answered
+                .extend(connection.is_answered.then_some(seen_as));
+        } else if claims
+            .iter()
+            .any(|claim| claim.addresses.contains(&seen_as.ip()))
+        {
+            let key = (seen_as.ip(), connection.protocol, connection.destination);
+            self.ports.entry(key).or_default().insert(seen_as.port());
+        }
+        is_own
+    }
+
+    fn ports_low(&self, claim: &EgressIp) -> Option<Problem> {
+        let size = claim.own_ports.as_ref()?.len();
+        let own = self
+            .ports
+            .iter()
+            .filter(|((address, ..), _)| claim.addresses.contains(address));
+        let ((.., destination), ports) = own.max_by_key(|(_, ports)| ports.len())?;
+        let message = format!(
+            "connections to {destination} use at least four fifths of this node's {size} ports of egress claim {}, and new ones fail \
+             without a free port; raise the claim's portsPerNode, or spread its pods over more nodes",
+            claim.name
+        );
+        (ports.len() * 5 >= size * 4).then(|| Problem::new("EgressPortsLow", message))
+    }
+}
+
+fn not_accepted(ping: &Ping) -> Problem {
+    let message = format!(
+        "router {} answers this node, but not its pings from {}, the address of egress claim {}; let the switch and the router accept \
+         that source from every node (look for IP source guard or a strict reverse-path check), and check that the router has a route \
+         to the claim's announcer",
+        ping.hop.router, ping.address, ping.claim
+    );
+    Problem::new("EgressNotAccepted", message)
+}
+
+/// The selected pods that have their address from Berth, and their link from another plugin.
+fn not_served(parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error> {
+    let routed = routed_addresses()?;
+    let attachments = parts.pods.attachments();
+    let mut problems = BTreeSet::new();
+    for claim in claims {
+        let mut pods = claim.pods.keys();
+        if let Some(pod) = pods.find(|pod| attachments.has_address(**pod) && !routed.contains(pod))
+        {
+            let message = format!(
+                "egress claim {} selects the pod with address {pod}, but another plugin has made its interface, so outside hosts see \
+                 another address; let berth-cni make the interface, or narrow the podSelector",
+                claim.name
+            );
+            problems.insert(Problem::new("EgressPodNotServed", message));
+        }
+    }
+    Ok(problems.into_iter().collect())
+}

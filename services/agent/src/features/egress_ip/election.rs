@@ -1,0 +1,174 @@
+//! Decides whether this node announces a claim's address. Two announcers are harmless, so it needs no server and no fence.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use berth_datapath::Topic;
+
+use super::orders;
+use crate::clock::boot_time_ms;
+use crate::cluster::Cluster;
+use crate::features::{Parts, peers};
+use crate::pods::record;
+use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
+
+/// Three missed probes take 1.8 s more. TCP repeats a segment after 3 s, and then only after 6.
+const PROBE_EVERY: Duration = Duration::from_millis(500);
+const MISSES: usize = 3;
+/// A node that is back answers probes before its BGP sessions are up, so its stand-in goes on for a while.
+const STANDS_IN_FOR_MS: u64 = 60_000;
+/// An announcer keeps its place while its link or its BGP session is down for less than this.
+const UNABLE_AFTER_MS: u64 = 20_000;
+/// The leader answers every five seconds.
+const SERVERS_SILENT_AFTER_MS: u64 = 15_000;
+/// The nodes that an announcer asks before it takes itself for cut off.
+const WITNESSES_MAX: usize = 8;
+
+#[derive(Default)]
+struct Election {
+    /// The earlier announcers that have missed their probes.
+    silent: BTreeSet<String>,
+    /// For each claim, the last time that all earlier announcers were silent.
+    needed_at_ms: BTreeMap<String, u64>,
+}
+
+/// Finds the claims that the node could announce. The leader chooses among such nodes.
+pub fn ability(parts: &'static Parts) -> Reconciler {
+    let egress = parts.egress_ips;
+    let started_ms = boot_time_ms();
+    let mut able_at_ms = BTreeMap::new();
+    let reconciler = Reconciler::new(
+        "find the egress claims that this node can announce",
+        move |round| {
+            let claims = egress.applied.borrow().claims.clone();
+            round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
+            able_at_ms.retain(|name, _| claims.iter().any(|claim| claim.claim == *name));
+            let now_ms = boot_time_ms();
+            let mut able = BTreeSet::new();
+            for claim in claims {
+                let mut addresses = record::addresses(&claim.addresses).into_iter();
+                let is_able = addresses.all(|address| parts.announcer.can_announce(address));
+                if is_able {
+                    able_at_ms.insert(claim.claim.clone(), now_ms);
+                }
+                let was_able =
+                    now_ms < able_at_ms.get(&claim.claim).unwrap_or(&started_ms) + UNABLE_AFTER_MS;
+                if is_able || was_able && orders::rank(&claim, &egress.node).is_some() {
+                    able.insert(claim.claim);
+                }
+            }
+            egress.role.send_if_modified(|role| {
+                std::mem::replace(&mut role.can_announce, able) != role.can_announce
+            });
+            Ok(())
+        },
+    );
+    reconciler
+        .on(Cause::Signal, parts.bgp.sessions())
+        .on_host(Topic::Links)
+}
+
+pub fn reconciler(parts: &'static Parts) -> Reconciler {
+    let egress = parts.egress_ips;
+    let mut election = Election::default();
+    let reconciler = Reconciler::new("watch the announcers of egress claims", move |round| {
+        // For each claim that the node is listed for, the announcers before it.
+        let mut earlier = BTreeMap::new();
+        for claim in &egress.applied.borrow().claims {
+            if let Some(rank) = orders::rank(claim, &egress.node) {
+                let names = claim.announcers[..rank]
+                    .iter()
+                    .map(|announcer| announcer.node.clone());
+                earlier.insert(claim.claim.clone(), BTreeSet::from_iter(names));
+            }
+        }
+        round.interval = (!earlier.is_empty()).then_some(PROBE_EVERY);
+        election.probe(parts.cluster, earlier.values().flatten().cloned().collect());
+        let now_ms = boot_time_ms();
+        let mut announcing = election.decide(&earlier, now_ms);
+        let is_alone =
+            now_ms > egress.heard_at_ms.load(Ordering::Relaxed) + SERVERS_SILENT_AFTER_MS;
+        if !announcing.is_empty() && is_alone && is_cut_off(parts.cluster, &election.silent) {
+            announcing.clear();
+        }
+        egress.role.send_if_modified(|role| {
+            std::mem::replace(&mut role.announcing, announcing) != role.announcing
+        });
+        Ok(())
+    });
+    reconciler.at_least_every(PROBE_EVERY)
+}
+
+impl Election {
+    /// A node that is silent already gets one probe, so that it does not delay the news of the next. Blocks.
+    fn probe(&mut self, cluster: &Cluster, mut silent: BTreeSet<String>) {
+        for miss in 0..MISSES {
+            if silent.is_empty() || miss > 0 && silent.is_subset(&self.silent) {
+                break;
+            }
+            let answers = peers::answers(cluster, &silent);
+            silent.retain(|node| answers.get(node) == Some(&false));
+        }
+        self.silent = silent;
+    }
+
+    /// The claims to announce. `earlier`: the announcers before this node, for each claim.
+    fn decide(
+        &mut self,
+        earlier: &BTreeMap<String, BTreeSet<String>>,
+        now_ms: u64,
+    ) -> BTreeSet<String> {
+        self.needed_at_ms.retain(|claim, at_ms| {
+            earlier.contains_key(claim) && now_ms < *at_ms + STANDS_IN_FOR_MS
+        });
+        for (claim, nodes) in earlier {
+            if nodes.is_subset(&self.silent) {
+                self.needed_at_ms.insert(claim.clone(), now_ms);
+            }
+        }
+        self.needed_at_ms.keys().cloned().collect()
+    }
+}
+
+/// Whether no other node answers, so that this one could pass nothing on. One of two nodes cannot tell that from the other's death. Blocks.
+fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
+    let others = {
+        let state = &cluster.mirror().state;
+        let others = state
+            .nodes
+            .values()
+            .filter(|peer| peer.vxlan_port != 0 && peer.name != state.own_name);
+        Vec::from_iter(others.map(|peer| peer.name.clone()))
+    };
+    let witnesses = others.iter().filter(|node| !silent.contains(*node));
+    let witnesses = BTreeSet::from_iter(witnesses.take(WITNESSES_MAX).cloned());
+    let all_miss = |_| {
+        let answers = peers::answers(cluster, &witnesses);
+        witnesses
+            .iter()
+            .all(|node| answers.get(node) == Some(&false))
+    };
+    others.len() > 1 && (0..MISSES).all(all_miss)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Promise: a node announces only while all announcers before it are silent, and for a minute more.
+    #[test]
+    fn a_later_announcer_stands_in() {
+        let nodes = |names: &[&str]| BTreeSet::from_iter(names.iter().map(ToString::to_string));
+        let earlier = BTreeMap::from([("partner".to_owned(), nodes(&["n1", "n2"]))]);
+        let mut election = Election::default();
+        let mut announces = |silent: &[&str], now_ms| {
+            election.silent = nodes(silent);
+            !election.decide(&earlier, now_ms).is_empty()
+        };
+        assert!(!announces(&["n1"], 0));
+        assert!(announces(&["n1", "n2"], 1_000));
+        assert!(announces(&[], 60_000));
+        assert!(!announces(&[], 61_000));
+    }
+}

@@ -1,0 +1,61 @@
+//! Reads the leader's orders. Pure.
+
+use berth_address::parse;
+use berth_datapath::EgressIp;
+use berth_proto::v1::{EgressAssignment, NodeEgress};
+
+use crate::pods::record;
+
+/// The claims as this node's kernel needs them.
+pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressIp> {
+    orders
+        .claims
+        .iter()
+        .map(|claim| egress_ip(claim, node))
+        .collect()
+}
+
+fn egress_ip(assignment: &EgressAssignment, node: &str) -> EgressIp {
+    let destinations = assignment.destinations.iter();
+    let mut claim = EgressIp {
+        name: assignment.claim.clone(),
+        addresses: record::addresses(&assignment.addresses),
+        destinations: destinations.flat_map(|text| parse::network(text)).collect(),
+        ..EgressIp::default()
+    };
+    for block in &assignment.blocks {
+        let ports = block.first_port as u16..=block.last_port as u16;
+        if block.node.eq_ignore_ascii_case(node) {
+            claim.own_ports = Some(ports);
+        } else {
+            claim.other_ports.insert(block.node.clone(), ports);
+        }
+    }
+    for pod in &assignment.pods {
+        let addresses = record::addresses(&pod.addresses).into_iter();
+        claim
+            .pods
+            .extend(addresses.map(|address| (address, pod.container_id.clone())));
+    }
+    claim
+}
+
+/// The node's place among the claim's announcers.
+pub fn rank(claim: &EgressAssignment, node: &str) -> Option<usize> {
+    let mut announcers = claim.announcers.iter();
+    announcers.position(|announcer| announcer.node.eq_ignore_ascii_case(node))
+}
+
+/// Whether a connection of this node's pods may need another source. Other nodes' blocks do not matter for that.
+pub fn translates_otherwise(before: &[EgressIp], after: &[EgressIp]) -> bool {
+    let own_part = |claims: &[EgressIp]| {
+        let used = claims
+            .iter()
+            .filter(|claim| !claim.pods.is_empty() || claim.own_ports.is_some());
+        Vec::from_iter(used.map(|claim| EgressIp {
+            other_ports: Default::default(),
+            ..claim.clone()
+        }))
+    };
+    own_part(before) != own_part(after)
+}

@@ -1,0 +1,266 @@
+//! An egress claim's blocks of ports and announcers. Only a node's own word or its death frees what it holds.
+
+use super::{Context, Decided, Decision, delete_claim, ending, extend_claim, invalid, recovering};
+use crate::address::NetworkKind;
+use crate::command::{Command, EgressChange, SetEgress};
+use crate::id::NodeId;
+use crate::outcome::{Outcome, Refusal};
+use crate::row::{
+    Announcer, BlockState, Change, Claim, EGRESS_PORTS, Egress, EgressSpec, PORTS_PER_NODE_MIN,
+    Policy, PortBlock, PortRange, VSwitch,
+};
+use std::sync::Arc;
+
+/// The announcers of one claim: the address outlives two of them without a leader.
+pub const ANNOUNCERS_MAX: usize = 3;
+/// Every change of a block stores the whole row twice in the history.
+const DESTINATIONS_MAX: usize = 256;
+
+pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
+    let claim = extend_claim::found(context, command.claim)?;
+    let is_spec = matches!(command.change, EgressChange::Configure(_));
+    if !claim.name.is_egress() || claim.egress.is_none() && !is_spec {
+        let reason = format!(
+            "{} is no egress claim; name one like shop/egress=partner",
+            claim.name
+        );
+        return Err(invalid("claim", reason));
+    }
+    let mut egress = claim.egress.as_deref().cloned().unwrap_or_default();
+    let cooling_ms = context.vswitch(claim.vswitch)?.row.cooling_ms;
+    let cooling = BlockState::Cooling(context.now_ms.saturating_add(cooling_ms));
+    match &command.change {
+        EgressChange::Configure(spec) => {
+            check_egress_spec(spec)?;
+            egress.spec = spec.clone();
+            egress.is_ending = false;
+        }
+        EgressChange::Grant(node) => grant(context, claim, &mut egress, *node)?,
+        EgressChange::Revoke(node) => {
+            for block in &mut egress.blocks {
+                if block.node == *node && block.state == BlockState::Granted {
+                    block.state = BlockState::Revoked;
+                    egress.revoked_at = context.revision;
+                }
+            }
+        }
+        EgressChange::Announce(nodes) => announce(context, &mut egress, nodes)?,
+        EgressChange::Confirm {
+            node,
+            session,
+            seen,
+        } => {
+            let open = context.ledger.open_session(*node);
+            if open.is_some_and(|row| row.epoch == *session) && *seen >= egress.revoked_at {
+                free_revoked(&mut egress, *node, cooling);
+            }
+        }
+        EgressChange::NodeDead(node) => {
+            if context.ledger.open_session(*node).is_none() {
+                let own = egress.blocks.iter_mut().filter(|block| block.node == *node);
+                for block in own.filter(|block| block.is_held()) {
+                    block.state = cooling;
+                }
+                egress
+                    .announcers
+                    .retain(|announcer| announcer.node != *node);
+                egress.former_announcers.retain(|former| former != node);
+            }
+        }
+        EgressChange::Reported { node, ports } => adopt(context, &mut egress, *node, *ports)?,
+    }
+    Ok(store(context, claim, egress))
+}
+
+/// Deletes the claim. It stays until no node holds anything of it.
+pub(super) fn end(context: &Context, claim: &Arc<Claim>) -> Decision {
+    let mut egress = claim.egress.as_deref().cloned().unwrap_or_default();
+    egress.is_ending = true;
+    store(context, claim, egress)
+}
+
+fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
+    let mut changes = Vec::new();
+    // After a recovery, a node that has not reported may have a block that the ledger lacks.
+    if egress.is_ending && egress.holders().next().is_none() && has_all_reports(context).is_ok() {
+        delete_claim::cool(context, &mut changes, claim);
+        changes.push(ending::removed(claim));
+    } else if claim.egress.as_deref() != Some(&egress) {
+        let after = Claim {
+            egress: Some(Arc::new(egress)),
+            ..(**claim).clone()
+        };
+        changes.push(ending::changed(claim, after));
+    }
+    Decision {
+        changes,
+        outcome: Outcome::Done,
+    }
+}
+
+fn has_all_reports(context: &Context) -> Result<(), Refusal> {
+    match context.ledger.silent_nodes().next() {
+        Some(silent) => recovering::has_reported(context, silent.id),
+        None => recovering::none_open(context),
+    }
+}
+
+fn grant(
+    context: &Context,
+    claim: &Claim,
+    egress: &mut Egress,
+    node: NodeId,
+) -> Result<(), Refusal> {
+    context.node(node)?;
+    if egress.is_ending || egress.block_of(node).is_some() {
+        return Ok(());
+    }
+    has_all_reports(context)?;
+    let ports = egress.free_ports(node, context.now_ms);
+    let ports = ports.ok_or_else(|| Refusal::InUse {
+        what: "claim",
+        name: claim.name.to_string(),
+        by: "all its blocks of ports are taken or cooling; lower its portsPerNode, or run its pods on fewer nodes".into(),
+    })?;
+    egress.blocks.retain(|block| match block.state {
+        BlockState::Cooling(until_ms) => context.now_ms < until_ms,
+        _ => true,
+    });
+    insert(egress, node, ports);
+    Ok(())
+}
+
+/// Gives the node these ports, in place of all blocks that overlap them.
+fn insert(egress: &mut Egress, node: NodeId, ports: PortRange) {
+    egress.blocks.retain(|block| !block.ports.overlaps(ports));
+    egress.blocks.push(PortBlock {
+        ports,
+        node,
+        state: BlockState::Granted,
+    });
+    egress.blocks.sort_by_key(|block| block.ports);
+}
+
+fn announce(context: &Context, egress: &mut Egress, nodes: &[NodeId]) -> Result<(), Refusal> {
+    if nodes.len() > ANNOUNCERS_MAX {
+        return Err(invalid(
+            "announcers",
+            format!("must be at most {ANNOUNCERS_MAX}"),
+        ));
+    }
+    let mut handover = egress.announcers.last().map_or(0, |last| last.handover);
+    let is_replaced = |announcer: &mut Announcer| !nodes.contains(&announcer.node);
+    for replaced in egress.announcers.extract_if(.., is_replaced) {
+        egress.former_announcers.push(replaced.node);
+        egress.revoked_at = context.revision;
+    }
+    for &node in nodes {
+        context.node(node)?;
+        if !egress.is_ending && egress.announcers.iter().all(|known| known.node != node) {
+            handover = context.ledger.next_announcer(handover, context.wall_ms);
+            egress.announcers.push(Announcer { node, handover });
+            egress.former_announcers.retain(|former| *former != node);
+        }
+    }
+    Ok(())
+}
+
+fn free_revoked(egress: &mut Egress, node: NodeId, cooling: BlockState) {
+    for block in &mut egress.blocks {
+        if block.node == node && block.state == BlockState::Revoked {
+            block.state = cooling;
+        }
+    }
+    egress.former_announcers.retain(|former| *former != node);
+}
+
+/// The report wins, because the lost cluster gave the node these ports only after their earlier holders had confirmed.
+fn adopt(
+    context: &Context,
+    egress: &mut Egress,
+    node: NodeId,
+    ports: PortRange,
+) -> Result<(), Refusal> {
+    if ports.size() < PORTS_PER_NODE_MIN {
+        return Err(invalid("ports", format!("{ports} is no block")));
+    }
+    let recovery = context.ledger.recovery();
+    if recovery.is_some_and(|row| row.waiting.contains(&node)) {
+        egress.blocks.retain(|block| block.node != node);
+        insert(egress, node, ports);
+    }
+    Ok(())
+}
+
+/// Refuses a spec that the ledger would not store, so that nobody creates a claim for it first.
+pub fn check_egress_spec(spec: &EgressSpec) -> Result<(), Refusal> {
+    if !(PORTS_PER_NODE_MIN..=EGRESS_PORTS).contains(&spec.ports_per_node) {
+        let reason = format!("must be from {PORTS_PER_NODE_MIN} to {EGRESS_PORTS}");
+        return Err(invalid("ports_per_node", reason));
+    }
+    if spec.destinations.len() > DESTINATIONS_MAX {
+        let reason =
+            format!("must be at most {DESTINATIONS_MAX}; use wider ranges, or leave the list out");
+        return Err(invalid("destinations", reason));
+    }
+    Ok(())
+}
+
+/// Refuses what no egress claim may become. It sees every decision's changes, so a new command cannot forget it.
+pub(super) fn check(
+    context: &Context,
+    command: &Command,
+    changes: &[Change],
+) -> Result<(), Refusal> {
+    for change in changes {
+        let Change::Claim {
+            before,
+            after: Some(after),
+            ..
+        } = change
+        else {
+            continue;
+        };
+        let Some(egress) = before
+            .iter()
+            .chain([after])
+            .find(|row| row.name.is_egress())
+        else {
+            continue;
+        };
+        let is_moved = before
+            .as_ref()
+            .is_some_and(|row| row.name != after.name || row.addresses != after.addresses);
+        if is_moved || after.policy != Policy::Never {
+            let reason = format!(
+                "{} is an egress claim, which keeps its name and address until it is deleted; create another claim instead",
+                egress.name
+            );
+            return Err(invalid("claim", reason));
+        }
+        if before.is_none() && !matches!(command, Command::ConfirmNode(_)) {
+            check_vswitch(&context.vswitch(after.vswitch)?.row)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_vswitch(vswitch: &VSwitch) -> Result<(), Refusal> {
+    let name = &vswitch.name;
+    let reason = if vswitch.kind != NetworkKind::Routed {
+        format!(
+            "vSwitch {name} is in a VPC, which accepts an address from only one node; give the pods a vSwitch of their own, and add an \
+             SNAT entry for it to the VPC's NAT gateway"
+        )
+    } else if !vswitch.outside.is_announced() {
+        format!(
+            "vSwitch {name} is not announced, so no answer would return; choose a vSwitch with `announce: link` or `announce: bgp`"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(invalid("egress", reason))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,199 @@
+use crate::apply::testing::*;
+use crate::command::*;
+use crate::id::*;
+use crate::lending::{Pods, reserved};
+use crate::outcome::{Outcome, Refusal};
+use crate::row::*;
+use crate::version::{INTEGRITY, LOSSES};
+
+const ADDRESS: &str = "10.0.0.130";
+
+/// A ledger with an egress claim that has room for one block.
+struct Site {
+    world: World,
+    claim: ClaimId,
+}
+
+fn egress_name() -> ClaimName {
+    ClaimName {
+        identity: ClaimIdentity::parse("egress=partner").expect("a name"),
+        ..claim_name("web-0")
+    }
+}
+
+fn create(world: &World) -> Command {
+    Command::CreateClaim(CreateClaim {
+        name: egress_name(),
+        vswitch: world.vswitch,
+        addresses: vec![ip(ADDRESS)],
+        policy: Policy::Never,
+        security_groups: Vec::new(),
+    })
+}
+
+fn spec(ports_per_node: u32) -> EgressChange {
+    EgressChange::Configure(EgressSpec {
+        ports_per_node,
+        ..EgressSpec::default()
+    })
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut world = World::new();
+        world.raise(LOSSES);
+        world.announce(Announce::Link);
+        let Outcome::Claim { id, .. } = world.done(create(&world)) else {
+            panic!("no claim")
+        };
+        let mut site = Self { world, claim: id };
+        site.done(spec(EGRESS_PORTS));
+        site
+    }
+
+    fn command(&self, change: EgressChange) -> Command {
+        let claim = self.claim;
+        Command::SetEgress(SetEgress { claim, change })
+    }
+
+    fn done(&mut self, change: EgressChange) {
+        self.world.done(self.command(change));
+    }
+
+    fn is_granted(&mut self, node: NodeId) -> bool {
+        let grant = self.command(EgressChange::Grant(node));
+        self.world.apply(grant).result.is_ok()
+    }
+
+    fn egress(&self) -> Option<&Egress> {
+        self.world.ledger.claim(self.claim)?.egress.as_deref()
+    }
+
+    fn confirm(&mut self, node: NodeId, seen: Revision) {
+        let session = self.world.open(node, "boot-1", Revision(0));
+        self.done(EgressChange::Confirm {
+            node,
+            session,
+            seen,
+        });
+    }
+}
+
+/// Promise (A21): a block goes to another node only after its holder's confirmation and the cooling period. An old confirmation or the
+/// end of the holder's session frees nothing.
+#[test]
+fn a_block_waits_for_its_holders_word() {
+    let mut site = Site::new();
+    let [one, two] = site.world.nodes;
+    assert!(site.is_granted(one));
+    let before = site.world.ledger.revision();
+    site.done(EgressChange::Revoke(one));
+    site.confirm(one, before);
+    site.done(EgressChange::NodeDead(one));
+    let epoch = site.world.open(one, "boot-1", Revision(0));
+    let expire = ExpireSession { node: one, epoch };
+    site.world.done(Command::ExpireSession(expire));
+    site.world.now_ms += 2 * COOLING_MS;
+    assert!(!site.is_granted(two));
+
+    site.confirm(one, site.world.ledger.revision());
+    assert!(!site.is_granted(two), "the block cools");
+    site.world.now_ms += COOLING_MS;
+    assert!(site.is_granted(two), "control");
+}
+
+/// Promise: blocks of another size never overlap those that are still held.
+#[test]
+fn smaller_blocks_avoid_the_old_ones() {
+    let mut site = Site::new();
+    let [one, two] = site.world.nodes;
+    site.done(spec(2_016));
+    assert!(site.is_granted(one));
+    site.done(spec(1_000));
+    assert!(site.is_granted(two));
+    let blocks = &site.egress().expect("a claim").blocks;
+    let ports = Vec::from_iter(blocks.iter().map(|block| block.ports.to_string()));
+    assert_eq!(ports, ["1024-3039", "4024-5023"]);
+    site.world.refused(site.command(spec(31)));
+}
+
+/// Promise: a deleted claim keeps its address until its last block and announcer are gone, and the address then cools.
+#[test]
+fn the_address_outlives_its_holders() {
+    let mut site = Site::new();
+    let [one, two] = site.world.nodes;
+    assert!(site.is_granted(one));
+    site.done(EgressChange::Announce(vec![two]));
+    site.world.done(Command::DeleteClaim(DeleteClaim {
+        claim: site.claim,
+        override_holder: true,
+        policy_fired: false,
+    }));
+    site.done(EgressChange::Announce(Vec::new()));
+    site.done(EgressChange::NodeDead(one));
+    assert!(site.egress().is_some_and(|egress| egress.awaits(two)));
+    site.confirm(two, site.world.ledger.revision());
+    assert_eq!(site.egress(), None);
+    assert_eq!(site.world.ledger.phase(ip(ADDRESS)), Phase::Cooling);
+}
+
+/// Promise: a recovered ledger grants no block until every node has reported, and believes the reports over its own rows.
+#[test]
+fn a_recovery_waits_for_the_nodes_blocks() {
+    let mut site = Site::new();
+    let [one, two] = site.world.nodes;
+    site.world.done(Command::Recover(Recover {
+        cluster: name("other", ClusterId::new),
+        kind: RecoveryKind::Restored,
+        revision_jump: crate::apply::JUMP_MIN,
+        unknown_nodes: false,
+    }));
+    let ports = site.egress().and_then(|egress| egress.free_ports(two, 0));
+    let ports = ports.expect("the backup has no block");
+    for node in [one, two] {
+        assert!(!site.is_granted(one));
+        if node == two {
+            site.done(EgressChange::Reported { node, ports });
+        }
+        site.world.done(Command::ConfirmNode(ConfirmNode {
+            node,
+            word: Word::Report,
+            live: Vec::new(),
+        }));
+    }
+    assert!(!site.is_granted(one));
+    site.done(EgressChange::Reported { node: one, ports });
+    let holders = Vec::from_iter(site.egress().expect("a claim").holders());
+    assert_eq!(holders, [two], "a late report takes nothing");
+}
+
+/// Promise: no pod binds the address or starts in its namespace without a leader, and the claim cannot become another.
+#[test]
+fn the_claim_is_no_pods() {
+    let mut site = Site::new();
+    let mut bind = site.world.add("a", ADDRESS);
+    bind.claim = BindClaim::Existing(site.claim);
+    site.world.refused(Command::Bind(bind));
+    site.world.refused(Command::TransferClaim(TransferClaim {
+        claim: site.claim,
+        to: claim_name("web-0"),
+        override_holder: false,
+    }));
+    let waiting = reserved(&site.world.ledger, &Default::default()).namespaces;
+    assert_eq!(Vec::from_iter(waiting.into_values()), [Pods::All]);
+}
+
+/// Promise: the claim needs cluster version 11 and an announced vSwitch.
+#[test]
+fn a_claim_that_cannot_work_is_refused() {
+    let mut world = World::new();
+    world.raise(INTEGRITY);
+    let refusal = world.refused(create(&world));
+    assert!(matches!(refusal, Refusal::VersionTooLow { .. }));
+    world.raise(LOSSES);
+    let refusal = world.refused(create(&world)).to_string();
+    assert!(
+        refusal.contains("announce: link") || refusal.contains("NAT gateway"),
+        "{refusal}"
+    );
+}

@@ -1,0 +1,148 @@
+//! Egress claims: their spec, and what only the leader knows of them.
+
+use super::super::vswitch::outside::destination;
+use super::super::{AdminService, view};
+use super::{create, find, missing};
+use crate::grpc::decode::{self, Decoded, invalid};
+use crate::grpc::principal::Caller;
+use berth_domain::Ledger;
+use berth_domain::apply::check_egress_spec;
+use berth_domain::command::{Command, EgressChange, SetEgress};
+use berth_domain::id::ClaimName;
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{EgressSpec, LabelSelector, PORTS_PER_NODE};
+use berth_proto::v1;
+use berthd_leader::egress::ClaimStatus;
+use berthd_replica::failure::Failure;
+
+/// See egress.proto.
+const PODS_MAX: usize = 1_000;
+
+pub(in crate::grpc::admin) async fn set(
+    service: &AdminService,
+    caller: &Caller,
+    request: v1::SetEgressClaimRequest,
+) -> Result<v1::Claim, Failure> {
+    let change = decode::change(request.change.clone())?;
+    let name = decode::claim_name("name", &request.name)?;
+    if !name.is_egress() {
+        return Err(invalid(
+            "name",
+            "must be that of an egress claim, such as default/shop/egress=partner",
+        )
+        .into());
+    }
+    let spec = spec(&request.spec.clone().unwrap_or_default())?;
+    let id_of = || {
+        let name = name.clone();
+        service
+            .backend
+            .reads
+            .read(move |ledger| view::claim_id(ledger, &name))
+    };
+    if id_of().await?.is_none() {
+        service.backend.reads.read(check_overlay).await??;
+        create(service, caller, creation(&name, request)).await?;
+    }
+    let command = Command::SetEgress(SetEgress {
+        claim: id_of().await?.ok_or_else(|| missing(&name))?,
+        change: EgressChange::Configure(spec),
+    });
+    service.propose(caller, change, command).await?;
+    let changed = find(service, name, false).await;
+    changed.map_err(Failure::after_it_was_done)
+}
+
+fn spec(said: &v1::EgressSpec) -> Decoded<EgressSpec> {
+    let selector = LabelSelector::parse(&said.pod_selector);
+    let destinations =
+        decode::items(&said.destinations).map(|text| destination("destinations", text));
+    let mut spec = EgressSpec {
+        selector: selector.map_err(|why| invalid("pod_selector", why))?,
+        destinations: destinations.collect::<Decoded<_>>()?,
+        ports_per_node: match said.ports_per_node {
+            0 => PORTS_PER_NODE,
+            ports => ports,
+        },
+    };
+    spec.destinations.sort();
+    spec.destinations.dedup();
+    check_egress_spec(&spec)?;
+    Ok(spec)
+}
+
+/// Answers reach a pod's node only through the overlay.
+fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
+    let mut endpoints = ledger
+        .nodes()
+        .filter_map(|node| node.endpoint.as_ref())
+        .peekable();
+    if endpoints.peek().is_some() && endpoints.all(|endpoint| endpoint.vxlan_port == 0) {
+        let reason = "needs Berth's overlay (Helm value network.mode overlay or direct), which no node has. On a VPC, use an SNAT entry of \
+            its NAT gateway; elsewhere, give each pod a static address";
+        return Err(invalid("egress", reason));
+    }
+    Ok(())
+}
+
+/// The request's id belongs to the spec, which is the last step.
+fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateClaimRequest {
+    let mut vswitches = request.vswitches.into_iter();
+    v1::CreateClaimRequest {
+        change: request.change.map(|change| v1::Change {
+            request_id: String::new(),
+            ..change
+        }),
+        cluster: name.cluster.to_string(),
+        namespace: name.namespace.to_string(),
+        pod: name.identity.to_string(),
+        vswitch: vswitches.next().unwrap_or_default(),
+        other_vswitches: vswitches.collect(),
+        addresses: request.addresses,
+        ..Default::default()
+    }
+}
+
+/// A deletion is done only when the address is free, so the caller repeats it until then.
+pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Refusal> {
+    let Some(nodes) = service.backend.egress.ended(name).await else {
+        return Ok(());
+    };
+    let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
+    Err(Refusal::InUse {
+        what: "claim",
+        name: name.to_string(),
+        by: format!(
+            "it is deleted, but keeps its address until these nodes confirm that they have stopped using it: {nodes}. If one is off for \
+             good, run `berthctl node remove NODE --confirmed-dead`"
+        ),
+    })
+}
+
+pub(super) async fn status(
+    service: &AdminService,
+    name: &ClaimName,
+) -> Result<Option<ClaimStatus>, Failure> {
+    if !name.is_egress() {
+        return Ok(None);
+    }
+    let name = name.clone();
+    let Some(row) = service
+        .look(true, move |ledger| ledger.claim_named(&name).cloned())
+        .await?
+    else {
+        return Ok(None);
+    };
+    Ok(service.backend.egress.settled(&row).await)
+}
+
+pub(super) fn add_status(shown: &mut v1::EgressStatus, status: Option<ClaimStatus>) {
+    let Some(status) = status else {
+        shown.unready =
+            "only a leader that has compared the claim with its pods can tell; ask again".into();
+        return;
+    };
+    shown.pods = status.pods.into_values().flatten().take(PODS_MAX).collect();
+    shown.announcing = status.announcing.iter().map(ToString::to_string).collect();
+    shown.unready = status.fault.or(status.pending).unwrap_or_default();
+}

@@ -1,0 +1,181 @@
+//! The findings about egress claims, and what `explain` says of them.
+
+use crate::finding::{Finding, Subject};
+use crate::reason::Reason;
+use berth_domain::Ledger;
+use berth_domain::id::{ClaimIdentity, ClaimName, NodeId};
+use berth_domain::row::{Claim, Egress};
+use berthd_facts::Facts;
+use berthd_leader::Backend;
+use berthd_leader::egress::ClaimStatus;
+use std::collections::BTreeMap;
+
+pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
+    let statuses = backend.egress.statuses();
+    let mut found = Vec::new();
+    // The claims that select each sandbox, the oldest first.
+    let mut selecting = BTreeMap::<&str, Vec<(&Claim, &Egress)>>::new();
+    for (claim, egress) in ledger
+        .egress_claims()
+        .filter(|(_, egress)| !egress.is_ending)
+    {
+        let name = &claim.name;
+        let Some(status) = statuses.get(name) else {
+            continue;
+        };
+        let fault = status.fault.clone();
+        found.extend(
+            fault.map(|message| Finding::new(Reason::EgressFailed, subject(name), message)),
+        );
+        found.extend(blocks_low(name, egress));
+        found.extend(not_served(ledger, backend.reads.facts(), name, egress));
+        for pod in status.pods.values().flatten() {
+            let older = selecting.entry(&pod.container_id).or_default();
+            if let Some((first, _)) = older
+                .iter()
+                .find(|(_, other)| other.spec.overlaps(&egress.spec))
+            {
+                let message = format!(
+                    "egress claims {} and {name} both select the pod, and the first wins where their destinations overlap; narrow the \
+                     podSelector or the destinations of one",
+                    first.name
+                );
+                let subject = Subject::pod(&name.cluster, &name.namespace, &pod.name);
+                found.push(Finding::new(Reason::EgressClaimsOverlap, subject, message).about(name));
+            }
+            older.push((claim, egress));
+        }
+    }
+    for name in backend.egress.read(|plan| plan.lost.clone()) {
+        let message = format!(
+            "the recovered ledger lacks egress claim {name}, so its pods cannot call outside hosts; apply its IPClaim again, or re-create \
+             the pods"
+        );
+        found.push(Finding::new(
+            Reason::EgressFailed,
+            Subject::named("IPClaim", name),
+            message,
+        ));
+    }
+    found
+}
+
+fn subject(name: &ClaimName) -> Subject {
+    let object = match &name.identity {
+        ClaimIdentity::Egress(object) => object.to_string(),
+        other => other.to_string(),
+    };
+    Subject {
+        cluster: name.cluster.to_string(),
+        namespace: name.namespace.to_string(),
+        ..Subject::named("IPClaim", object)
+    }
+}
+
+fn blocks_low(name: &ClaimName, egress: &Egress) -> Option<Finding> {
+    let held = egress.granted().count() as u32;
+    let capacity = egress.capacity();
+    let message = format!(
+        "nodes hold {held} of the {capacity} blocks of ports of egress claim {name}, and a pod on a node without one cannot start; lower \
+         the claim's portsPerNode"
+    );
+    (held * 5 >= capacity * 4)
+        .then(|| Finding::new(Reason::EgressBlocksLow, subject(name), message))
+}
+
+/// The selected pods that run without an address of Berth's.
+fn not_served(ledger: &Ledger, facts: &Facts, name: &ClaimName, egress: &Egress) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for (pod, fact) in facts.pods_in(&name.cluster, &name.namespace) {
+        let allocations = ledger.pod_allocations(&name.cluster, &name.namespace, &pod);
+        let is_served = allocations
+            .iter()
+            .any(|row| row.key.is_of_cluster_network());
+        let cause = if fact.host_network {
+            "it runs on its host's network; remove hostNetwork"
+        } else if fact.has_address && !fact.no_address && !fact.is_terminating && !is_served {
+            "another network plugin serves it; move it to Berth's network"
+        } else {
+            continue;
+        };
+        if egress.spec.selector.mismatch(&fact.labels).is_none() {
+            let message = format!(
+                "egress claim {name} selects the pod, but outside hosts do not see its address, because {cause}, or narrow the podSelector"
+            );
+            let subject = Subject::pod(&name.cluster, &name.namespace, pod);
+            found.push(Finding::new(Reason::EgressPodNotServed, subject, message).about(name));
+        }
+    }
+    found
+}
+
+/// Whether an egress claim's object has this pod's name.
+pub fn names_a_claim(ledger: &Ledger, asked: &ClaimName) -> bool {
+    asked.pod().is_some_and(|object| {
+        let name = ClaimName {
+            identity: ClaimIdentity::Egress(object.clone()),
+            ..asked.clone()
+        };
+        ledger.claim_named(&name).is_some()
+    })
+}
+
+/// Sentences about the claims that select a pod. `asked` may also be the name of a claim's object.
+pub fn explain(ledger: &Ledger, backend: &Backend, asked: &ClaimName) -> Vec<String> {
+    let statuses = backend.egress.statuses();
+    let wanted = asked.pod().map_or("", |pod| pod.as_str());
+    let mut sentences = Vec::new();
+    for (claim, egress) in ledger.egress_claims() {
+        let name = &claim.name;
+        let is_near = name.cluster == asked.cluster && name.namespace == asked.namespace;
+        let Some(status) = statuses.get(name).filter(|_| is_near) else {
+            continue;
+        };
+        let is_claim = subject(name).name == wanted;
+        let before = sentences.len();
+        for (node, pods) in &status.pods {
+            for pod in pods.iter().filter(|pod| is_claim || pod.name == wanted) {
+                sentences.push(format!(
+                    "Pod {} calls {} from {} (claim {name}), through {} of node {}.",
+                    pod.name,
+                    hosts(egress),
+                    listed(&claim.addresses),
+                    ports(egress, *node),
+                    pod.node
+                ));
+            }
+        }
+        if is_claim || sentences.len() > before {
+            sentences.push(announcement(name, status));
+        }
+    }
+    sentences
+}
+
+fn hosts(egress: &Egress) -> String {
+    if egress.spec.destinations.is_empty() {
+        return "outside hosts".into();
+    }
+    listed(&egress.spec.destinations)
+}
+
+fn ports(egress: &Egress, node: NodeId) -> String {
+    let block = egress.block_of(node);
+    block.map_or("no ports yet".into(), |block| {
+        format!("the ports {}", block.ports)
+    })
+}
+
+fn announcement(name: &ClaimName, status: &ClaimStatus) -> String {
+    match status.fault.as_ref().or(status.pending.as_ref()) {
+        Some(why) => format!("Claim {name} is not ready: {why}."),
+        None => format!(
+            "Node {} announces claim {name}, and passes the answers on.",
+            listed(&status.announcing)
+        ),
+    }
+}
+
+fn listed(all: &[impl ToString]) -> String {
+    Vec::from_iter(all.iter().map(ToString::to_string)).join(" and ")
+}

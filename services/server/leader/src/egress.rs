@@ -1,0 +1,361 @@
+//! The controller of egress claims. In rounds, it compares the ledger and the facts with the nodes' reports, and proposes the difference.
+//!
+//! Nodes and ADDs wait for the [`Plan`] that each round publishes.
+
+mod claim;
+mod plan;
+
+pub use plan::{ClaimStatus, Input, Plan, Report, Verdict};
+
+use crate::admission::AdmissionGate;
+use crate::release::is_upgraded;
+use berth_domain::Ledger;
+use berth_domain::command::{Command, EgressChange, SetEgress};
+use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};
+use berth_domain::outcome::Refusal;
+use berth_domain::row::{Allocation, Claim, Node, PortRange};
+use berth_proto::v1::{NodeEgress, SyncEgressRequest};
+use berthd_facts::NodeGone;
+use berthd_replica::failure::Failure;
+use berthd_replica::history::blocking;
+use berthd_replica::request::Allocated;
+use berthd_replica::versions::server_proposal;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+/// A changed label counts with the next round.
+const ROUND_EVERY: Duration = Duration::from_secs(1);
+/// A waiting ADD asks for rounds more often, because its pod's labels may be on their way.
+const ROUND_FOR_ADD_EVERY: Duration = Duration::from_millis(200);
+/// Each plan wakes every node's call, so the pause after a round grows with the nodes.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
+const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
+/// The longest wait of SyncEgress; see sessions.proto.
+const SYNC_HELD: Duration = Duration::from_secs(5);
+/// Nodes confirm within milliseconds, so a reader waits this long before it shows a change as unfinished.
+const SETTLES_WITHIN: Duration = Duration::from_secs(3);
+
+pub struct EgressController {
+    admission: Arc<AdmissionGate>,
+    reports: Mutex<Reports>,
+    has_news: Notify,
+    published: watch::Sender<Arc<Published>>,
+}
+
+/// What the nodes have said in one term.
+#[derive(Clone, Default)]
+struct Reports {
+    term: u64,
+    began_ms: u64,
+    /// The number of reports that differed from their node's last one.
+    changes: u64,
+    nodes: BTreeMap<NodeId, Report>,
+}
+
+/// A plan, with the reports that it includes.
+#[derive(Default)]
+struct Published {
+    term: u64,
+    changes: u64,
+    plan: Plan,
+}
+
+impl EgressController {
+    pub(crate) fn new(admission: Arc<AdmissionGate>) -> Self {
+        Self {
+            admission,
+            reports: Mutex::default(),
+            has_news: Notify::new(),
+            published: watch::Sender::default(),
+        }
+    }
+
+    /// Runs until the process ends.
+    pub async fn run(self: Arc<Self>) {
+        loop {
+            drop(timeout(ROUND_EVERY, self.has_news.notified()).await);
+            if self.admission.reads.require_leader().is_ok()
+                && let Err(reason) = self.round().await
+            {
+                tracing::debug!(%reason, "cannot update the egress claims; trying again");
+            }
+            let nodes = self.reports().nodes.len() as u32;
+            sleep(PAUSE_MIN.max(PAUSE_PER_NODE * nodes)).await;
+        }
+    }
+
+    async fn round(&self) -> Result<(), Failure> {
+        let reads = &self.admission.reads;
+        let reports = self.reports().clone();
+        let has_claims = reads.read_stale(|ledger, _| ledger.egress_claims().next().is_some());
+        let mut plan = Plan::default();
+        let term = reports.term;
+        let changes = reports.changes;
+        if has_claims.await? || !reports.nodes.is_empty() {
+            let ledger = reads.read(Ledger::clone).await?;
+            let admission = Arc::clone(&self.admission);
+            plan = blocking(move || Ok(new_plan(&admission, &ledger, &reports))).await?;
+            let now_ms = reads.facts().now_ms();
+            self.reports()
+                .nodes
+                .retain(|node, report| plan.needs(*node, report, now_ms));
+        }
+        let commands = std::mem::take(&mut plan.commands);
+        self.published.send_replace(Arc::new(Published {
+            term,
+            changes,
+            plan,
+        }));
+        let before = reads.read_stale(|ledger, _| ledger.revision()).await?;
+        for command in commands {
+            let reason = reason(&command.change);
+            let proposal = server_proposal(reason, Command::SetEgress(command));
+            let answer = self.admission.propose(proposal).await?;
+            if answer.result.is_ok() && answer.revision > before {
+                self.has_news.notify_one();
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a node's report, and returns what the node should do.
+    pub async fn sync(
+        &self,
+        name: NodeName,
+        said: SyncEgressRequest,
+    ) -> Result<NodeEgress, Failure> {
+        let reads = &self.admission.reads;
+        let epoch = SessionEpoch(said.epoch);
+        let node = reads
+            .read(move |ledger| speaker(ledger, name, epoch))
+            .await??;
+        let applied = said.applied.clone().unwrap_or_default();
+        let (term, changes) = self.note(node, said);
+        let has_report = |now: &Published| now.term == term && now.changes >= changes;
+        let orders = |now: &Published| has_report(now).then(|| now.plan.orders(node)).flatten();
+        let mut published = self.published.subscribe();
+        let differs =
+            published.wait_for(|now| orders(now).is_some_and(|new| new.claims != applied.claims));
+        tokio::select! {
+            _ = timeout(SYNC_HELD, differs) => {}
+            failure = reads.deposed() => return Err(failure),
+        }
+        let latest = orders(&self.published.borrow());
+        Ok(latest.unwrap_or(applied))
+    }
+
+    /// Returns the term, and the number of changes that a plan must include to have this report.
+    fn note(&self, node: NodeId, said: SyncEgressRequest) -> (u64, u64) {
+        let report = Report {
+            said: Arc::new(said),
+            heard_at_ms: self.admission.reads.facts().now_ms(),
+        };
+        let mut reports = self.reports();
+        let earlier = reports.nodes.insert(node, report.clone());
+        if earlier.is_none_or(|earlier| !earlier.says_the_same(&report)) {
+            reports.changes += 1;
+            self.has_news.notify_one();
+        }
+        (reports.term, reports.changes)
+    }
+
+    /// Whether a claim may select pods of this namespace. A new leader asks its ledger, because it has no plan yet.
+    pub async fn covers(
+        &self,
+        cluster: &ClusterName,
+        namespace: &Namespace,
+    ) -> Result<bool, Failure> {
+        let is_of = |name: &ClaimName| name.cluster == *cluster && name.namespace == *namespace;
+        let reads = &self.admission.reads;
+        {
+            let published = self.published.borrow();
+            if published.term == reads.role().term {
+                return Ok(published.plan.claims.keys().any(is_of));
+            }
+        }
+        let names = reads.read_stale(|ledger, _| {
+            Vec::from_iter(ledger.egress_claims().map(|(row, _)| row.name.clone()))
+        });
+        Ok(names.await?.iter().any(is_of))
+    }
+
+    /// Holds an ADD's answer back until the pod is known not to be selected, or its node and the announcers are ready for it.
+    pub async fn admit(&self, allocated: &Allocated, deadline: Instant) -> Result<(), Failure> {
+        let row: &Allocation = &allocated.allocation;
+        if !self.covers(&row.key.cluster, &row.pod.namespace).await? {
+            return Ok(());
+        }
+        let term = self.admission.reads.role().term;
+        let verdict = |now: &Published| {
+            let is_current = now.term == term && now.plan.revision >= allocated.revision;
+            is_current.then(|| now.plan.verdict(row.generation))
+        };
+        let mut published = self.published.subscribe();
+        let is_decided =
+            |now: &Arc<Published>| !matches!(verdict(now), None | Some(Verdict::Wait(_)));
+        while Instant::now() < deadline && !is_decided(&published.borrow_and_update()) {
+            self.has_news.notify_one();
+            let until = deadline.min(Instant::now() + ROUND_FOR_ADD_EVERY);
+            drop(timeout_at(until, published.wait_for(is_decided)).await);
+        }
+        let last = verdict(&published.borrow());
+        match last {
+            Some(Verdict::Start) => Ok(()),
+            Some(Verdict::Wait(why) | Verdict::Refuse(why)) => Err(Failure::ObjectAwaited { why }),
+            None => Err(Failure::ObjectAwaited {
+                why: "the leader has not compared it with the namespace's egress claims yet; try again".into(),
+            }),
+        }
+    }
+
+    /// The claim's status once it has settled, or as it is after a short wait. None on a follower.
+    pub async fn settled(&self, claim: &Claim) -> Option<ClaimStatus> {
+        self.admission.reads.require_leader().ok()?;
+        let spec = &claim.egress.as_ref()?.spec;
+        self.has_news.notify_one();
+        let mut published = self.published.subscribe();
+        let is_settled = |now: &Arc<Published>| {
+            let status = now.plan.claims.get(&claim.name);
+            status.is_some_and(|status| status.spec == *spec && status.pending.is_none())
+        };
+        drop(timeout(SETTLES_WITHIN, published.wait_for(is_settled)).await);
+        let status = self.statuses().remove(&claim.name);
+        status.filter(|status| status.spec == *spec)
+    }
+
+    /// Waits a short while for a deleted claim's end. Returns the nodes that it still waits for, or none if it has ended.
+    pub async fn ended(&self, name: &ClaimName) -> Option<Vec<NodeName>> {
+        self.has_news.notify_one();
+        let mut published = self.published.subscribe();
+        let is_over = published.wait_for(|now| !now.plan.claims.contains_key(name));
+        drop(timeout(SETTLES_WITHIN, is_over).await);
+        Some(self.statuses().remove(name)?.holders)
+    }
+
+    /// The claims as of this term's last round.
+    pub fn statuses(&self) -> BTreeMap<ClaimName, ClaimStatus> {
+        self.read(|plan| plan.claims.clone())
+    }
+
+    /// Reads this term's last plan. Without one, the result is empty.
+    pub fn read<T: Default>(&self, read: impl FnOnce(&Plan) -> T) -> T {
+        let published = Arc::clone(&self.published.borrow());
+        if published.term == self.admission.reads.role().term {
+            read(&published.plan)
+        } else {
+            T::default()
+        }
+    }
+
+    /// Stores the blocks that a node has. It must precede the node's report to a recovery, after which blocks are granted again.
+    pub async fn adopt(&self, name: NodeName, applied: NodeEgress) -> Result<(), Failure> {
+        if applied.claims.is_empty() {
+            return Ok(());
+        }
+        let read = self
+            .admission
+            .reads
+            .read(move |ledger| reported_blocks(ledger, &name, &applied));
+        for command in read.await? {
+            let proposal = server_proposal(reason(&command.change), Command::SetEgress(command));
+            // A block that the ledger refuses must not keep the node from reporting its pods.
+            self.admission.propose(proposal).await?;
+        }
+        Ok(())
+    }
+
+    /// The reports of the current term.
+    fn reports(&self) -> MutexGuard<'_, Reports> {
+        let reads = &self.admission.reads;
+        let term = reads.role().term;
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        if reports.term != term {
+            *reports = Reports {
+                term,
+                began_ms: reads.facts().now_ms(),
+                ..Reports::default()
+            };
+        }
+        reports
+    }
+}
+
+fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Plan {
+    let facts = admission.reads.facts();
+    let is_off = |node: &Node| {
+        let mut clusters = facts.clusters_with_source().into_iter();
+        clusters.any(|cluster| {
+            let gone = facts.node(&cluster, node.name.as_str(), |_| false);
+            matches!(gone, Some(NodeGone::OutOfService(..)))
+        })
+    };
+    let is_outdated = |epoch| {
+        let version = admission.sessions.agent_version(epoch);
+        version.is_some_and(|version| !is_upgraded(&format!("berth/{version}")))
+    };
+    Plan::new(&Input {
+        ledger,
+        reports: &reports.nodes,
+        began_ms: reports.began_ms,
+        now_ms: facts.now_ms(),
+        pod: &|row| facts.pod(&row.key.cluster, &row.pod.namespace, &row.pod.name),
+        is_off: &is_off,
+        is_outdated: &is_outdated,
+    })
+}
+
+/// The node of an agent whose session is open.
+fn speaker(ledger: &Ledger, name: NodeName, epoch: SessionEpoch) -> Result<NodeId, Refusal> {
+    let node = ledger.node_named(&name).ok_or_else(|| Refusal::NotFound {
+        what: "node",
+        name: name.to_string(),
+    })?;
+    match ledger.open_session(node.id) {
+        Some(session) if session.epoch == epoch => Ok(node.id),
+        _ => Err(Refusal::SessionOver {
+            node: name,
+            reason: format!("has no open session {epoch}"),
+        }),
+    }
+}
+
+/// The commands that give a node the blocks which it says it has.
+pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -> Vec<SetEgress> {
+    let Some(node) = ledger.node_named(name) else {
+        return Vec::new();
+    };
+    let commands = ledger.egress_claims().filter_map(|(claim, _)| {
+        let text = claim.name.to_string();
+        let assignment = applied.claims.iter().find(|known| known.claim == text)?;
+        let mut blocks = assignment.blocks.iter();
+        let block = blocks.find(|block| node.name.is_said(&block.node))?;
+        let ports = PortRange {
+            first: block.first_port.try_into().ok()?,
+            last: block.last_port.try_into().ok()?,
+        };
+        Some(SetEgress {
+            claim: claim.id,
+            change: EgressChange::Reported {
+                node: node.id,
+                ports,
+            },
+        })
+    });
+    commands.collect()
+}
+
+/// The reason that the history shows.
+fn reason(change: &EgressChange) -> &'static str {
+    match change {
+        EgressChange::Configure(_) => "the claim has a new spec",
+        EgressChange::Grant(_) => "a node has a selected pod",
+        EgressChange::Revoke(_) => "a node no longer needs its block",
+        EgressChange::Announce(_) => "the claim needs other announcers",
+        EgressChange::Confirm { .. } => "a node has given up its block or its announcement",
+        EgressChange::NodeDead(_) => "a node is removed or out of service",
+        EgressChange::Reported { .. } => "a node has reported its block after a recovery",
+    }
+}

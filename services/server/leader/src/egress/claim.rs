@@ -1,0 +1,418 @@
+//! Plans one egress claim: its pods, its blocks and its announcers. Pure.
+
+use super::plan::{
+    CONNECTED_FOR_MS, ClaimStatus, Input, Plan, Report, Verdict, is_stray, recovered_revision,
+};
+use berth_domain::apply::ANNOUNCERS_MAX;
+use berth_domain::command::{EgressChange, SetEgress};
+use berth_domain::id::{NodeId, NodeName, Revision, SessionEpoch};
+use berth_domain::row::{Allocation, Claim, Egress, Node};
+use berth_proto::v1::{EgressAnnouncer, EgressAssignment, EgressPod, PortBlock};
+use berthd_facts::Lookup;
+use std::collections::BTreeSet;
+
+/// A silent announcer keeps its place this long, which outlasts its agent's restart. The next one does not wait for that.
+const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
+
+pub(super) struct ClaimPlanner<'a> {
+    input: &'a Input<'a>,
+    claim: &'a Claim,
+    egress: &'a Egress,
+    /// The orders without any node's pods.
+    shared: EgressAssignment,
+    status: ClaimStatus,
+    /// The nodes with a pod whose labels are not known.
+    doubtful: BTreeSet<NodeId>,
+}
+
+impl<'a> ClaimPlanner<'a> {
+    pub fn new(input: &'a Input<'a>, claim: &'a Claim, egress: &'a Egress) -> Self {
+        let name = |node| Some(input.ledger.node(node)?.name.to_string());
+        let blocks = egress.granted().filter_map(|block| {
+            Some(PortBlock {
+                node: name(block.node)?,
+                first_port: block.ports.first.into(),
+                last_port: block.ports.last.into(),
+            })
+        });
+        let announcers = egress.announcers.iter().filter_map(|announcer| {
+            Some(EgressAnnouncer {
+                node: name(announcer.node)?,
+                handover: announcer.handover,
+            })
+        });
+        let shared = EgressAssignment {
+            claim: claim.name.to_string(),
+            recovered_revision: recovered_revision(input.ledger),
+            addresses: texts(&claim.addresses),
+            destinations: texts(&egress.spec.destinations),
+            blocks: blocks.collect(),
+            announcers: announcers.collect(),
+            pods: Vec::new(),
+        };
+        Self {
+            input,
+            claim,
+            egress,
+            shared,
+            status: ClaimStatus {
+                spec: egress.spec.clone(),
+                ..ClaimStatus::default()
+            },
+            doubtful: BTreeSet::new(),
+        }
+    }
+
+    /// `pods`: the allocations of the claim's namespace.
+    pub fn add_to(mut self, plan: &mut Plan, pods: &[&Allocation]) {
+        if !self.egress.is_ending {
+            for row in pods {
+                let verdict = self.select(row);
+                if verdict > plan.verdict(row.generation) {
+                    plan.verdicts.insert(row.generation, verdict);
+                }
+            }
+            self.keep_strays();
+            self.check_former_pods();
+            self.check_announcement();
+        }
+        let claim = self.claim.id;
+        let mut changes = self.proofs();
+        changes.extend(self.blocks());
+        changes.extend(self.announcers());
+        plan.commands.extend(
+            changes
+                .into_iter()
+                .map(|change| SetEgress { claim, change }),
+        );
+        let holders = BTreeSet::from_iter(self.egress.holders());
+        self.status.holders = holders
+            .into_iter()
+            .filter_map(|node| self.name(node))
+            .collect();
+        plan.claims.insert(self.claim.name.clone(), self.status);
+        plan.assignments
+            .push((self.claim.name.clone(), self.shared));
+    }
+
+    /// Adds the pod to its node's orders if it is selected. Without its labels, it stays as its node has it.
+    fn select(&mut self, row: &Allocation) -> Verdict {
+        let Some(node) = self.input.ledger.node(row.node) else {
+            return Verdict::Start;
+        };
+        let pod = EgressPod {
+            name: row.pod.name.to_string(),
+            node: node.name.to_string(),
+            container_id: row.key.container.to_string(),
+            addresses: texts(&row.addresses),
+        };
+        let selector = &self.egress.spec.selector;
+        let lookup = (self.input.pod)(row);
+        let is_selected = match &lookup {
+            _ if selector.requirements.is_empty() => true,
+            Lookup::Known(fact, _) if is_same_pod(row, &fact.uid) => {
+                selector.mismatch(&fact.labels).is_none()
+            }
+            _ if self
+                .applied(node.id)
+                .is_some_and(|own| own.pods.contains(&pod)) =>
+            {
+                true
+            }
+            _ => {
+                let why = format!(
+                    "egress claim {} selects pods by their labels, and berth-operator has not reported those of pod {}; check that \
+                     berth-operator is running",
+                    self.claim.name, pod.name
+                );
+                if matches!(lookup, Lookup::NoSource | Lookup::Missing(_)) {
+                    self.status.pending = Some(why.clone());
+                }
+                self.doubtful.insert(node.id);
+                return Verdict::Wait(why);
+            }
+        };
+        if !is_selected {
+            return Verdict::Start;
+        }
+        let verdict = self.readiness(node, &pod);
+        self.status.pods.entry(node.id).or_default().push(pod);
+        verdict
+    }
+
+    /// Whether a selected pod's first packet would have the claim's address, and be answered.
+    fn readiness(&mut self, node: &Node, pod: &EgressPod) -> Verdict {
+        let claim = &self.claim.name;
+        let name = &node.name;
+        if let Some(obstacle) = self.obstacle(node) {
+            let why = format!(
+                "egress claim {claim} selects pod {} on node {name}, but {obstacle}",
+                pod.name
+            );
+            self.status.fault = Some(why.clone());
+            return Verdict::Refuse(why);
+        }
+        if self.egress.block_of(node.id).is_none() {
+            let capacity = self.egress.capacity();
+            let why = if let Some(silent) = self.input.ledger.silent_nodes().next() {
+                format!(
+                    "node {} has not reported its ports of egress claim {claim} since the recovery; see `berthctl recover status`",
+                    silent.name
+                )
+            } else if self.egress.free_ports(node.id, u64::MAX).is_none() {
+                format!(
+                    "all {capacity} blocks of ports of egress claim {claim} are held, and node {name} needs one; lower the claim's \
+                     portsPerNode, or run its pods on fewer nodes"
+                )
+            } else {
+                return self.wait(format!("node {name} is getting a block of ports of egress claim {claim}; a freed block first cools"));
+            };
+            self.status.fault = Some(why.clone());
+            return Verdict::Wait(why);
+        }
+        let own = self.applied(node.id);
+        let has_pod = own.is_some_and(|own| {
+            own.pods.contains(pod) && own.destinations == self.shared.destinations
+        });
+        let announcers = self
+            .egress
+            .announcers
+            .iter()
+            .map(|announcer| announcer.node);
+        let mut awaited =
+            announcers.filter(|announcer| self.silent_ms(*announcer) < CONNECTED_FOR_MS);
+        let late = if has_pod && self.has_block(node.id, name) {
+            awaited.find(|announcer| !self.has_block(*announcer, name))
+        } else {
+            Some(node.id)
+        };
+        if let Some(late) = late.and_then(|late| self.name(late)) {
+            return self.wait_for_node(&late);
+        }
+        if self.egress.announcers.is_empty() {
+            return Verdict::Wait(self.unannounced());
+        }
+        Verdict::Start
+    }
+
+    fn wait_for_node(&mut self, node: &NodeName) -> Verdict {
+        self.wait(format!(
+            "node {node} has not confirmed its rules for egress claim {}; if this lasts, see `berthctl session list` and its agent's log",
+            self.claim.name
+        ))
+    }
+
+    fn wait(&mut self, why: String) -> Verdict {
+        self.status.pending = Some(why.clone());
+        Verdict::Wait(why)
+    }
+
+    /// Why the node cannot translate its pods, and what to do.
+    fn obstacle(&self, node: &Node) -> Option<String> {
+        let session = self.input.ledger.last_session(node.id);
+        let lacks_overlay = node
+            .endpoint
+            .as_ref()
+            .is_some_and(|own| own.vxlan_port == 0);
+        if session.is_none() || lacks_overlay || node.pool.is_some() {
+            return Some("that node has no overlay of Berth's to pass answers on; run the pod elsewhere, or give it a static address of its own".into());
+        }
+        if session.is_some_and(|row| (self.input.is_outdated)(row.epoch)) {
+            return Some("that node's berth-agent is too old; upgrade it".into());
+        }
+        let error = &self.report(node.id)?.said.error;
+        (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
+    }
+
+    /// The ledger does not know a stray's pod, so it stays as its node has it.
+    fn keep_strays(&mut self) {
+        let ledger = self.input.ledger;
+        for node in BTreeSet::from_iter(ledger.strays().map(|row| row.node)) {
+            let pods = self.applied(node).into_iter().flat_map(|own| &own.pods);
+            for pod in pods.filter(|pod| is_stray(ledger, node, pod)) {
+                self.status.pods.entry(node).or_default().push(pod.clone());
+            }
+        }
+    }
+
+    /// The claim is not ready while a node still translates a pod that is no longer selected.
+    fn check_former_pods(&mut self) {
+        let has_former_pod = |node: &&NodeId| {
+            let selected = self.status.pods.get(node).map_or(&[][..], Vec::as_slice);
+            let mut applied = self.applied(**node).into_iter().flat_map(|own| &own.pods);
+            self.silent_ms(**node) < CONNECTED_FOR_MS && applied.any(|pod| !selected.contains(pod))
+        };
+        let late = self.input.reports.keys().find(has_former_pod);
+        if let Some(late) = late.and_then(|node| self.name(*node)) {
+            self.wait_for_node(&late);
+        }
+    }
+
+    fn check_announcement(&mut self) {
+        let announcers = self
+            .egress
+            .announcers
+            .iter()
+            .map(|announcer| announcer.node);
+        let active = announcers.filter(|node| {
+            let said = self.report(*node).map(|report| &report.said.announcing);
+            self.silent_ms(*node) < CONNECTED_FOR_MS
+                && said.is_some_and(|all| all.contains(&self.shared.claim))
+        });
+        self.status.announcing = active.filter_map(|node| self.name(node)).collect();
+        if !self.status.announcing.is_empty() {
+            return;
+        }
+        let mut reports = self.input.reports.values();
+        let has_candidate =
+            reports.any(|report| report.said.can_announce.contains(&self.shared.claim));
+        let mut nodes = self.input.reports.keys();
+        let is_new = nodes
+            .any(|node| self.silent_ms(*node) < CONNECTED_FOR_MS && self.applied(*node).is_none());
+        if has_candidate || is_new || self.input.now_ms < self.input.began_ms + CONNECTED_FOR_MS {
+            let why = format!(
+                "no node announces egress claim {} yet; if this lasts, run `berthctl check`",
+                self.claim.name
+            );
+            self.status.pending.get_or_insert(why);
+        } else {
+            self.status.fault = Some(self.unannounced());
+        }
+    }
+
+    fn unannounced(&self) -> String {
+        format!(
+            "no node can announce egress claim {}; its vSwitch must be announced, and a node with the overlay needs an interface on that \
+             link, or a session with a BGP peer (see `berthctl bgp sessions`)",
+            self.claim.name
+        )
+    }
+
+    /// The confirmations and deaths that free something.
+    fn proofs(&self) -> Vec<EgressChange> {
+        let ledger = self.input.ledger;
+        let proof = |node: NodeId| {
+            let is_dead = ledger
+                .node(node)
+                .is_none_or(|row| ledger.open_session(node).is_none() && (self.input.is_off)(row));
+            if is_dead {
+                return Some(EgressChange::NodeDead(node));
+            }
+            let said = &self.report(node)?.said;
+            let seen = Revision(said.applied.as_ref()?.revision);
+            let session = SessionEpoch(said.epoch);
+            let is_open = ledger.open_session(node)?.epoch == session;
+            (is_open && self.egress.awaits(node) && seen >= self.egress.revoked_at).then_some(
+                EgressChange::Confirm {
+                    node,
+                    session,
+                    seen,
+                },
+            )
+        };
+        let holders = BTreeSet::from_iter(self.egress.holders());
+        holders.into_iter().filter_map(proof).collect()
+    }
+
+    fn blocks(&self) -> Vec<EgressChange> {
+        let ledger = self.input.ledger;
+        let mut changes = Vec::new();
+        for block in self.egress.granted() {
+            // A node that has not reported to this leader may translate pods whose labels are not known.
+            let may_need = self.report(block.node).is_none() && self.doubtful.contains(&block.node);
+            let is_needed = may_need || self.status.pods.contains_key(&block.node);
+            if !is_needed || block.ports.size() != self.egress.spec.ports_per_node {
+                changes.push(EgressChange::Revoke(block.node));
+            }
+        }
+        for &node in self.status.pods.keys() {
+            let is_possible = self.silent_ms(node) < CONNECTED_FOR_MS
+                && self.report(node).is_some()
+                && ledger.silent_nodes().next().is_none()
+                && self.egress.free_ports(node, u64::MAX).is_some();
+            if is_possible && self.egress.block_of(node).is_none() {
+                changes.push(EgressChange::Grant(node));
+            }
+        }
+        changes
+    }
+
+    /// The announcers stay while they can. New ones are nodes with a block first, whose own answers need no second hop.
+    fn announcers(&self) -> Option<EgressChange> {
+        let current = Vec::from_iter(
+            self.egress
+                .announcers
+                .iter()
+                .map(|announcer| announcer.node),
+        );
+        if self.egress.is_ending {
+            // The command also ends a claim that has waited for a recovery.
+            let is_over = self.egress.holders().next().is_none()
+                && self.input.ledger.silent_nodes().next().is_none();
+            return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
+        }
+        let can_announce = |node: NodeId| {
+            let report = self.report(node).filter(|_| self.applied(node).is_some());
+            report.map(|report| report.said.can_announce.contains(&self.shared.claim))
+        };
+        let mut wanted = current.clone();
+        wanted.retain(|node| {
+            self.input.ledger.node(*node).is_some()
+                && self.silent_ms(*node) < ANNOUNCER_KEPT_FOR_MS
+                && can_announce(*node) != Some(false)
+        });
+        let with_blocks = self.egress.granted().map(|block| block.node);
+        for node in with_blocks.chain(self.input.reports.keys().copied()) {
+            if wanted.len() < ANNOUNCERS_MAX
+                && !wanted.contains(&node)
+                && self.input.ledger.node(node).is_some()
+                && self.silent_ms(node) < CONNECTED_FOR_MS
+                && can_announce(node) == Some(true)
+            {
+                wanted.push(node);
+            }
+        }
+        (wanted != current).then_some(EgressChange::Announce(wanted))
+    }
+
+    /// Whether `node` has applied the current block of `holder`.
+    fn has_block(&self, node: NodeId, holder: &NodeName) -> bool {
+        let block = self
+            .shared
+            .blocks
+            .iter()
+            .find(|block| block.node == holder.as_str());
+        let both = self.applied(node).zip(block);
+        both.is_some_and(|(applied, block)| applied.blocks.contains(block))
+    }
+
+    fn report(&self, node: NodeId) -> Option<&'a Report> {
+        self.input.reports.get(&node)
+    }
+
+    fn applied(&self, node: NodeId) -> Option<&'a EgressAssignment> {
+        self.report(node)?.assignment(&self.shared.claim)
+    }
+
+    /// How long this leader has not heard the node.
+    fn silent_ms(&self, node: NodeId) -> u64 {
+        let heard_at_ms = self
+            .report(node)
+            .map_or(self.input.began_ms, |report| report.heard_at_ms);
+        self.input.now_ms.saturating_sub(heard_at_ms)
+    }
+
+    fn name(&self, node: NodeId) -> Option<NodeName> {
+        Some(self.input.ledger.node(node)?.name.clone())
+    }
+}
+
+/// The kubelet's static pods have a hash for a uid, and their mirrors in the API another.
+fn is_same_pod(row: &Allocation, uid: &str) -> bool {
+    let own = row.pod.uid.as_str();
+    own == uid || own.is_empty() || own.len() == 32 && !own.contains('-')
+}
+
+fn texts(all: &[impl ToString]) -> Vec<String> {
+    all.iter().map(ToString::to_string).collect()
+}
