@@ -2,6 +2,7 @@
 
 pub mod bpf;
 pub mod demo;
+pub mod egress;
 pub mod kube_proxy;
 pub mod kubernetes;
 mod mounts;

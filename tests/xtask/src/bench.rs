@@ -194,7 +194,8 @@ impl Bench<'_> {
             | Part::Policy
             | Part::Services
             | Part::Memory
-            | Part::Outside => drills::run(self, &[name])?,
+            | Part::Outside
+            | Part::Egress => drills::run(self, &[name])?,
         })
     }
 

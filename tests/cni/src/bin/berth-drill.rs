@@ -51,6 +51,8 @@ enum Drill {
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
         moves: u16,
     },
+    /// Calls from an egress claim's address against masqueraded ones, and the announcer's death under an open connection
+    Egress,
     /// 30 and 210 pods at once on a node without ENIs
     Cold,
     /// A pod on each kind of ENI, and a static pod that moves
@@ -101,6 +103,7 @@ fn main() -> ExitCode {
             ],
         ),
         Drill::Outside { moves } => report(json, &[speed::outside::measure(moves.into())]),
+        Drill::Egress => report(json, &[speed::egress::measure()]),
         Drill::Cold => report(json, &[speed::cold::measure()]),
         Drill::Moves { times, way } => report(json, &[speed::moves::measure(&way, times)]),
         Drill::CloudDemo => cloud_demo(),

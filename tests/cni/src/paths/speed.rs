@@ -1,6 +1,7 @@
 //! A pod on a shared ENI against Debian's plugins, in alternating rounds. All nodes have a Service, as under kube-proxy.
 
 pub mod cold;
+pub mod egress;
 pub mod fast_path;
 pub mod full_node;
 pub mod memory;

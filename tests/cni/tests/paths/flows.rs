@@ -1,6 +1,6 @@
 //! Who has called whom, by real packets.
 
-mod truth;
+pub mod truth;
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};

@@ -5,6 +5,7 @@ mod bandwidth;
 mod cleanup;
 mod debian_kernel;
 mod dhcp;
+mod egress;
 mod enis;
 mod fast_path;
 mod faults;

@@ -20,7 +20,7 @@ use crate::kube_proxy::service;
 use crate::policy::is_answered;
 
 /// The network masquerades whatever enters or leaves its ranges. The last three rules are leftovers for Berth's own subnets.
-const MASQUERADING: &str = "table inet other { chain out { type nat hook postrouting priority 101; \
+pub const MASQUERADING: &str = "table inet other { chain out { type nat hook postrouting priority 101; \
     ip saddr 10.244.0.0/16 ip daddr != 10.244.0.0/16 masquerade; ip saddr != 10.244.0.0/16 ip daddr 10.244.0.0/16 masquerade; \
     ip6 saddr fd00:244::/32 ip6 daddr != fd00:244::/32 masquerade; ip6 saddr != fd00:244::/32 ip6 daddr fd00:244::/32 masquerade; \
     ip saddr 10.88.0.0/22 masquerade; ip6 saddr fd00:88::/64 masquerade; ip daddr 10.88.0.0/22 masquerade; }; }";
@@ -41,7 +41,7 @@ fn add_tunnel(world: &World, at: usize) {
 }
 
 /// Starts the node's one pod of the other network, whose app is its name.
-fn other_pod(world: &World, kubernetes: &Kubernetes, at: usize, name: &str) -> Namespace {
+pub fn other_pod(world: &World, kubernetes: &Kubernetes, at: usize, name: &str) -> Namespace {
     let own = at + 1;
     let namespace = Namespace::new(name);
     sysctl(&namespace, "ipv6/conf/default/accept_dad=0");

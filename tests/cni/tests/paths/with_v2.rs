@@ -15,6 +15,7 @@ macro_rules! repeat {
 }
 
 repeat! {
+    selected_pods_share_the_address in crate::egress,
     each_pod_leaves_by_its_own_eni in crate::enis,
     own_groups_count_through_services in crate::enis,
     calls_keep_the_names_of_their_time in crate::flows,

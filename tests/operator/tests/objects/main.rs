@@ -3,6 +3,7 @@
 mod applied;
 mod chart;
 mod deleted;
+mod egress;
 mod failover;
 mod generated;
 mod import;

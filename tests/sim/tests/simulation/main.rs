@@ -3,6 +3,7 @@
 mod addresses;
 mod cold;
 mod consensus;
+mod egress;
 mod fencing;
 mod judge;
 mod lending;

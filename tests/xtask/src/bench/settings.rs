@@ -44,6 +44,8 @@ pub enum Part {
     Memory,
     /// An announced address, seen from behind a router; needs root, BIRD and FRR
     Outside,
+    /// One outgoing address for many pods: a call's cost, and the announcer's death; needs root and BIRD
+    Egress,
     /// Questions to ten million events, names in a log, and the map in a browser
     History,
     /// The stream to 1,000 and 5,000 nodes; its one real agent needs root
@@ -52,7 +54,7 @@ pub enum Part {
     Quiet,
 }
 
-pub const ALL: [Part; 20] = [
+pub const ALL: [Part; 21] = [
     Part::Systems,
     Part::Churn,
     Part::Plugins,
@@ -70,6 +72,7 @@ pub const ALL: [Part; 20] = [
     Part::Services,
     Part::Memory,
     Part::Outside,
+    Part::Egress,
     Part::History,
     Part::Network,
     Part::Quiet,
@@ -156,6 +159,7 @@ impl Settings {
                         Part::Services,
                         Part::Memory,
                         Part::Outside,
+                        Part::Egress,
                         Part::Quiet,
                     ]
                     .contains(part)
@@ -319,6 +323,7 @@ impl Settings {
             Part::Services => 180,
             Part::Memory => 90,
             Part::Outside => 110,
+            Part::Egress => 50,
             Part::Quiet => 300,
             Part::History => super::history::seconds(self),
             Part::Network => super::network::seconds(self),

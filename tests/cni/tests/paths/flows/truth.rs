@@ -1,7 +1,7 @@
 //! Compares `enrich`, `flows` and the export with the calls that pods really made. `BERTH_SEED` draws the same steps again.
 
 mod oracle;
-mod witness;
+pub mod witness;
 
 use std::fs;
 use std::net::{IpAddr, SocketAddr};

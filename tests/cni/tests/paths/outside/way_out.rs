@@ -27,7 +27,7 @@ fn nft(host: &Namespace, rules: &str) {
 }
 
 /// It checks sources, tracks connections, and neither answers pings nor redirects.
-fn make_firewall(router: &Namespace) {
+pub fn make_firewall(router: &Namespace) {
     nft(
         router,
         "table inet firewall { chain forward { type filter hook forward priority 0; \

@@ -1,0 +1,83 @@
+//! What Berth says when an egress claim cannot serve its pods.
+
+use berth_cni_tests::admin::until;
+use berth_cni_tests::chain::Pod;
+use berth_cni_tests::paths::World;
+use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
+use berth_cni_tests::paths::kubernetes::{Kubernetes, pod};
+use berth_cni_tests::paths::packets::connect;
+use berth_cni_tests::virtual_machine::with_vxlan;
+use berth_proto::v1::EgressSpec;
+use berth_proto::v1::facts_report::Report;
+use berth_testkit::berthctl::call;
+use berth_testkit::shell::run;
+use serde_json::json;
+
+use super::seen_as;
+use crate::outside::routes::office;
+
+fn check(world: &World) -> String {
+    let endpoints = world.cluster.endpoints();
+    world.outside.inside(|| call(&endpoints, &["check"]).stdout)
+}
+
+fn with_ports(ports_per_node: u32) -> EgressSpec {
+    EgressSpec {
+        ports_per_node,
+        ..spec()
+    }
+}
+
+/// Promise: a pod without a block does not start, and the printed remedy helps. `check` names too few blocks or ports, two claims for
+/// one pod, a pod that Berth does not serve, and a router that drops the address. A sound claim has no finding (control).
+#[test]
+fn shortages_and_mistakes_are_reported() {
+    with_vxlan(|| {
+        let world = office("vxlan", 2);
+        world.announce_on_link();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, with_ports(64_512));
+        let first = kubernetes.run(&world, 0, "first", SELECTED);
+        kubernetes.report([pod(1, "second", &[("app", SELECTED)])]);
+        let second = Pod::new("second");
+        let hurried = json!({"ipam": {"deadline_ms": 2_000}});
+        let refused = world.nodes[1].cni(&hurried, |network| network.add(&second));
+        assert_ne!(refused.exit, 0);
+        until("the blocks run short", || {
+            check(&world).contains("nodes hold 1 of the 1 blocks")
+        });
+
+        kubernetes.set_egress(CLAIM, with_ports(32));
+        let second = world.nodes[1].run_with(second.again("second-again"), &json!({}));
+        assert_eq!(seen_as(&world, &second), shared);
+        kubernetes.wait_for_egress(&["first", "second"]);
+        let sound = check(&world);
+        assert!(!sound.contains("egress claim"), "{sound}");
+
+        let partner = world.partner()[0];
+        let _open = Vec::from_iter((0..30).map(|_| connect(&first, world.far(), partner)));
+        let rival = kubernetes.set_egress("default/shop/egress=rival", spec());
+        let Report::Pod(mut on_host) = pod(0, "on-host", &[("app", SELECTED)]) else {
+            panic!("no pod")
+        };
+        on_host.host_network = true;
+        on_host.no_address = true;
+        kubernetes.report([Report::Pod(on_host)]);
+        let source_guard = format!(
+            "table ip guard {{ chain in {{ type filter hook prerouting priority 0; ip saddr {} drop; }}; }}",
+            rival[0]
+        );
+        world.outside.inside(|| run("nft", &[&source_guard]));
+        for words in [
+            "both select the pod",
+            "remove hostNetwork",
+            "raise the claim's portsPerNode",
+            &format!("but not its pings from {}", rival[0]),
+        ] {
+            until(words, || check(&world).contains(words));
+        }
+        let accepted = format!("but not its pings from {}", shared[0]);
+        assert!(!check(&world).contains(&accepted));
+        assert_eq!(seen_as(&world, &second), shared, "the older claim wins");
+    });
+}
