@@ -7,66 +7,13 @@
 set -euo pipefail
 programs=$(realpath "${1:?usage: allowlist.sh FOLDER [HELM-ARGUMENT...]}")
 export NAME=${NAME:-allow-$$} NODES=2 STACK=dual CNI_BIN=none TOPOLOGY=lan LEAN=1 PATIENCE=120
-ROUTER=${ROUTER:-BIRD}
-ROUTER=${ROUTER^^}
-[[ $ROUTER =~ ^(BIRD|FRR)$ ]] || { echo "set ROUTER to BIRD or FRR" >&2; exit 2; }
-. "$(dirname "$0")/testing.sh"
-cd "$HARNESS/../.."
+. "$(dirname "$0")/partner.sh"
 
-# What the guide leaves to its reader.
-export APP=localhost/busybox:1 PASSWORD=mistyped NODE VSWITCH=default ADDRESS
-PARTNER4=192.0.2.10 PARTNER6=2001:db8:2::10
-# Both ways run side by side, each in the namespace that is named after its vSwitch.
-declare -A addresses
-in_each_way() { local VSWITCH; for VSWITCH in office public; do read -r ADDRESS ADDRESS6 <<<"${addresses[$VSWITCH]}"; "$@"; done; }
-
-partner() { nsenter --net="/run/netns/$NAME-partner" -- "$@"; }
-nft() { partner nft "$@"; }
-curl() { partner curl --noproxy '*' --max-time 10 "$@"; }
-kubectl() {
-  if [ "$1" = berth ]; then shift; berthctl "${@/#default\//$VSWITCH/}"; else outside kubectl --namespace "$VSWITCH" "$@"; fi
-}
-code_under() { # HEADING: prints the section's code, for a dual-stack cluster
-  awk -v heading="$1" 'sub(/^##+ /, "") { is_here = $0 == heading } /^```/ { is_code = !is_code; next }
-    is_here && is_code { sub(/# ipv6Cidr/, "ipv6Cidr"); print }' deploy/docs/allowlist.md
-}
-guide() { # HEADING
-  local commands
-  commands=$(code_under "$1")
-  eval "${commands:?the guide has no commands under $1}"
-}
-
-# The host behind the router.
-start_partner() {
-  ip netns add "$NAME-partner"
-  outside ip link add partner up type veth peer name eth0 netns "$NAME-partner"
-  outside ip address add 192.0.2.1/24 dev partner
-  outside ip address add 2001:db8:2::1/64 dev partner
-  partner ip -batch - <<END
-link set eth0 up
-address add $PARTNER4/24 dev eth0
-address add $PARTNER6/64 dev eth0 nodad
-route add default via 192.0.2.1
-route add default via 2001:db8:2::1
-END
-  mkdir "$STATE/www"
-  echo partner >"$STATE/www/index.html"
-  partner busybox httpd -p 8080 -h "$STATE/www"
-}
-
-# Neither its neighbour cache nor a session expires during the test, so only an announcement can turn it to another node.
-# It also admits n3, which joins later.
-start_router() {
-  outside sysctl -q net.ipv{4,6}.neigh.lan.{base_reachable_time_ms=3600000,delay_first_probe_time=3600,gc_stale_time=3600}
-  code_under "With $ROUTER" | sed 's/passive;/& hold time 3600;/; s/.*berth passive/&\n neighbor berth timers 60 3600/' |
-    sed '/neighbor 198.51.100.12/{p;s/100.12/100.13/}' | "$HARNESS/router.sh" "${ROUTER,,}"
-  kubectl patch bgppeer router --type merge --patch 'spec: {holdTime: 1h}' >/dev/null
-}
 blames_password() { [[ $(kubectl get bgppeer router --output wide) == *Warning*password* ]]; }
 
 start_pod() {
   kubectl create namespace "$VSWITCH" >/dev/null
-  guide "2. The pod" >/dev/null
+  guide "2b. A pod's own address" >/dev/null
   kubectl create service clusterip sip --tcp 80 >/dev/null
   addresses[$VSWITCH]="$ADDRESS $(kubectl get pod sip-0 --output 'jsonpath={.status.podIPs[1].ip}')"
 }
@@ -79,11 +26,9 @@ start_ordinary_pod() {
 cluster_ip() { kubectl get service "$1" --output 'jsonpath={.spec.clusterIP}'; }
 in_default() { VSWITCH=default "$@"; }
 runs_on() { [ "$(kubectl get pod sip-0 --output 'jsonpath={.spec.nodeName} {.status.phase}')" = "$1 Running" ]; }
-call_partner() { kubectl exec "$1" -- timeout 4 wget -qO- "http://$2:8080/"; } # POD HOST
-is_refused() { [[ $(call_partner "$@" 2>&1) == *"Connection refused"* ]]; }
 was_called_by() { [[ $(kubectl logs sip-0 | tr -d '[]') == *"$1:"* ]]; }
 is_reached() { [[ $(kubectl berth explain default/sip-0) == *"$ADDRESS is reached"* ]]; }
-admit() { nft flush ruleset; guide "3. The firewall"; }
+try_guide() { admit; guide "4b. Try the pod's address"; }
 
 try_pod() { # NODE
   local host
@@ -108,17 +53,10 @@ stop_forwarding() { # NODE
 is_unreachable() { ! curl --max-time 2 "http://$ADDRESS/" && ! curl --max-time 2 "http://[$ADDRESS6]/"; }
 answers_on() { [ "$(kubectl get pod "$(curl --fail --silent --max-time 2 "http://$ADDRESS/" || echo none)" --output 'jsonpath={.spec.nodeName}')" = "$1" ]; }
 agents() { kubectl --namespace berth get daemonset berth-agent --output 'jsonpath={.metadata.generation}'; }
-await_rollout() { kubectl --namespace berth rollout status statefulset,deployment,daemonset --timeout=400s >/dev/null; }
 has_no_proxies() { is_on "$1" && [ -z "$(on "$1" ip neighbour show proxy)" ]; }
 
 step "the default install on three nodes of a LAN"
-start_cluster "$programs"
-start_partner
-helm install berth deploy/chart --namespace berth --create-namespace --set 'subnets[0].cidr=10.144.0.0/16,subnets[0].ipv6Cidr=fd00:244::/64' \
-  --set "network.cgroup=/$NAME-\$(NODE)" "${@:2}" >/dev/null
-kubectl wait --for=condition=Ready node --all --timeout=400s >/dev/null
-await_rollout
-retry "$PATIENCE" berthctl login
+install_on_lan "$programs" "${@:2}"
 kubectl cordon n2 >/dev/null
 
 step "a range of the LAN"
@@ -140,7 +78,7 @@ kubectl uncordon n2 >/dev/null
 start_ordinary_pod
 in_each_way try_pod n1
 in_each_way retry "$PATIENCE" is_reached
-in_each_way eval 'admit; guide "4. Try it"'
+in_each_way try_guide
 retry "$PATIENCE" berthctl check || berthctl check
 
 step "helm upgrade and rollback reach a running pod, and restart no agent"

@@ -99,7 +99,7 @@ move_cni_folders() { # BIN-FOLDER CONF-FOLDER NODE
 leftovers_of() { # NODE
   on "$1" sh -c "ip -brief link; ip rule; ip -6 rule; ip route show table all; nft list tables
     ls /etc/cni/net.d /opt/cni/bin /usr/lib/cni ${K3S_FOLDERS[*]} 2>/dev/null" |
-    grep -E 'berth|(lookup|proto) 9[5-8]' || true
+    grep -E 'berth|(lookup|proto) 9[4-8]' || true
 }
 is_clean() { is_on "$1" && [ -z "$(leftovers_of "$1")" ]; }
 

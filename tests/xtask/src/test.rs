@@ -83,6 +83,8 @@ pub enum Name {
     OldestKernel,
     /// With --long: the allowlist guide on real kubelets
     Allowlist,
+    /// With --long: the same guide's address for many pods, whose announcer loses power
+    Egress,
     /// With --long: the guide to static addresses, applications' owners and the platform team, on the overlay and in a simulated VPC
     Owners,
     /// With --long: the servers' data are destroyed and restored under load
@@ -270,6 +272,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Restarts => script("restarts.sh"),
         Name::Flows => script("flows.sh"),
         Name::Allowlist => script("allowlist.sh"),
+        Name::Egress => script("egress.sh"),
         Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),
         Name::Rollback => script("rollback"),
