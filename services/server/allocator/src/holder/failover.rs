@@ -67,7 +67,8 @@ impl<'a> Judge<'a> {
     /// Whether the claim's address would leave a dead node by itself. Only the leader knows it.
     pub fn failover(&self, ledger: &Ledger, claim: &ClaimName) -> Option<Failover> {
         self.sessions.served_ms()?;
-        let claim = self.rows.claim(claim)?;
+        // An egress claim's address has no holder, and its announcers need no fencing.
+        let claim = self.rows.claim(claim).filter(|_| !claim.is_egress())?;
         let explain = |one: &Obstacle| format!("{}; {}", one.cause, one.remedy);
         let fencing = self.check_fencing(claim, self.rows.vswitch(claim.vswitch)?);
         let template = claim
