@@ -36,6 +36,45 @@ pub struct LocalReplica {
 }
 
 impl LocalReplica {
+    async fn read_chunks(
+        &self,
+        to: MemberId,
+        index: u64,
+        numbers: &[u32],
+    ) -> Result<Vec<Bytes>, Status> {
+        let mut answers = Vec::new();
+        for number in numbers {
+            let (done, answer) = oneshot::channel();
+            let told = Box::new(move |chunk| {
+                // Whoever asked may have gone away.
+                drop(done.send(chunk));
+            });
+            let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
+            self.handle
+                .read_chunk(to.0, index, *number, told)
+                .map_err(busy)?;
+            answers.push(answer);
+        }
+        // The disk answers in order, so a wait for the last chunk wakes this thread only once.
+        let mut chunks = Vec::new();
+        while let Some(answer) = answers.pop() {
+            let chunk = answer
+                .await
+                .map_err(|_| Status::unavailable("the server is shutting down"))?;
+            chunks.push(chunk.map_err(|error| Status::not_found(error.to_string()))?);
+        }
+        chunks.reverse();
+        Ok(chunks)
+    }
+
+    /// Whether the pacer would delay even one byte.
+    fn is_busy(&self) -> bool {
+        let now = Instant::now();
+        self.pacer
+            .due(1, self.backend.reads.history().newest(), now)
+            > now
+    }
+
     async fn pace(&self, bytes: usize) {
         let now = Instant::now();
         let revision = self.backend.reads.history().newest();
@@ -107,29 +146,18 @@ impl Replica for LocalReplica {
         index: u64,
         numbers: &[u32],
     ) -> Result<Vec<Bytes>, Status> {
-        let mut answers = Vec::new();
-        for number in numbers {
-            let (done, answer) = oneshot::channel();
-            let told = Box::new(move |chunk| {
-                // Whoever asked may have gone away.
-                drop(done.send(chunk));
-            });
-            let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
-            self.handle
-                .read_chunk(to.0, index, *number, told)
-                .map_err(busy)?;
-            answers.push(answer);
-        }
-        // The disk answers in order, so a wait for the last chunk wakes this thread only once.
+        // The log's thread reads the chunks, so a busy server lets its appends in between them.
+        let batch = if self.is_busy() {
+            1
+        } else {
+            numbers.len().max(1)
+        };
         let mut chunks = Vec::new();
-        while let Some(answer) = answers.pop() {
-            let chunk = answer
-                .await
-                .map_err(|_| Status::unavailable("the server is shutting down"))?;
-            chunks.push(chunk.map_err(|error| Status::not_found(error.to_string()))?);
+        for numbers in numbers.chunks(batch) {
+            let read = self.read_chunks(to, index, numbers).await?;
+            self.pace(read.iter().map(Bytes::len).sum()).await;
+            chunks.extend(read);
         }
-        chunks.reverse();
-        self.pace(chunks.iter().map(Bytes::len).sum()).await;
         Ok(chunks)
     }
 
