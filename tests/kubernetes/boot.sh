@@ -79,6 +79,7 @@ version = 2
   restrict_oom_score_adj = true
   disable_apparmor = true
   cni = {bin_dir = "/opt/cni/bin", conf_dir = "/etc/cni/net.d"}
+  registry = {config_path = "/etc/containerd/certs.d"}
 [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
   runtime_type = "io.containerd.runc.v2"
   base_runtime_spec = "/etc/containerd/base.json"

@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: a whole release, made without a container engine or helm.
+//! `cargo xtask dist`: a whole release, made without a container engine. Only `--push` needs skopeo and helm.
 //!
 //! The same programs, and the same system packages for the image, give the same bytes.
 
@@ -18,6 +18,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -31,6 +32,8 @@ use contents::Programs;
 use push::ImageName;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The start of the name of the one package that is a program.
+const CONTROL_PREFIX: &str = "berthctl-linux-";
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -57,9 +60,12 @@ pub struct Arguments {
     /// Only an image for a first try: it is unoptimised, builds much faster, and is marked as not for production
     #[arg(long, conflicts_with = "profile_guided")]
     quick: bool,
-    /// The image's name. The default tag is the version, or VERSION-quick
-    #[arg(long, value_name = "NAME[:TAG]", default_value = "localhost/berth")]
+    /// The image's name, which the packaged chart gets too. The default tag is the version, or VERSION-quick
+    #[arg(long, value_name = "NAME[:TAG]", default_value = contents::CHART_IMAGE)]
     image: String,
+    /// Pushes the image, and the chart to NAME/charts. Log in first with `skopeo login` and `helm registry login`
+    #[arg(long, conflicts_with_all = ["only", "quick"])]
+    push: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -68,7 +74,7 @@ enum Package {
     Tarball,
     /// The same for Debian and Ubuntu, with the user and the folders that they need
     Deb,
-    /// An archive for `docker load`, `podman load` and `ctr images import`
+    /// An archive for `docker load`, `podman load` and `ctr images import`, and berthctl as a single file
     Image,
     /// The Helm chart, packaged; it needs no build
     Chart,
@@ -95,6 +101,14 @@ pub fn run(mut arguments: Arguments) -> Result<bool> {
         Some(folder) => folder,
         None => workspace::target()?.join("dist"),
     };
+    let wanted = |package: Package| arguments.only.is_empty() || arguments.only.contains(&package);
+    let name = ImageName::new(&arguments.image, &tag);
+    if wanted(Package::Image) {
+        system::check_machine(Path::new("/"))?;
+    }
+    if arguments.push {
+        name.check_push()?;
+    }
     let builds = match arguments.programs.is_empty() {
         _ if arguments.only == [Package::Chart] => Vec::new(),
         true => built(&arguments)?,
@@ -104,8 +118,8 @@ pub fn run(mut arguments: Arguments) -> Result<bool> {
             .map(|folder| build::in_folder(folder))
             .collect(),
     };
-    let wanted = |package: Package| arguments.only.is_empty() || arguments.only.contains(&package);
-    let (mut packages, mut layers) = (Vec::new(), BTreeMap::new());
+    let mut packages = Vec::new();
+    let mut layers = BTreeMap::new();
     for (architecture, (paths, programs)) in by_architecture(&root, builds)? {
         if wanted(Package::Tarball) {
             let name = format!("berth-{VERSION}-linux-{architecture}");
@@ -123,6 +137,10 @@ pub fn run(mut arguments: Arguments) -> Result<bool> {
             packages.push((format!("berth_{VERSION}_{architecture}.deb"), package));
         }
         if wanted(Package::Image) {
+            packages.push((
+                format!("{CONTROL_PREFIX}{architecture}"),
+                programs.control()?,
+            ));
             let upper = contents::image(&root, &programs, &settings)?;
             layers.insert(
                 architecture,
@@ -130,22 +148,27 @@ pub fn run(mut arguments: Arguments) -> Result<bool> {
             );
         }
     }
-    let mut instructions = None;
+    let architectures = Vec::from_iter(layers.keys().map(Architecture::to_string)).join("-");
+    let image_file = format!("berth-{tag}-image-{architectures}.tar");
+    let chart_file = format!("berth-{VERSION}.tgz");
     if wanted(Package::Image) {
-        let names: Vec<String> = layers.keys().map(Architecture::to_string).collect();
-        let file = format!("berth-{tag}-image-{}.tar", names.join("-"));
-        let name = ImageName::new(&arguments.image, &tag);
-        instructions = Some(name.instructions(&out.join(&file), layers.len()));
-        packages.push((file, image::archive(&name.to_string(), &settings, &layers)?));
+        let archive = image::archive(&name.to_string(), &settings, &layers)?;
+        packages.push((image_file.clone(), archive));
     }
     if wanted(Package::Chart) {
-        let chart = files::gzip(&contents::chart(&root)?.tar()?)?;
-        packages.push((format!("berth-{VERSION}.tgz"), chart));
+        let chart = files::gzip(&contents::chart(&root, &name)?.tar()?)?;
+        packages.push((chart_file.clone(), chart));
     }
     write(&out, &packages)?;
     // The standard output has only the files' paths, for scripts.
-    if let Some(instructions) = instructions {
-        eprintln!("\n{instructions}");
+    if arguments.push {
+        name.push(&out.join(image_file), &out.join(chart_file))?;
+        eprintln!("\nTo install it:\n  {}", name.install_command());
+    } else if wanted(Package::Image) {
+        eprintln!(
+            "\n{}",
+            name.instructions(&out.join(image_file), layers.len())
+        );
     }
     if arguments.quick {
         eprintln!("\nThis image is not for production. For that, build one without --quick.");
@@ -206,6 +229,9 @@ fn write(folder: &Path, packages: &[(String, Vec<u8>)]) -> Result<()> {
         let path = folder.join(name);
         let cannot = |error| Error::system(format!("cannot write {}", path.display()), &error);
         fs::write(&path, bytes).map_err(cannot)?;
+        if name.starts_with(CONTROL_PREFIX) {
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).map_err(cannot)?;
+        }
         println!("{}", path.display());
         Ok(())
     };

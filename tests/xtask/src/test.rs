@@ -85,6 +85,8 @@ pub enum Name {
     Allowlist,
     /// With --long: the same guide's address for many pods, whose announcer loses power
     Egress,
+    /// With --long: a release is pushed to a registry, and real kubelets install it from there
+    Release,
     /// With --long: the guide to static addresses, applications' owners and the platform team, on the overlay and in a simulated VPC
     Owners,
     /// With --long: the servers' data are destroyed and restored under load
@@ -273,6 +275,7 @@ fn exclusive(stage: Name) -> Result<Option<Command>> {
         Name::Flows => script("flows.sh"),
         Name::Allowlist => script("allowlist.sh"),
         Name::Egress => script("egress.sh"),
+        Name::Release => script("release.sh"),
         Name::Owners => script("owners.sh"),
         Name::Restore => script("restore"),
         Name::Rollback => script("rollback"),

@@ -8,10 +8,13 @@ use super::container::Settings;
 use super::crates::{self, Crate};
 use super::files::Files;
 use super::licences::{self, Licences};
+use super::push::ImageName;
 use crate::architecture::Architecture;
 use crate::build::{PLUGIN, Paths};
 use crate::error::{Error, Result};
 
+/// The image that the chart's source names.
+pub const CHART_IMAGE: &str = "localhost/berth";
 const SERVER_CONFIG: &str = "services/server/config.example.toml";
 /// The API for clients.
 const PROTO: &str = "proto/berth/v1";
@@ -159,10 +162,31 @@ fn examples(root: &Path, files: &mut Files, folder: &str) -> Result<()> {
 }
 
 /// Helm expects all files below a folder with the chart's name.
-pub fn chart(root: &Path) -> Result<Files> {
+/// The chart, with this image as its default.
+pub fn chart(root: &Path, image: &ImageName) -> Result<Files> {
     let mut files = Files::default();
     copy(&root.join("deploy/chart"), &mut files, "berth")?;
     copy(&root.join("LICENSE"), &mut files, "berth/LICENSE")?;
+    let values = read(&root.join("deploy/chart/values.yaml"))?;
+    let values = String::from_utf8_lossy(&values);
+    let default = format!("  repository: {CHART_IMAGE}\n  tag: \"\"");
+    if !values.contains(&default) {
+        return Err(Error::new(format!(
+            "deploy/chart/values.yaml lacks these lines, so the packaged chart would name the wrong image; put them back:\n{default}"
+        )));
+    }
+    // An empty tag follows the chart through `helm upgrade --reuse-values`.
+    let tag = if image.tag == super::VERSION {
+        ""
+    } else {
+        &image.tag
+    };
+    let named = format!("  repository: {}\n  tag: \"{tag}\"", image.repository);
+    files.file(
+        "berth/values.yaml",
+        0o644,
+        values.replacen(&default, &named, 1),
+    );
     Ok(files)
 }
 
@@ -205,6 +229,14 @@ impl Programs {
         all.crates = crates::linked(root, all.architecture()?)?;
         all.licences = licences::all(&all.crates)?;
         Ok(all)
+    }
+
+    /// The bytes of berthctl.
+    pub fn control(&self) -> Result<Vec<u8>> {
+        let found = self.programs.iter().find(|(name, _)| *name == CONTROL);
+        let (_, bytes) =
+            found.ok_or_else(|| Error::new("berthctl is not among the programs; build it"))?;
+        Ok(bytes.clone())
     }
 
     /// What all of them are built for.

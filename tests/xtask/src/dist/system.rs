@@ -20,6 +20,15 @@ const BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
 /// Without it the C library asks name servers first, also for localhost.
 const NAMES: (&str, &str) = ("etc/nsswitch.conf", "hosts: files dns\n");
 
+/// Fails if the system below `root` lacks what an image takes from it, so that nobody compiles in vain.
+pub fn check_machine(root: &Path) -> Result<()> {
+    for path in TOOLS.iter().chain(&[AUTHORITIES, "/usr/bin/dpkg-query"]) {
+        let path = root.join(&path[1..]);
+        fs::metadata(&path).map_err(|error| missing(&path, &error))?;
+    }
+    libraries(&root.join(&TOOLS[0][1..])).map(drop)
+}
+
 /// The image's lower layer, for these programs. For this machine's architecture it has this machine's files.
 pub fn files(architecture: Architecture, programs: &Paths) -> Result<Files> {
     if !libraries(&programs[PLUGIN])?.is_empty() {

@@ -10,7 +10,7 @@ use super::container::Settings;
 use super::contents::{self, Programs};
 use super::files::{Files, sha256};
 use super::push::ImageName;
-use super::{VERSION, crates, deb, image, sbom};
+use super::{VERSION, crates, deb, image, sbom, system};
 use crate::architecture::Architecture::{self, Amd64, Arm64};
 use crate::build::PROGRAMS;
 use crate::workspace;
@@ -307,14 +307,33 @@ fn the_programs_tell_their_architecture() {
     );
 }
 
-/// Promise: the packaged chart has this release's version, and the files of its folders.
+/// Promise: the packaged chart has this release's version and the files of its folders, and names the image.
 #[test]
 fn the_chart_is_whole() {
-    let files = contents::chart(&workspace::root().unwrap()).unwrap();
-    let opened = untar(&files.tar().unwrap());
+    let packed = |image| {
+        let image = ImageName::new(image, VERSION);
+        let files = contents::chart(&workspace::root().unwrap(), &image).unwrap();
+        untar(&files.tar().unwrap())
+    };
+    let tagged = text(&packed("example.com/berth:2"), "berth/values.yaml");
+    assert!(tagged.contains("  repository: example.com/berth\n  tag: \"2\""));
+    let opened = packed("example.com:5000/berth");
+    let values = text(&opened, "berth/values.yaml");
+    assert!(values.contains("  repository: example.com:5000/berth\n  tag: \"\""));
     assert!(text(&opened, "berth/Chart.yaml").contains(&format!("\nversion: {VERSION}\n")));
     text(&opened, "berth/templates/server.yaml");
     text(&opened, "berth/definitions/vswitch.yaml");
+}
+
+/// Promise: a machine without Debian's files, and a push without a registry, are refused before the build, each with its remedy.
+#[test]
+fn what_is_missing_shows_before_the_build() {
+    let refusal = system::check_machine("/nowhere".as_ref()).unwrap_err();
+    assert!(refusal.to_string().contains("the packages iptables"));
+    let refusal = ImageName::new("localhost/berth", "1")
+        .check_push()
+        .unwrap_err();
+    assert!(refusal.to_string().contains("add --image"));
 }
 
 /// Promise: the SBOM has the programs and what they link, but no crate of tests, builds, macros or other systems.
