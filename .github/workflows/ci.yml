@@ -8,7 +8,6 @@ permissions:
   contents: read
 jobs:
   portable:
-    if: github.event_name == 'pull_request'
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     env:
@@ -18,7 +17,7 @@ jobs:
       - run: cargo fmt --all --check
       - run: cargo xtask test --portable
   all:
-    if: github.event_name == 'push'
+    if: github.event_name == 'push' && vars.ROOT_RUNNER == 'true'
     # A disposable Debian 12 machine with rustup and micromamba, whose runner is root. GitHub hosts no Debian.
     runs-on: [self-hosted, linux, x64]
     timeout-minutes: 90
