@@ -369,7 +369,7 @@ mod tests {
     #[test]
     fn quick_is_quick() {
         let quick = settings("--quick");
-        assert_eq!(quick.parts.len(), ALL.len() - 9);
+        assert_eq!(quick.parts.len(), ALL.len() - 10);
         assert!(quick.all_seconds() < 300, "{}", quick.all_seconds());
         assert!(settings("").all_seconds() > 600);
     }
