@@ -213,7 +213,10 @@ impl Cluster {
         })
         .await;
         assert!(!scrape.contains(&name(month - 1)), "{scrape}");
-        let series = scrape.lines().filter(|line| line.starts_with("berth_"));
+        // Timing decides when a server first answers a method, which adds a whole histogram. `berth_calls_total` has the same labels.
+        let is_counted =
+            |line: &&str| line.starts_with("berth_") && !line.starts_with("berth_call_seconds");
+        let series = scrape.lines().filter(is_counted);
         // Retention waits for a moment without a backup.
         for attempt in 0.. {
             if self.keeps_only_a_year(month).await {
