@@ -29,6 +29,10 @@ pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut V
         if row.auto_assign().is_some() || row.kind != NetworkKind::Routed {
             continue;
         }
+        // Comparing every pair of vSwitches would hold up the log.
+        if !is_upgrade && !may_get_a_purpose(row, changes) {
+            continue;
+        }
         let neighbours = open_neighbours(ledger, row, &rows, &closed);
         let is_special = |other: &&Arc<VSwitch>| {
             is_pod_network_beside(other, row) && gets_a_purpose(ledger, row, other, changes)
@@ -74,6 +78,19 @@ fn open_neighbours<'a>(
 fn is_pod_network_beside(other: &VSwitch, row: &VSwitch) -> bool {
     let is_larger = other.kind == NetworkKind::Routed && other.size() > row.size();
     row.yields_to(other) || is_larger && !other.is_managed()
+}
+
+/// Whether [`gets_a_purpose`] can hold beside any other vSwitch.
+fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
+    let concerns_it = |change: &Change| match change {
+        Change::VSwitch { id, .. } => *id == row.id,
+        Change::PodNetworking { after, .. } => {
+            let mut rules = after.iter();
+            rules.any(|rule| rule.spec.vswitches.contains(&row.id))
+        }
+        _ => false,
+    };
+    row.outside.is_announced() || changes.iter().any(concerns_it)
 }
 
 /// Whether the command shows that the row is meant for some pods only. A vSwitch with pods is closed only by announcing it.
