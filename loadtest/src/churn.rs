@@ -14,7 +14,7 @@ mod usage;
 use std::rc::Rc;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 

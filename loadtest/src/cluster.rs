@@ -10,8 +10,8 @@ use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use berth_client::output::note;
 use berth_client::{Client, Options, TlsFiles};
+use berth_conventions::output::note;
 use tokio::task::LocalSet;
 
 use crate::error::{Error, failed};

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 

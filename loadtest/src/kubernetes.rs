@@ -60,7 +60,7 @@ pub fn run<T>(
         let outcome = report.and_then(|report| publish(&report));
         let removed = namespace.remove().await;
         if let (Err(error), Err(_)) = (&outcome, &removed) {
-            berth_client::output::note(&format!("berth-loadtest: {error}"));
+            berth_conventions::output::note(&format!("berth-loadtest: {error}"));
         }
         removed.and(outcome)
     })

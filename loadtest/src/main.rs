@@ -2,7 +2,7 @@
 
 mod arguments;
 
-use berth_client::output::{note, print};
+use berth_conventions::output::{note, print};
 use std::path::Path;
 use std::process::ExitCode;
 

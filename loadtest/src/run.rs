@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_client::output::note;
 use berth_client::{Client, Options};
+use berth_conventions::output::note;
 
 use crate::audit::Audit;
 use crate::book::Book;

@@ -1,6 +1,6 @@
 //! Finds the highest churn that meets a scenario's thresholds.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 
 use crate::report::{ADD, Report, Trial};
 use crate::scenario::{Churn, Scenario};

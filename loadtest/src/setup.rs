@@ -5,8 +5,8 @@ pub(crate) mod ranges;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use berth_client::output::note;
 use berth_client::{Client, FactsSession, FactsSource, Options};
+use berth_conventions::output::note;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{
     ClusterStatusRequest, ClusterStatusResponse, CreateVSwitchRequest, NodeFact, RefusalCode,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use berth_client::output::{note, print};
+use berth_conventions::output::{note, print};
 use berth_loadtest::report::{Report, Tolerance};
 use berth_loadtest::{Error, html};
 use clap::Args;

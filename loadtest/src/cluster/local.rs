@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use berth_client::output::print;
 use berth_client::{Client, Options};
+use berth_conventions::output::print;
 use tokio::net::TcpSocket;
 
 use crate::error::{Error, failed};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -1,6 +1,6 @@
 //! The CNI project's `host-local`: a file per address, in one directory per network.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 //! The kernel counts what stood in a child's place before its `exec` as the child's: its parent's memory. So the child is
 //! started by a process that has done nothing yet, which is this program again.
 
-use berth_client::output::print;
+use berth_conventions::output::print;
 use std::ffi::OsString;
 use std::io::Write;
 use std::path::Path;

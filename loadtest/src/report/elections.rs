@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use berth_client::Client;
-use berth_client::output::note;
+use berth_conventions::output::note;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};

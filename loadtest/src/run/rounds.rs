@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use tokio::time::Instant;
 
 use crate::Error;

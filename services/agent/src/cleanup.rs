@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_datapath::{Fence, cleanup};
 
 use crate::arguments::{Arguments, CleanUp, Stage};

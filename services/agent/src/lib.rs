@@ -4,7 +4,7 @@
 //! Knows nothing of Kubernetes, of clouds, or of which addresses are free: the servers decide, the kernel enforces. Read `OVERVIEW.md`
 //! first.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod arguments;

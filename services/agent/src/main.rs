@@ -1,9 +1,9 @@
 //! `berth-agent`: parses, runs, prints why it could not.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use std::env;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};

@@ -87,7 +87,7 @@ pub enum Error {
 /// Runs until SIGTERM or SIGINT.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
     if let Some(answer) = one_off(arguments)? {
-        berth_client::output::print(answer.trim_end())?;
+        berth_conventions::output::print(answer.trim_end())?;
         return Ok(());
     }
     let _guard = telemetry(arguments)?;

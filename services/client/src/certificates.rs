@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use berth_conventions::input::{CERTIFICATE, PRIVATE_KEY, pem_file};
 use futures::{Stream, StreamExt};
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::ring::default_provider;
@@ -19,7 +20,6 @@ use tracing::{info, warn};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::channel::Failure;
-use crate::input::{CERTIFICATE, PRIVATE_KEY, pem_file};
 use crate::trust::{chain, date};
 use crate::verifier::Verifier;
 use crate::{Authorities, Error, PeerCertificate, TlsFiles};

@@ -27,7 +27,7 @@ impl HostsFile {
         let Some(path) = path else {
             return Ok(Self::default());
         };
-        let checked = match crate::input::text_file(path) {
+        let checked = match berth_conventions::input::text_file(path) {
             Ok(text) => lines(&text).try_for_each(|line| line.map(drop)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 info!(file = %path.display(), "the hosts file does not exist yet; until it does, the Berth servers are reached at their configured endpoints");
@@ -75,7 +75,10 @@ impl HostsFile {
     }
 
     fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        let text = self.path.as_deref().map(crate::input::text_file);
+        let text = self
+            .path
+            .as_deref()
+            .map(berth_conventions::input::text_file);
         listed(&text.and_then(Result::ok).unwrap_or_default(), host)
     }
 }

@@ -2,12 +2,11 @@
 //!
 //! Knows nothing of addresses, CNI or Kubernetes, and of a refusal only whether trying again can help. It is linked into
 //! the CNI shim, which starts for every pod: nothing here opens a thread, reads a file that was not named, or connects
-//! before the first call. Read `OVERVIEW.md` for how a call finds its answer. Beside it stands what the programs around it have in common:
-//! reading what people type and save, and telling them.
+//! before the first call. Read `OVERVIEW.md` for how a call finds its answer.
 
 // Other people's shims may use this crate.
 #![warn(missing_docs)]
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod options;
@@ -34,15 +33,8 @@ pub use channel::Channel;
 pub mod http2;
 mod read_ahead;
 
-pub mod annotations;
-pub mod beside;
 pub mod details;
-pub mod generated_claim;
 pub mod ledger;
-pub mod machine;
-pub mod nodes;
-pub mod resources;
-pub mod terway;
 
 mod certificates;
 pub use certificates::{Certificates, Pem, renew};
@@ -59,12 +51,6 @@ pub use error::{Attempt, Error};
 
 mod facts;
 pub use facts::{Facts, FactsSession, FactsSource, PolicyReporting};
-
-/// What people type and save.
-pub mod input;
-/// What they are told.
-pub mod output;
-pub mod rebuild;
 
 mod fail_open;
 pub use fail_open::fail_open_limit;

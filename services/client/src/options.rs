@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::input;
+use berth_conventions::input;
 
 /// What a client is made from. [`crate::Client::new`] checks it.
 #[derive(Clone, Debug)]

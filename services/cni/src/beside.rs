@@ -11,8 +11,8 @@ mod plugin;
 
 use std::time::Duration;
 
-use berth_client::beside::{Beside, Serve};
-use berth_client::output::note;
+use berth_conventions::beside::{Beside, Serve};
+use berth_conventions::output::note;
 use berth_proto::v1::{PodAnnotations, PodIdentity};
 use serde_json::{Value, json};
 

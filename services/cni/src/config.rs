@@ -21,9 +21,9 @@ pub use version::{NEWEST, SUPPORTED, SpecVersion};
 
 use std::io::{self, Read};
 
-use berth_client::annotations::is_read;
-use berth_client::input::text;
-use berth_client::output::note;
+use berth_conventions::annotations::is_read;
+use berth_conventions::input::text;
+use berth_conventions::output::note;
 use berth_proto::v1::{LinkOptions, PodAnnotations};
 use serde_json::Value;
 

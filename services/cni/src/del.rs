@@ -1,7 +1,7 @@
 //! DEL: the attachment holds nothing any more, however often it is said, with or without a network namespace.
 
-use berth_client::output::note;
 use berth_client::{Client, Error};
+use berth_conventions::output::note;
 use berth_proto::v1::{RefusalCode, ReleaseRequest};
 
 use crate::config::Server;
@@ -33,7 +33,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         attachment: Some(attachment),
         node: config.ipam.node.clone(),
         boot_id: request::boot_id()?,
-        machine_id: berth_client::machine::lasting_id(),
+        machine_id: berth_conventions::machine::lasting_id(),
         invoked_at_ms: request.invoked_at_ms,
         // Key and invoked_at_ms are the shim's generation; the client sets the deadline; the session is the agent's.
         ..ReleaseRequest::default()

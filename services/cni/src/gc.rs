@@ -1,7 +1,7 @@
 //! GC: what this node holds in this network for attachments that are gone is taken back.
 
 use berth_client::Client;
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1::{CollectRequest, ValidAttachment};
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
         boot_id: request::boot_id()?,
         invoked_at_ms: request.invoked_at_ms,
         valid,
-        machine_id: berth_client::machine::lasting_id(),
+        machine_id: berth_conventions::machine::lasting_id(),
     };
     let response = client.collect(collect).await?;
     note(&format!(

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1::HostLocalLeases;
 
 use crate::config::Server;

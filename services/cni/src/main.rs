@@ -6,7 +6,7 @@
 //! The modules stand in the order in which a request meets them. The result or the error goes to stdout as JSON,
 //! words for people go to stderr.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod environment;
@@ -43,7 +43,7 @@ mod result;
 
 mod error;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 

@@ -98,7 +98,7 @@ impl Request {
             pod: Some(self.pod.clone()),
             node: self.config.ipam.node.clone(),
             boot_id: boot_id()?,
-            machine_id: berth_client::machine::lasting_id(),
+            machine_id: berth_conventions::machine::lasting_id(),
             invoked_at_ms: self.invoked_at_ms,
             vswitch: self.config.ipam.vswitch.clone(),
             requested_addresses: self.addresses.iter().map(IpAddr::to_string).collect(),

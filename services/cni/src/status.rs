@@ -1,7 +1,7 @@
 //! STATUS: whether an ADD would be served now.
 
 use berth_client::Client;
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1::StatusRequest;
 
 use crate::config::SpecVersion;

@@ -10,7 +10,7 @@ const OPTIONS: SerializeOptions = SerializeOptions::new()
 
 /// A POST's body; an empty one sets no field.
 pub(crate) fn of_body(kind: &MessageDescriptor, body: Vec<u8>) -> Result<DynamicMessage, Status> {
-    let text = berth_client::input::text(body).map_err(|error| unreadable(kind, &error))?;
+    let text = berth_conventions::input::text(body).map_err(|error| unreadable(kind, &error))?;
     let value = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
     of_value(kind, value.map_err(|error| unreadable(kind, &error))?)
 }

@@ -44,7 +44,7 @@ impl Contexts {
             toml::from_str(&text)
                 .map_err(|error| std::io::Error::new(ErrorKind::InvalidData, error))
         };
-        berth_client::input::text_file(&path)
+        berth_conventions::input::text_file(&path)
             .and_then(parse)
             .map_err(|source| Error::Unreadable { path, source })
     }

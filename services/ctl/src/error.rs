@@ -103,7 +103,7 @@ impl Error {
     pub fn unless_passing(self) -> Result<(), Self> {
         match self {
             Self::Call(CallError::Unreachable { .. } | CallError::DeadlineExceeded { .. }) => {
-                berth_client::output::note(&format!("berthctl: {self}; trying again"));
+                berth_conventions::output::note(&format!("berthctl: {self}; trying again"));
                 Ok(())
             }
             error => Err(error),

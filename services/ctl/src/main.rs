@@ -7,7 +7,7 @@
 //!
 //! There is no library target: a library would generate code for every derived method, also for those that nobody calls.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod commands;
@@ -36,7 +36,7 @@ use crate::output::{Document, Format, note_left_out};
 use crate::session::Session;
 use crate::time::zone;
 use crate::typed::Typed;
-use berth_client::output::note;
+use berth_conventions::output::note;
 use clap::{ArgMatches, FromArgMatches};
 
 // glibc's takes a quarter of the time of `enrich`.

@@ -6,7 +6,7 @@ pub mod pieces;
 pub mod table;
 pub mod view;
 
-use berth_client::output;
+use berth_conventions::output;
 use clap::ValueEnum;
 use serde::Serialize;
 use serde_json::Value;

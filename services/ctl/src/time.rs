@@ -5,7 +5,7 @@ pub mod zone;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use berth_client::input::length_of_time;
+use berth_conventions::input::length_of_time;
 use berth_proto::json::rfc3339;
 use jiff::tz::{Offset, TimeZone};
 

@@ -254,7 +254,7 @@ pub fn exit(error: &clap::Error) -> ! {
         (_, "number too large to fit in target type") => "write a smaller number".to_owned(),
         _ => error.exit(),
     };
-    berth_client::output::note(error.to_string().replace(&cause, &words).trim_end());
+    berth_conventions::output::note(error.to_string().replace(&cause, &words).trim_end());
     std::process::exit(error.exit_code())
 }
 

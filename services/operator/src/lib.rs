@@ -5,7 +5,7 @@
 //! It is the only crate that speaks Kubernetes' API. Read `OVERVIEW.md` for who leads, and for what is told when
 //! something breaks.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod arguments;

@@ -1,9 +1,9 @@
 //! The operator's binary: flags in, exit code out.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use std::process::ExitCode;
 
 use berth_operator::arguments::{Arguments, Command};

@@ -5,7 +5,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use berth_client::{Client, output};
+use berth_client::Client;
+use berth_conventions::output;
 use berth_proto::v1::ListEnisRequest;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Patch, PatchParams};

@@ -150,8 +150,8 @@ async fn apply(
     kind: Kind,
     file: &Path,
 ) -> Result<(), Trouble> {
-    let text =
-        berth_client::input::text_file(file).map_err(|error| Trouble::File(file.into(), error))?;
+    let text = berth_conventions::input::text_file(file)
+        .map_err(|error| Trouble::File(file.into(), error))?;
     let mut declared: Vec<Declared> =
         serde_json::from_str(&text).map_err(|error| Trouble::Format(file.into(), error))?;
     declared.sort_by_key(|one| is_announced(&one.spec));

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use k8s_openapi::api::admissionregistration::v1::{ServiceReference, ValidatingWebhook};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::Api;

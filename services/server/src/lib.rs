@@ -2,7 +2,7 @@
 //!
 //! Knows nothing of Kubernetes' API, which the operator reads for it, or of the nodes' data path.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod config;

@@ -1,9 +1,9 @@
 //! The server's binary: flags in, exit code out.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-use berth_client::output::{self, note};
+use berth_conventions::output::{self, note};
 use berthd::config::Flags;
 use berthd::serve;
 use clap::Parser;

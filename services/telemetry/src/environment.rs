@@ -59,7 +59,7 @@ pub fn tls() -> Result<ClientTlsConfig, String> {
     let read = |name: &str| {
         let path = exporter(name);
         let read = |path: String| {
-            berth_client::input::pem_file(path.as_ref(), "BEGIN")
+            berth_conventions::input::pem_file(path.as_ref(), "BEGIN")
                 .map_err(|error| format!("OTEL_EXPORTER_OTLP_{name}: {path}: {error}"))
         };
         path.map(read).transpose()

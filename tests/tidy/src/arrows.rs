@@ -10,6 +10,7 @@ use crate::tree::Tree;
 /// (package, what of ours it may depend on); a member that is not listed may depend on nothing.
 const ARROWS: &[(&str, &[&str])] = &[
     ("berth-proto", &[]),
+    (CONVENTIONS, &[]),
     ("berth-address", &[]),
     ("berth-domain", &["berth-address"]),
     ("berth-planning", &["berth-domain", "berth-proto"]),
@@ -168,7 +169,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("xtask", &[]),
 ];
 
-/// It links none of Berth's code, so every package may use it.
+/// These two link no other crate of Berth's, so every package may use them.
+const CONVENTIONS: &str = "berth-conventions";
 const TESTKIT_CORE: &str = "berth-testkit-core";
 
 /// It names the other packages only for their features.
@@ -225,7 +227,7 @@ pub fn between_members(tree: &Tree) -> Vec<String> {
         let all = member.dependencies.iter().chain(&member.test_dependencies);
         all.filter(|name| {
             ours.contains(name.as_str())
-                && *name != TESTKIT_CORE
+                && ![CONVENTIONS, TESTKIT_CORE].contains(&name.as_str())
                 && !allowed.contains(&row(name))
                 && row(name) != row(&member.package)
         })

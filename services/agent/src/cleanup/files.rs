@@ -8,7 +8,7 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use serde_json::{Value, json};
 
 use crate::arguments::CleanUp;

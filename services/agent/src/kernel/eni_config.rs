@@ -7,7 +7,7 @@ mod keys;
 
 use std::path::Path;
 
-use berth_client::input::text_file;
+use berth_conventions::input::text_file;
 use berth_proto::v1::LinkOptions;
 use serde_json::{Map, Value};
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use berth_client::machine;
+use berth_conventions::machine;
 
 use crate::arguments::Arguments;
 use crate::clock;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use serde_json::{Map, Value, json};
 
 use super::plugin;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use berth_client::beside::{Beside, CONF_DIR};
-use berth_client::output::note;
+use berth_conventions::beside::{Beside, CONF_DIR};
+use berth_conventions::output::note;
 use serde_json::Value;
 
 use super::chain::Chain;

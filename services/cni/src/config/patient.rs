@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use serde_json::{Map, Value};
 
 use super::ipam::{self, DEADLINE_DEFAULT_MS, DEADLINE_MS, NAME_BYTES_MAX};

@@ -10,7 +10,7 @@ mod workload;
 use std::thread;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;

@@ -50,9 +50,9 @@ impl Console {
         })?;
         let token = BASE64_URL_SAFE_NO_PAD.encode(secret.expose());
         let address = listener.address;
-        berth_client::output::print(&format!("http://{address}/#token={token}"))
+        berth_conventions::output::print(&format!("http://{address}/#token={token}"))
             .map_err(Error::Output)?;
-        berth_client::output::note("Open this address in a browser. Ctrl-C signs you out.");
+        berth_conventions::output::note("Open this address in a browser. Ctrl-C signs you out.");
         let router = berth_console::router(sign_in(&token, session.client().clone()));
         serve_http(listener, None, router, std::future::pending()).await;
         Err(Error::with_remedy(

@@ -30,7 +30,7 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use clap::Args;
 use jiff::Timestamp;
 use jiff::civil::Date;

@@ -55,7 +55,7 @@ impl Forecast {
         };
         let mut answer = session.client().list_forecasts(request.clone()).await?;
         if answer.indexing {
-            berth_client::output::note(
+            berth_conventions::output::note(
                 "berthctl: waiting for the server to index its history, which it does once after each start",
             );
         }

@@ -8,7 +8,7 @@ mod pushdown;
 mod standing;
 mod subject;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
 use clap::Args;

@@ -2,7 +2,7 @@
 
 pub mod pages;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 

@@ -70,7 +70,7 @@ impl Login {
         let patience = match kubectl.run(&["certificate", "approve", name]) {
             Ok(_) => SIGNED_WITHIN,
             Err(error) => {
-                berth_client::output::note(&format!(
+                berth_conventions::output::note(&format!(
                     "{}; waiting for someone with permission to run: kubectl certificate approve {name}",
                     error.sentence()
                 ));

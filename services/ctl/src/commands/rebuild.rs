@@ -18,7 +18,7 @@ use std::io::{IsTerminal, stdin};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use clap::Args;
 
 use crate::connection::Connection;

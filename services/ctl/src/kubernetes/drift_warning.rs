@@ -1,6 +1,7 @@
 //! Warns before a change that the operator will undo, because a Kubernetes object or a Helm value declares the setting.
 
-use berth_client::output::note;
+use berth_conventions::annotations::PAUSED;
+use berth_conventions::output::note;
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::Value;
@@ -101,7 +102,7 @@ impl<'a> Change<'a> {
     /// None if this object does not undo the change.
     fn warning(&self, object: &Value) -> Option<String> {
         let (kind, metadata) = (self.kind, &object["metadata"]);
-        let paused = metadata["annotations"]["berth.io/paused"].as_str();
+        let paused = metadata["annotations"][PAUSED].as_str();
         if paused.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
             || !self.is_about(object)
         {
@@ -135,7 +136,7 @@ impl<'a> Change<'a> {
         };
         Some(format!(
             "the operator will undo this change within seconds, because the {kind} object {name} declares {what}. {instead}. In an \
-             emergency, pause the object: `kubectl annotate {target} berth.io/paused=true`"
+             emergency, pause the object: `kubectl annotate {target} {PAUSED}=true`"
         ))
     }
 
@@ -146,7 +147,7 @@ impl<'a> Change<'a> {
             text(&object["metadata"]["name"]),
             text(&object["metadata"]["namespace"]),
         );
-        if berth_client::generated_claim::id(&name).is_some() {
+        if berth_conventions::generated_claim::id(&name).is_some() {
             return false;
         }
         let spec = &object["spec"];

@@ -30,7 +30,10 @@ pub struct Node {
 
 impl Node {
     pub fn list(kubectl: &Kubectl) -> Result<Vec<Self>, Error> {
-        let selector = format!("--selector={}", berth_client::nodes::supported_selector());
+        let selector = format!(
+            "--selector={}",
+            berth_conventions::nodes::supported_selector()
+        );
         let found = kubectl.json(&["get", "nodes", &selector])?;
         Ok(items(&found["items"]).map(Self::of).collect())
     }

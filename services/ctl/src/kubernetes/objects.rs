@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use berth_address::parse;
-use berth_client::annotations::NETWORK_STATUS;
+use berth_conventions::annotations::NETWORK_STATUS;
 use berth_proto::v1;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -111,7 +111,7 @@ pub fn servers(kubectl: &Kubectl, namespace: &str) -> Result<Vec<(String, String
         let name = service["metadata"]["name"].as_str()?;
         name.strip_prefix("berth-")?.parse::<u32>().ok()?;
         let address = service["spec"]["clusterIP"].as_str()?;
-        let endpoint = berth_client::input::endpoint(&format!("https://{address}{PORT}"));
+        let endpoint = berth_conventions::input::endpoint(&format!("https://{address}{PORT}"));
         Some((name.to_owned(), endpoint))
     });
     Ok(own.collect())

@@ -4,8 +4,8 @@
 //! Signing a certificate here would instead bring the authority's key to the caller's machine.
 
 use berth_client::Error as CallError;
-use berth_client::output::{note, print};
 use berth_context::Files;
+use berth_conventions::output::{note, print};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use serde_json::Value;

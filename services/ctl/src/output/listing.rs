@@ -45,7 +45,7 @@ pub struct Rendered {
 impl Rendered {
     /// False: whoever read has gone away.
     pub fn print(&self) -> Result<bool, Error> {
-        let is_read = berth_client::output::print(&self.text).map_err(Error::Output)?;
+        let is_read = berth_conventions::output::print(&self.text).map_err(Error::Output)?;
         if is_read {
             output::note_left_out(&self.left_out);
         }

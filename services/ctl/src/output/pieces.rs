@@ -1,6 +1,6 @@
 //! Prints a long answer as it is read, so that its length costs no memory.
 
-use berth_client::output::{note, print};
+use berth_conventions::output::{note, print};
 use serde::Serialize;
 use serde_json::{Value, json};
 

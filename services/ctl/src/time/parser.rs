@@ -1,6 +1,6 @@
 //! One moment out of what people type or copy from elsewhere.
 
-use berth_client::input::length_of_time;
+use berth_conventions::input::length_of_time;
 use jiff::civil::{Date, Time};
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Timestamp, ToSpan};

@@ -4,7 +4,7 @@
 
 use std::sync::{Once, OnceLock};
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use berth_client::input::length_of_time;
+use berth_conventions::input::length_of_time;
 
 use super::authority::Identity;
 use super::secrets::{Data, identity, keep, set};

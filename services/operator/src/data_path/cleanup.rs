@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use berth_client::nodes::supported_selector;
+use berth_conventions::nodes::supported_selector;
 use clap::Subcommand;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::Node;

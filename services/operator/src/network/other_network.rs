@@ -1,6 +1,6 @@
 //! Looks for the other pod network's policies, encryption and node addresses, so that the servers can warn of them.
 
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use berth_proto::v1::BesideFact;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;

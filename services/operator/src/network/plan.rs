@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use berth_address::parse;
-use berth_client::beside::{Beside, Serve};
+use berth_conventions::beside::{Beside, Serve};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

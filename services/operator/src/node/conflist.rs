@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use berth_client::beside::{Beside, Serve};
+use berth_conventions::beside::{Beside, Serve};
 use serde_json::Value;
 
 /// The reference plugins that users chain. Releases that kept no copy of their own part may have installed these.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use berth_client::beside::CONF_DIR;
+use berth_conventions::beside::CONF_DIR;
 use serde_json::Value;
 
 use super::foreign::configurations;

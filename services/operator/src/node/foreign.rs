@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use berth_client::beside::{Beside, Serve};
+use berth_conventions::beside::{Beside, Serve};
 use serde_json::Value;
 
 use super::conflist;

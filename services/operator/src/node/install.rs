@@ -181,7 +181,7 @@ impl Installation {
         target: &Path,
         folders: &Folders,
     ) -> Result<(), Obstacle> {
-        let mut content = berth_client::input::text_file(source)
+        let mut content = berth_conventions::input::text_file(source)
             .map_err(|error| {
                 format!(
                     "cannot read {}: {error}; check that berth-operator runs and has written it",

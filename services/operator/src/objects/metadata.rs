@@ -63,7 +63,7 @@ impl Metadata {
     /// Those that the servers read.
     pub fn annotations_of_berth(&mut self) -> HashMap<String, String> {
         let mut annotations = std::mem::take(&mut self.annotations);
-        annotations.retain(|name, _| berth_client::annotations::is_read(name));
+        annotations.retain(|name, _| berth_conventions::annotations::is_read(name));
         annotations
     }
 

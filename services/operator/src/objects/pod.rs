@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use berth_address::parse;
-use berth_client::annotations::NETWORK_STATUS;
+use berth_conventions::annotations::NETWORK_STATUS;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedPort, PodAddresses, PodFact};
 use k8s_openapi::jiff::Timestamp;

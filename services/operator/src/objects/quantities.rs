@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_client::resources::is_own;
+use berth_conventions::resources::is_own;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde::Deserialize;
 

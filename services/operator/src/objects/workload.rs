@@ -1,6 +1,6 @@
 //! The controllers that make pods. Their facts say whether a static address is still needed, and which CronJob a Job belongs to.
 
-use berth_client::annotations::OWN;
+use berth_conventions::annotations::OWN;
 use berth_proto::v1::WorkloadFact;
 use berth_proto::v1::facts_report::Report;
 use serde::Deserialize;

@@ -7,7 +7,8 @@ pub(super) mod generated;
 use std::collections::{BTreeSet, HashMap};
 
 use berth_address::parse;
-use berth_client::{Client, Error, generated_claim};
+use berth_client::{Client, Error};
+use berth_conventions::generated_claim;
 use berth_proto::v1::{
     Claim, CreateClaimRequest, DeclaredFact, DeleteClaimRequest, ExtendClaimRequest,
     GetClaimRequest, ListTroublesRequest, RefusalCode,

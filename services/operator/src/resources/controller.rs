@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use berth_conventions::annotations::PAUSED;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -21,8 +22,6 @@ use super::tenants::hide_holder;
 use super::{Context, Kind};
 use crate::failure::Failure;
 
-/// "true" on one of Berth's objects stops the operator from applying it.
-const PAUSED: &str = "berth.io/paused";
 /// Each try of a refused change costs a raft entry, so it waits for up to this many resyncs.
 const RETRY_RESYNCS: u32 = 6;
 const RETRY_MIN: Duration = Duration::from_millis(250);

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use berth_address::{AddressRange, parse};
-use berth_client::input::length_of_time;
 use berth_client::{Client, Error};
+use berth_conventions::input::length_of_time;
 use berth_proto::v1::{Change, DeclaredFact, RefusalCode};
 use kube::core::DynamicObject;
 use serde::de::DeserializeOwned;

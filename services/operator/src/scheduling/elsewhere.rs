@@ -2,7 +2,7 @@
 //!
 //! A pod that merely tolerates such a node needs its requests: without them it would wait on a full node, and never overflow.
 
-use berth_client::nodes::UNSUPPORTED;
+use berth_conventions::nodes::UNSUPPORTED;
 use serde_json::{Value, json};
 
 /// With "true" on a pod or its namespace, ACK puts the pod on a virtual node.

@@ -2,7 +2,7 @@
 //!
 //! A pod may be a copy of one that was changed before, as from a backup or `kubectl debug`. So earlier changes are undone first.
 
-use berth_client::resources;
+use berth_conventions::resources;
 use berth_proto::v1::GetPodPlacementResponse;
 use k8s_openapi::api::core::v1::{
     NodeAffinity, NodeSelectorRequirement, NodeSelectorTerm, PreferredSchedulingTerm,

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
-use berth_client::rebuild::{COPY, CURRENT, PREVIOUS};
+use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
 use berth_proto::v1::{CopiedNode, CopyLedgerRequest, LedgerCopy};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};

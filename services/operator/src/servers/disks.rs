@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use berth_client::Client;
-use berth_client::rebuild::CURRENT;
+use berth_conventions::rebuild::CURRENT;
 use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED, WAITING};
 use berth_inventory::{Candidate, Disk, Folder, Lineage, Plan, State, Summary, choose};
 use berth_proto::v1::ListMembersResponse;

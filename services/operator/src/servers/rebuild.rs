@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use berth_client::Client;
-use berth_client::rebuild::CURRENT;
+use berth_conventions::rebuild::CURRENT;
 use berth_proto::v1::{Change, ConfirmNodeRequest, ListNodesRequest, TakeOverRequest};
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};

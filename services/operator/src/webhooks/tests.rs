@@ -1,4 +1,4 @@
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use serde_json::{Value, json};
 
 use super::verdict::{blocked, need_berth};

@@ -3,7 +3,7 @@
 //!
 //! Actors choose, and the ledger decides. Knows nothing of gRPC or disks.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod capacity;

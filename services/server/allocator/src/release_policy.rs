@@ -1,6 +1,6 @@
 //! A claim's policy as people write it: "keep" or "never", "delete", "scale-down", "ttl=10m".
 
-use berth_client::input::length_of_time;
+use berth_conventions::input::length_of_time;
 use berth_domain::row::Policy;
 use berthd_facts::annotations::plain;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,7 +2,7 @@
 //!
 //! Knows nothing of gRPC calls, or of how to change the ledger.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod audit;

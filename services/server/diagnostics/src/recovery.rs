@@ -43,7 +43,7 @@ pub(crate) fn findings(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
 fn rebuilt(ledger: &Ledger) -> Option<Finding> {
     let recovery = ledger
         .recovery()
-        .filter(|row| row.ordered_by.as_str() == berth_client::rebuild::OPERATOR)?;
+        .filter(|row| row.ordered_by.as_str() == berth_conventions::rebuild::OPERATOR)?;
     let message = format!(
         "on {} the servers' data were gone, so the cluster was {}. Repeat any change from the last seconds before the loss; to keep \
          the history next time, set the Helm value backup.s3.url",

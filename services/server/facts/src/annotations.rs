@@ -3,7 +3,7 @@
 pub mod addresses;
 pub mod peers;
 
-use berth_client::annotations::{NETWORKS, OWN};
+use berth_conventions::annotations::{NETWORKS, OWN};
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName};
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 //!
 //! Knows nothing of who says it: the operator, a test and `berthctl facts report` are the same here.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod annotations;

@@ -1,6 +1,6 @@
 //! What the agents find of Terway on their nodes. It is only in memory, because they repeat it while there is something to say.
 
-use berth_client::annotations::TERWAY_ADDRESSES;
+use berth_conventions::annotations::TERWAY_ADDRESSES;
 use berth_domain::Ledger;
 use berth_domain::id::NodeName;
 use berth_proto::v1::TerwayReport;

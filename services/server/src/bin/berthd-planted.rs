@@ -1,6 +1,6 @@
 //! `berthd` with a safeguard removed (`BERTH_PLANTED`): the negative control of the fault tests. It is never shipped.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berthd::config::Flags;
 use berthd::serve;
 use berthd_replica::planted;

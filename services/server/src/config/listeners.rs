@@ -110,7 +110,7 @@ impl Said<'_> {
 
 /// An endpoint's text, with the scheme that its listener speaks.
 pub(super) fn endpoint(key: &'static str, text: &str, scheme: &str) -> Result<Endpoint, Error> {
-    let text = &berth_client::input::endpoint(text);
+    let text = &berth_conventions::input::endpoint(text);
     let rest = text
         .strip_prefix(scheme)
         .and_then(|rest| rest.strip_prefix("://"));

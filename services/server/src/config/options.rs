@@ -2,7 +2,7 @@
 
 use super::number::whole_numbers;
 use super::{Error, MemberOption};
-use berth_client::input::{text_file, unseen};
+use berth_conventions::input::{text_file, unseen};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;

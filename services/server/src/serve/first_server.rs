@@ -48,7 +48,8 @@ pub(super) async fn resolve(start: &Start, config: &Config, dialer: &Dialer) -> 
 async fn wait_for_state(file: &Path) -> ClusterState {
     let mut remind_at = Instant::now();
     loop {
-        let found = berth_client::input::text_file(file).unwrap_or_else(|error| error.to_string());
+        let found =
+            berth_conventions::input::text_file(file).unwrap_or_else(|error| error.to_string());
         if let Ok(state) = ClusterState::from_str(found.trim(), true) {
             return state;
         }

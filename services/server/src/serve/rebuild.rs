@@ -1,7 +1,7 @@
 //! Follows the operator's order to rebuild the cluster, which arrives in the bootstrap file.
 
 use crate::config::Config;
-use berth_client::rebuild::Order;
+use berth_conventions::rebuild::Order;
 use berthd_recovery::offline::Rebuild;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -12,7 +12,7 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
 fn ordered(config: &Config) -> Option<Rebuild> {
-    let text = berth_client::input::text_file(config.bootstrap_file.as_ref()?).ok()?;
+    let text = berth_conventions::input::text_file(config.bootstrap_file.as_ref()?).ok()?;
     Some(Rebuild {
         order: Order::parse(&text)?,
         data_directory: config.data_directory.clone(),

@@ -5,7 +5,7 @@ use crate::harness::*;
 use crate::network::{agent, client};
 use crate::three::Plan;
 use berth_client::Client;
-use berth_client::rebuild::{CURRENT, Order};
+use berth_conventions::rebuild::{CURRENT, Order};
 use berth_proto::v1;
 use berthd_recovery::offline::{Rebuild, survivor};
 use berthd_replica::backup;

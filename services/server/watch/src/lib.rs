@@ -2,7 +2,7 @@
 //!
 //! They only read. Knows nothing of how addresses are chosen, or of listeners.
 
-// std's macros panic when their reader goes away: see berth_client::output.
+// std's macros panic when their reader goes away: see berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod flows;

@@ -4,7 +4,6 @@ mod remains;
 
 use std::net::SocketAddr;
 
-use berth_client::annotations::{TERWAY_ADDRESSES, TERWAY_REQUEST};
 use berth_cni_tests::admin::until;
 use berth_cni_tests::chain::Pod;
 use berth_cni_tests::paths::bpf::all_nodes_have_v2;
@@ -12,6 +11,7 @@ use berth_cni_tests::paths::kubernetes::{Kubernetes, app, only, pod, policy};
 use berth_cni_tests::paths::node::Running;
 use berth_cni_tests::paths::packets::{PORT, is_cut_off, lost_during, talk};
 use berth_cni_tests::paths::{World, ip};
+use berth_conventions::annotations::{TERWAY_ADDRESSES, TERWAY_REQUEST};
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::*;
 use remains::{DESCRIPTION, Terway, attach, create_eni, pair};

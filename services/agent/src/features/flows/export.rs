@@ -5,7 +5,8 @@ pub(super) mod spool;
 use std::path::Path;
 use std::time::Duration;
 
-use berth_client::{Client, fail_open_limit, output};
+use berth_client::{Client, fail_open_limit};
+use berth_conventions::output;
 use berth_proto::flow_gap;
 use berth_proto::json::rfc3339;
 use berth_proto::v1::{ExportFlowsRequest, Flow, ListFlowsResponse};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use berth_address::parse;
-use berth_client::terway::{pool_flag, why_ignored};
+use berth_conventions::terway::{pool_flag, why_ignored};
 use berth_proto::v1::{LinkOptions, PodRoute};
 use serde_json::{Map, Value};
 

@@ -1,6 +1,6 @@
 //! Whether a pod can have an ordinary address for certain. One that may be static waits for a leader: it must not get another one.
 
-use berth_client::annotations::{OWN, is_of_peer};
+use berth_conventions::annotations::{OWN, is_of_peer};
 use berth_proto::v1::{AllocateRequest, Lending, ReservedNamespace};
 
 /// Names a vSwitch, and changes nothing else.

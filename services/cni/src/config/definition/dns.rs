@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use berth_client::input::text_file;
+use berth_conventions::input::text_file;
 use serde_json::{Map, Value, json};
 
 use crate::config::section::Section;

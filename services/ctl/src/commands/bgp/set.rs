@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 

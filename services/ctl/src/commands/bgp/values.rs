@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use berth_address::parse;
-use berth_client::input;
+use berth_conventions::input;
 
 use crate::error::Error;
 
@@ -91,7 +91,7 @@ pub(super) fn password(path: &Path) -> Result<String, Error> {
         ("it has several lines", "put only the password in it")
     } else {
         if password != password.trim() {
-            berth_client::output::note(
+            berth_conventions::output::note(
                 "berthctl: warning: the password begins or ends with a space; remove it unless the router's does too",
             );
         }

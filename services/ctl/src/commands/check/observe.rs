@@ -33,7 +33,7 @@ pub(super) async fn look_when_reported(
     let end = Instant::now() + REPORTS_WITHIN;
     let mut report = look(session, replicas).await?;
     if is_early(&report) {
-        berth_client::output::note(
+        berth_conventions::output::note(
             "the leader is new; waiting up to a minute for the agents' and the operator's reports",
         );
     }

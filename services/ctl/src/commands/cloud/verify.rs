@@ -4,10 +4,10 @@ use std::cell::Cell;
 use std::pin::Pin;
 use std::time::{Duration, Instant};
 
-use berth_client::output::note;
 use berth_cloud::alibaba::client::{Client, Settings};
 use berth_cloud::id::{CloudVSwitchId, InstanceId, RegionId, SecurityGroupId};
 use berth_cloud::verify::{self, Api, Behaviour, Plan, Report, Target, Timer};
+use berth_conventions::output::note;
 use clap::Args;
 
 use super::preflight::{instance, region, security_group, vswitch};

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use ipnet::IpNet;
 use serde_json::Value;
 

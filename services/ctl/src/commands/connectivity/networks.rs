@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use berth_client::beside::{Beside, Serve};
+use berth_conventions::beside::{Beside, Serve};
 
 /// The namespace that an install can let opt in, since it cannot list a random name.
 pub const NAMESPACE: &str = "berth-connectivity";

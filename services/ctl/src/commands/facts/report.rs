@@ -4,8 +4,8 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use berth_client::output::print;
 use berth_client::{FactsSession, FactsSource};
+use berth_conventions::output::print;
 use berth_proto::v1::facts_report::Report as Fact;
 use clap::Args;
 use tokio::sync::mpsc;

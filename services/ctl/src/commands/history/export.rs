@@ -1,6 +1,6 @@
 //! `berthctl history --all`
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 
 use super::hints;
 use super::pages::Pages;

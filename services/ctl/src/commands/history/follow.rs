@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 
 use super::pages::Pages;
 use crate::error::Error;

@@ -196,7 +196,7 @@ impl Importer<'_> {
             pod: Some(attachment.pod.clone()),
             node: self.machine.node.clone(),
             boot_id: self.machine.boot_id.clone(),
-            machine_id: berth_client::machine::lasting_id(),
+            machine_id: berth_conventions::machine::lasting_id(),
             invoked_at_ms: machine::boot_time_ms()?,
             requested_addresses: addresses.to_vec(),
             ..Default::default()

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use berth_client::input::{text_file, unseen};
+use berth_conventions::input::{text_file, unseen};
 use clap::Args;
 
 use super::file::Plan;

@@ -1,6 +1,6 @@
 //! `berthctl pool set`
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 use std::time::Duration;

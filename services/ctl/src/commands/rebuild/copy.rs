@@ -1,7 +1,7 @@
 //! Kubernetes' copy of the claims and settings, which the servers' pods mount.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use berth_client::rebuild::{COPY, CURRENT, PREVIOUS};
+use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
 use berth_inventory::Lineage;
 use berth_proto::v1::LedgerCopy;
 use clap::ValueEnum;

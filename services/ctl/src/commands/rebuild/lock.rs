@@ -1,6 +1,6 @@
 //! The lock that a manual rebuild shares with the operator's. Kubernetes creates a name only once.
 
-use berth_client::rebuild::{HOLDER, LOCK, OPERATOR};
+use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR};
 use serde_json::json;
 
 use super::servers::Servers;

@@ -1,6 +1,6 @@
 //! `kubectl berth recover`, without a verb.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_inventory::{Candidate, choose};
 use clap::ValueEnum;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use berth_client::Client;
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 
 use super::servers::Servers;

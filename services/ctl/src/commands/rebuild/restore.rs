@@ -1,6 +1,6 @@
 //! `kubectl berth restore`
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_inventory::{Candidate, choose};
 use clap::Args;
 use serde::Deserialize;

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use berth_client::output::note;
-use berth_client::rebuild::{PROGRESS, PROGRESS_LASTS_S};
+use berth_conventions::output::note;
+use berth_conventions::rebuild::{PROGRESS, PROGRESS_LASTS_S};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

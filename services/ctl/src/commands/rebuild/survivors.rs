@@ -1,6 +1,6 @@
 //! Finds the servers' data: in their volumes, and in the folders that the operator has found on the nodes.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED};
 use berth_inventory::{Candidate, Summary};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! The servers' claims and volumes. A claim is deleted only after its volume is set to outlive it.
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use serde_json::{Value, json};
 
 use super::servers::Servers;

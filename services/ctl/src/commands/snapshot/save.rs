@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 use berth_proto::v1;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use berth_client::output::note;
+use berth_conventions::output::note;
 
 /// The API reads 0 as "not given".
 pub(super) fn to_ms(cooling: Option<Duration>) -> u64 {

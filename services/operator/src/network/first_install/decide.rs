@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use ipnet::IpNet;
 use kube::ResourceExt;
 

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use berth_client::generated_claim;
+use berth_conventions::generated_claim;
 use berth_proto::v1::{Change, Claim, DeleteClaimRequest, ListClaimsRequest, is_egress_claim};
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use berth_client::rebuild::{HOLDER, LOCK, OPERATOR, Order, PROGRESS, PROGRESS_LASTS_S};
+use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR, Order, PROGRESS, PROGRESS_LASTS_S};
 use berth_proto::v1::ListMembersResponse;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;

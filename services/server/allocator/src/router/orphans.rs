@@ -6,7 +6,7 @@ use super::owners::{NOTES_PER_LOOK, late_note};
 use crate::hand_over;
 use crate::holder::{Case, Judge, NODE_GONE_ALONE_MS, Proof, Verdict, has_uid};
 use crate::sessions::Sessions;
-use berth_client::rebuild::OPERATOR;
+use berth_conventions::rebuild::OPERATOR;
 use berth_domain::Ledger;
 use berth_domain::command::NoteOwners;
 use berth_domain::id::{ClusterName, Generation, NodeId};

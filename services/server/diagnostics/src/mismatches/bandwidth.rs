@@ -2,7 +2,7 @@
 
 use super::Mismatch;
 use crate::reason::Reason;
-use berth_client::annotations::{BANDWIDTH, TERWAY_BANDWIDTH};
+use berth_conventions::annotations::{BANDWIDTH, TERWAY_BANDWIDTH};
 use berth_domain::Ledger;
 use berth_domain::id::Generation;
 use berthd_allocator::sessions::{Sessions, Unshaped};

@@ -1,6 +1,6 @@
 //! Finds annotations that mean nothing for this pod. Each finding is the rest of a sentence about it.
 
-use berth_client::annotations::{TERWAY_NETWORKS, TERWAY_REQUEST};
+use berth_conventions::annotations::{TERWAY_NETWORKS, TERWAY_REQUEST};
 use berth_domain::Ledger;
 use berth_domain::row::{Allocation, BOUND_AHEAD};
 use berthd_facts::PodFact;

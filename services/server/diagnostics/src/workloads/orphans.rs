@@ -3,7 +3,7 @@
 use super::Workloads;
 use crate::finding::{Finding, Subject};
 use crate::reason::Reason;
-use berth_client::annotations::is_of_peer;
+use berth_conventions::annotations::is_of_peer;
 use berth_domain::id::{ClaimIdentity, ClaimKey};
 use berth_domain::row::{Claim, Policy};
 use berth_domain::workload::stateful_set_of;

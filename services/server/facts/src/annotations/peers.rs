@@ -3,7 +3,7 @@
 //! A value that makes no sense is passed on as it is, and refused like a wrong value of Berth's annotation.
 
 use super::{ADDRESS_ANNOTATION, Link, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
-use berth_client::annotations::{
+use berth_conventions::annotations::{
     CALICO, KUBE_OVN, SPIDERPOOL, TERWAY_NETWORKS, TERWAY_RESERVATION,
 };
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Compares the position that a node remembers with the ledger. Pure.
 
-use berth_client::rebuild::OPERATOR;
+use berth_conventions::rebuild::OPERATOR;
 use berth_domain::Ledger;
 use berth_domain::apply::{JUMP_MIN, revision_jump};
 use berth_domain::id::{NodeName, Revision};

@@ -5,7 +5,7 @@ use super::burst::{Burst, Order};
 use super::needs::Needs;
 use super::resource;
 use super::shares::{Demand, Stock};
-use berth_client::resources::is_address;
+use berth_conventions::resources::is_address;
 use berth_domain::id::{NodeName, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{EniKind, Node, VSwitchChoice};

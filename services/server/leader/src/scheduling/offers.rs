@@ -9,7 +9,7 @@ use super::needs::Needs;
 use super::node_load::{self, NodeLoad};
 use super::shares::{self, Demand, Stock};
 use super::{Cluster, resource, troubles};
-use berth_client::resources::{MEMBER_ENI, NEW_ADDRESS, POD, is_address};
+use berth_conventions::resources::{MEMBER_ENI, NEW_ADDRESS, POD, is_address};
 use berth_proto::v1::{ListNodeResourcesResponse, NodeResource, NodeResources};
 use berthd_allocator::eni_model::AddressKind;
 use berthd_facts::{NamedPod, SchedulingNode};

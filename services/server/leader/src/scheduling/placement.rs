@@ -2,7 +2,7 @@
 
 use super::needs::Needs;
 use super::resource;
-use berth_client::resources::{MEMBER_ENI, POD};
+use berth_conventions::resources::{MEMBER_ENI, POD};
 use berth_domain::Ledger;
 use berth_domain::capacity::NodeMode;
 use berth_domain::id::NodeName;

@@ -1,7 +1,7 @@
 //! Names the extended resource that counts a pod's kind of need. Pods that request the same one can take each other's place. Pure.
 
 use super::needs::Needs;
-use berth_client::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
+use berth_conventions::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
 use berth_domain::Ledger;
 use berthd_allocator::eni_model::{AddressKind, Settings};
 

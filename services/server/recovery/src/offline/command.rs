@@ -3,7 +3,7 @@
 use super::archived::{self, LocalFile};
 use super::{NewCluster, Plan, RecoveryRequest, begin, force, restore};
 use crate::archive::Location;
-use berth_client::output::print;
+use berth_conventions::output::print;
 use berth_domain::id::{ClusterId, Principal, Reason};
 use berth_domain::row::RecoveryKind;
 use berth_store::directory::Options;
@@ -192,7 +192,7 @@ impl Begin {
         let source = restore::Source::of(local, &backup)?;
         let violations = backup.violations.iter().map(String::as_str);
         for warning in violations.chain(source.warning(&backup)) {
-            berth_client::output::note(&format!("warning: {warning}"));
+            berth_conventions::output::note(&format!("warning: {warning}"));
         }
         let begun = watched(file, "restoring", |watch| {
             restore::restore(&source, backup, into, &order, watch)

@@ -4,7 +4,7 @@ use super::archived::{LocalFile, wait};
 use super::force::{self, ForceOptions};
 use super::{RecoveryRequest, begin, restore, summary_of};
 use crate::archive::{Archive, Location};
-use berth_client::rebuild::{OPERATOR, Order};
+use berth_conventions::rebuild::{OPERATOR, Order};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterId, Principal, Reason};
 use berth_inventory::{Candidate, Lineage, Summary, choose};

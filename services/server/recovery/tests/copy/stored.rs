@@ -1,7 +1,7 @@
 //! The copy's parts: when they change, how large they get, and that they stay readable.
 
 use crate::world::{WALL_MS, World, address, claim_name};
-use berth_client::rebuild::PARTS_MAX;
+use berth_conventions::rebuild::PARTS_MAX;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, NoteOwners};
 use berth_domain::id::*;

@@ -1,6 +1,6 @@
 //! A ledger with one vSwitch and one node.
 
-use berth_client::rebuild::CURRENT;
+use berth_conventions::rebuild::CURRENT;
 use berth_domain::Ledger;
 use berth_domain::command::*;
 use berth_domain::id::*;

@@ -3,7 +3,7 @@
 //! A row always goes into the same part, so a new claim changes only one.
 
 use crate::codec::encode_clusters;
-use berth_client::rebuild::{CURRENT, PARTS_MAX};
+use berth_conventions::rebuild::{CURRENT, PARTS_MAX};
 use berth_domain::Ledger;
 use berth_domain::id::ClusterName;
 use berth_domain::ledger::{Chunk, Record};

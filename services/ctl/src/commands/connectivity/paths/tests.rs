@@ -1,6 +1,6 @@
 use std::net::IpAddr;
 
-use berth_client::beside::Beside;
+use berth_conventions::beside::Beside;
 use serde_json::json;
 
 use super::{

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use berth_client::input::text_file;
+use berth_conventions::input::text_file;
 use berth_proto::v1::PodIdentity;
 use serde::Deserialize;
 

@@ -1,6 +1,6 @@
 //! The pods' annotations that Terway honours and Berth does not, each with what to set instead. Pure.
 
-use berth_client::annotations::{
+use berth_conventions::annotations::{
     BANDWIDTH, TERWAY_BANDWIDTH, TERWAY_NETWORKS, TERWAY_REQUEST, TERWAY_RESERVATION,
 };
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use berth_client::terway::{pool_field, pool_flag, why_ignored};
+use berth_conventions::terway::{pool_field, pool_flag, why_ignored};
 use serde_json::{Value, json};
 
 use super::context::texts;

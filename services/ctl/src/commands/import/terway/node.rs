@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use berth_client::annotations::TERWAY_RESERVATION;
+use berth_conventions::annotations::TERWAY_RESERVATION;
 use berth_proto::v1::{
     FixedAddress, ImportEnisRequest, ImportEnisResponse, ImportedNode, SetNodePoolRequest,
 };

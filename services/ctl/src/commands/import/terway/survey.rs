@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use berth_client::nodes::UNSUPPORTED;
+use berth_conventions::nodes::UNSUPPORTED;
 use serde_json::Value;
 
 use super::annotations;

@@ -1,7 +1,9 @@
-//! The pod annotations that the plugin and the operator pass on to the servers. All others stay out: they may be long, or secret.
+//! Annotations' names. The plugin and the operator pass on only those that the servers read, because others may be long, or secret.
 
 /// The beginning of Berth's own.
 pub const OWN: &str = "berth.io/";
+/// Set to `true` on one of Berth's objects, it keeps the operator from applying the object.
+pub const PAUSED: &str = "berth.io/paused";
 /// Multus' list of a pod's secondary networks.
 pub const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
 /// The addresses that Multus says a pod has; the second is its name before version 4. Only the addresses are passed on.
