@@ -7,8 +7,6 @@ use serde_json::Value;
 
 use crate::annotations::{NETWORKS, OWN};
 
-/// The runtime's usual folder of conflists.
-pub const CONF_DIR: &str = "/etc/cni/net.d";
 const EVERY_NAMESPACE: &str = "*";
 const NAMESPACE_BYTES_MAX: usize = 63;
 /// The annotations that ask for an address, without prefix and separators. The others only modify such a request.
@@ -37,7 +35,7 @@ pub struct Beside {
     pub namespaces: Vec<String>,
     /// The namespaces whose pods are chosen by Berth's annotations; "*" is every namespace.
     pub opt_in_namespaces: Vec<String>,
-    /// The folder of the other network's conflist; none = [`CONF_DIR`].
+    /// The folder of the other network's conflist; none = [`crate::conf_dir::CONF_DIR`].
     pub conf_dir: Option<String>,
 }
 

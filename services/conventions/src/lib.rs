@@ -8,6 +8,7 @@
 
 pub mod annotations;
 pub mod beside;
+pub mod conf_dir;
 pub mod generated_claim;
 pub mod input;
 pub mod machine;

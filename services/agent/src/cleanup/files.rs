@@ -8,14 +8,13 @@ use std::os::unix::fs::symlink;
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 
+use berth_conventions::conf_dir::configurations;
 use berth_conventions::output::note;
 use serde_json::{Value, json};
 
 use crate::arguments::CleanUp;
 use crate::journal::{FileError, at};
 
-/// What runtimes read.
-const EXTENSIONS: [&str; 3] = ["conf", "conflist", "json"];
 /// The plugin `loopback` stays, because containerd needs it whatever the main plugin is.
 const PLUGIN: &str = "berth-cni";
 /// CRI-O ends a pod with the conflist that began it, so it still calls berth-cni for the pods that were handed to another plugin.
@@ -157,17 +156,8 @@ impl Configuration {
 
 /// The other files, in the runtime's order.
 fn others(conflist: &Path) -> Vec<Configuration> {
-    let entries = conflist
-        .parent()
-        .into_iter()
-        .flat_map(fs::read_dir)
-        .flatten()
-        .flatten();
-    let mut paths = BTreeSet::from_iter(entries.map(|entry| entry.path()));
-    paths.retain(|path| {
-        let extension = path.extension().unwrap_or_default();
-        path != conflist && EXTENSIONS.iter().any(|known| extension == *known)
-    });
+    let mut paths = conflist.parent().map(configurations).unwrap_or_default();
+    paths.retain(|path| path != conflist);
     let read = |path: PathBuf| {
         let text = fs::read_to_string(&path).ok()?;
         Some(Configuration { path, text })

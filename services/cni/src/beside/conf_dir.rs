@@ -3,7 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use berth_conventions::beside::{Beside, CONF_DIR};
+use berth_conventions::beside::Beside;
+use berth_conventions::conf_dir::{CONF_DIR, configurations};
 use berth_conventions::output::note;
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use super::plugin;
 use crate::config::PLUGIN_TYPE;
 use crate::error::{Code, Error};
 
-const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
 /// These plugins filter or route a pod's packets, so no pod may start without them.
 const INDISPENSABLE: [&str; 5] = ["cilium-cni", "firewall", "sbr", "tuning", "vrf"];
 
@@ -20,7 +20,7 @@ const INDISPENSABLE: [&str; 5] = ["cilium-cni", "firewall", "sbr", "tuning", "vr
 pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
     let folder = folder(Some(beside));
     let mut own: Option<Chain> = None;
-    for file in files(folder, &ENDINGS) {
+    for file in configurations(folder) {
         // Skipping a half-written file would put the pod into some third network.
         let mut chain = read(&file).ok_or_else(|| {
             Error::config(format!(
@@ -68,7 +68,7 @@ fn drop_uninstalled(chain: &mut Chain, file: &Path) {
 
 /// The file that still configures another network of this name.
 pub fn file_of(network: &str, beside: Option<&Beside>) -> Option<PathBuf> {
-    let mut files = files(folder(beside), &ENDINGS).into_iter();
+    let mut files = configurations(folder(beside)).into_iter();
     files.find(|file| {
         read(file).is_some_and(|chain| chain.name() == network && !chain.leads_to_berth())
     })
@@ -79,24 +79,13 @@ fn folder(beside: Option<&Beside>) -> &Path {
     Path::new(named.filter(|path| !path.is_empty()).unwrap_or(CONF_DIR))
 }
 
-fn files(folder: &Path, endings: &[&str]) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
-    files.retain(|file| {
-        endings
-            .iter()
-            .any(|ending| file.extension() == Some(ending.as_ref()))
-            && !file.is_dir()
-    });
-    files.sort();
-    files
-}
-
 /// libcni appends to a conflist the plugins in the folder that has the network's name.
 fn read(file: &Path) -> Option<Chain> {
     let mut chain = Chain::parse(&fs::read(file).ok()?)?;
     if file.extension()? == "conflist" && !chain.is_set("loadOnlyInlinedPlugins") {
-        for file in files(&file.with_file_name(chain.name()), &["conf"]) {
+        let mut appended = configurations(&file.with_file_name(chain.name()));
+        appended.retain(|file| file.extension() == Some("conf".as_ref()));
+        for file in appended {
             let plugin = serde_json::from_slice(&fs::read(file).ok()?).ok()?;
             chain.plugins.push(Value::Object(plugin));
         }

@@ -1,7 +1,8 @@
 //! The Helm value `network.beside`, on its way into the record and the conflist. Pure.
 
 use berth_address::parse;
-use berth_conventions::beside::{Beside, CONF_DIR};
+use berth_conventions::beside::Beside;
+use berth_conventions::conf_dir::CONF_DIR;
 use serde_json::{Map, Value, json};
 
 /// The key in the chart's ConfigMap and in the record.

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use berth_conventions::beside::CONF_DIR;
+use berth_conventions::conf_dir::{CONF_DIR, configurations};
 use serde_json::Value;
 
-use super::foreign::configurations;
 use super::runtime::Runtime;
 use super::{Node, conflist};
 use crate::certificates::Trouble;

@@ -1,16 +1,16 @@
 //! Another network's configuration that pods of this node get instead of ours. The runtime takes the first file by name, and says nothing.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use berth_conventions::beside::{Beside, Serve};
+use berth_conventions::conf_dir::configurations;
 use serde_json::Value;
 
 use super::conflist;
 use super::install::PLUGIN;
 use crate::files::read_json;
 
-const ENDINGS: [&str; 3] = ["conf", "conflist", "json"];
 const CILIUM_ADVICE: &str = "set Cilium's Helm value cni.exclusive=false, and let Berth's network.file sort before Cilium's file";
 
 /// The reason why new pods do not get the configuration that was installed as `file`. `loaded` is the runtime's network, if it says.
@@ -112,18 +112,6 @@ pub fn uses_berth(file: &Path) -> bool {
 
 fn name(file: &Path) -> String {
     file.file_name().unwrap_or_default().display().to_string()
-}
-
-/// The files that runtimes read, in their order.
-pub fn configurations(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let mut files = Vec::from_iter(entries.map(|entry| entry.path()));
-    files.retain(|path| {
-        let ending = path.extension().and_then(|ending| ending.to_str());
-        ending.is_some_and(|ending| ENDINGS.contains(&ending))
-    });
-    files.sort();
-    files
 }
 
 #[cfg(test)]

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use berth_client::{Client, Options};
+use berth_conventions::conf_dir::configurations;
 use berth_proto::v1::{Displacement, StatusRequest, StatusResponse};
 use serde_json::Value;
 use tracing::info;
 
 use super::folders::Folders;
-use super::foreign::{check_order, configurations, displaced};
+use super::foreign::{check_order, displaced};
 use super::{Node, conflist};
 use crate::files::{read_json, replace};
 

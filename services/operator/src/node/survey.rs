@@ -8,12 +8,13 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
 use std::path::Path;
 
+use berth_conventions::conf_dir::configurations;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::folders::{Folders, Source};
-use super::foreign::{configurations, uses_berth};
+use super::foreign::uses_berth;
 use super::{Node, conflist, runtime};
 use crate::files::{read, read_json};
 
