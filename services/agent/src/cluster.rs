@@ -205,7 +205,7 @@ impl Cluster {
     pub fn for_renewal(&self) -> (Option<NodeEndpoint>, Vec<NetworkProblem>) {
         let report = self.report.borrow().clone().unwrap_or_default();
         let on_wire = |problem: Problem| NetworkProblem {
-            reason: problem.reason.to_owned(),
+            reason: problem.reason.name().to_owned(),
             message: problem.message,
             peer: problem.peer.unwrap_or_default(),
         };

@@ -6,6 +6,7 @@ mod block;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Announce, Mode, Problem, Settings};
 use berth_proto::v1::{BlockOrder, FenceReport, TunnelledNetwork};
 use tokio::task::spawn_blocking;
@@ -181,7 +182,7 @@ fn is_vxlan_only(settings: &Settings) -> bool {
 fn unreachable_peer(problem: Problem) -> Option<String> {
     problem
         .peer
-        .filter(|_| problem.reason == Problem::PEER_UNREACHABLE)
+        .filter(|_| problem.reason == Reason::PeerUnreachable)
 }
 
 fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
@@ -191,6 +192,7 @@ fn warn_of(order: &BlockOrder, reason: &std::io::Error) {
 
 #[cfg(test)]
 mod tests {
+    use berth_conventions::reason::Reason;
     use clap::Parser;
 
     use super::{Problem, is_vxlan_only, unreachable_peer};
@@ -217,7 +219,7 @@ mod tests {
                 peer: Some("node-2".to_owned()),
             })
         };
-        assert_eq!(suspect("MtuTooLarge"), None);
-        assert_eq!(suspect("PeerUnreachable").as_deref(), Some("node-2"));
+        assert_eq!(suspect(Reason::MtuTooLarge), None);
+        assert_eq!(suspect(Reason::PeerUnreachable).as_deref(), Some("node-2"));
     }
 }

@@ -9,6 +9,7 @@ use axum::Router;
 use axum::http::header;
 use axum::routing::get;
 use berth_client::Certificates;
+use berth_conventions::reason::Reason;
 use berth_datapath::egress;
 use berth_datapath::{Denials, Problem};
 use berth_listener::{Acceptor, Listener, Port, serve_http};
@@ -23,7 +24,6 @@ use crate::features::Parts;
 use crate::features::bgp;
 use crate::features::health::is_note;
 use crate::mutex::Mutex;
-use crate::runner::TASK_FAILING;
 use crate::session::state::Right;
 use crate::watch::Resource;
 
@@ -165,7 +165,9 @@ impl Metrics {
     }
 
     pub fn round_ended(&self, task: &str, problems: &[Problem]) {
-        let is_failing = problems.iter().any(|one| one.reason == TASK_FAILING);
+        let is_failing = problems
+            .iter()
+            .any(|one| one.reason == Reason::AgentTaskFailing);
         self.failing.with(&[task]).set(f64::from(is_failing));
     }
 
@@ -185,9 +187,12 @@ impl Metrics {
         self.certificate
             .set(left.map_or(0.0, |left| left.as_secs_f64()));
         let problems = parts.cluster.for_renewal().1.into_iter();
-        let faults = problems.filter(|one| one.reason != Problem::PAUSED && !is_note(&one.reason));
-        let faults = faults.filter(|one| !egress::WARNINGS.contains(&one.reason.as_str()));
-        let faults = faults.filter(|one| one.reason != TASK_FAILING);
+        let reasons = problems.map(|problem| Reason::named(&problem.reason));
+        let faults = reasons.filter(|reason| {
+            ![Reason::DataPathPaused, Reason::AgentTaskFailing].contains(reason)
+                && !is_note(reason)
+                && !egress::WARNINGS.contains(reason)
+        });
         self.problems.set(faults.count() as f64);
         self.policy_errors
             .set(f64::from(parts.policy.error().is_some()));
@@ -220,7 +225,7 @@ impl Metrics {
         let is_paused = links
             .fast_path_problem
             .iter()
-            .any(|one| parts.is_auto || one.reason == Problem::PAUSED);
+            .any(|one| parts.is_auto || one.reason == Reason::DataPathPaused);
         self.datapath_v2_paused.set(f64::from(is_paused));
         for (map, count) in berth_datapath::take_refused_entries() {
             self.map_errors.with(&[map]).add(count);

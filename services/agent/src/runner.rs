@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Host, HostChanges, Pace, Problem, Topic};
 use futures::future::BoxFuture;
 use futures::stream::{BoxStream, SelectAll, unfold};
@@ -19,9 +20,8 @@ use crate::mutex::Mutex;
 pub const USUAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The host's changes are taken together for at least this long after a round.
 const REST_MIN: Duration = Duration::from_millis(20);
-/// A task that has only failed for this long is a problem, with the reason [`TASK_FAILING`].
+/// A task that has only failed for this long is a problem, with the reason [`Reason::AgentTaskFailing`].
 const FAILING_AFTER: Duration = Duration::from_secs(60);
-pub const TASK_FAILING: &str = "AgentTaskFailing";
 
 /// Brings one part of the kernel to what it should be, or looks for one kind of fault.
 pub struct Reconciler {
@@ -199,7 +199,7 @@ impl Work {
             let message = format!(
                 "berth-agent cannot {task}: {error}. It keeps trying; remove the cause, or see its log"
             );
-            problems.push(Problem::new(TASK_FAILING, message));
+            problems.push(Problem::new(Reason::AgentTaskFailing, message));
         }
         problems
     }

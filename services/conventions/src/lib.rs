@@ -14,6 +14,7 @@ pub mod input;
 pub mod machine;
 pub mod nodes;
 pub mod output;
+pub mod reason;
 pub mod rebuild;
 pub mod resources;
 pub mod terway;

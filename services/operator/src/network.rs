@@ -15,6 +15,7 @@ pub mod surroundings;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use berth_conventions::reason::Reason;
 use berth_proto::v1::NetworkPolicyMode;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::PostParams;
@@ -38,7 +39,6 @@ const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
 /// The first pod waits for the record.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const TASK: &str = "write the network configuration for nodes";
-const UNDECIDED: &str = "InstallUndecided";
 const SUBJECT: &str = "install";
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
 
@@ -156,7 +156,7 @@ impl Network {
             }
         }
         if let Some(runner) = leader.filter(|_| !values.is_undecided()) {
-            runner.set_finding(UNDECIDED, SUBJECT, None);
+            runner.set_finding(Reason::InstallUndecided, SUBJECT, None);
         }
         values
             .choose_beside(&wanted, &before, &choice)
@@ -203,7 +203,7 @@ impl Network {
         {
             Ok(decision) => Ok(Some(plan::entries(&decision))),
             Err(message) => {
-                runner.set_finding(UNDECIDED, SUBJECT, Some(message));
+                runner.set_finding(Reason::InstallUndecided, SUBJECT, Some(message));
                 Ok(None)
             }
         }

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::time::Duration;
 
+use berth_conventions::reason::Reason;
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{FindingFact, RefusalCode, WorkloadFact};
 use futures::stream::{BoxStream, SelectAll, unfold};
@@ -21,7 +22,6 @@ use crate::pauses::Pauses;
 const USUAL_PERIOD: Duration = Duration::from_secs(5);
 /// A task that has only failed for this long is a finding.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
-const TASK_FAILING: &str = "OperatorTaskFailing";
 
 /// A round's error. Keep a `berth_client::Error` as the error or one of its sources, so that an outage is recognised:
 /// `#[error(transparent)]` hides it.
@@ -74,8 +74,9 @@ impl Runner {
         }
     }
 
-    /// Opens or updates a finding, or ends it if there is no message. The servers' table of reasons must have `reason`.
-    pub fn set_finding(&self, reason: &str, subject: &str, message: Option<String>) {
+    /// Opens or updates a finding, or ends it if there is no message.
+    pub fn set_finding(&self, reason: Reason, subject: &str, message: Option<String>) {
+        let reason = reason.name();
         let name = format!("Finding/{reason}/{subject}");
         let finding = message.map(|message| FindingFact {
             reason: reason.to_owned(),
@@ -197,7 +198,8 @@ impl Task {
         self.runner.health.task_failing(name, is_failing);
         // The subject is part of the finding's id, which people type into a shell.
         let subject = name.replace('\'', "");
-        self.runner.set_finding(TASK_FAILING, &subject, message);
+        self.runner
+            .set_finding(Reason::OperatorTaskFailing, &subject, message);
     }
 
     async fn wait(&mut self) {

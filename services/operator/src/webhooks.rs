@@ -13,6 +13,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_conventions::beside::Beside;
+use berth_conventions::reason::Reason;
 use k8s_openapi::api::admissionregistration::v1::{ServiceReference, ValidatingWebhook};
 use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use kube::Api;
@@ -30,7 +31,7 @@ use writes::{Installation, Labels};
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
 /// The messages, by reason and subject.
-type Findings = BTreeMap<(&'static str, String), String>;
+type Findings = BTreeMap<(Reason, String), String>;
 
 #[derive(Deserialize)]
 struct List<T> {
@@ -55,7 +56,7 @@ pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner)
         let found = look(kubernetes, namespace).await?;
         for key in open.keys().chain(found.keys()) {
             let (reason, subject) = key;
-            runner.set_finding(reason, subject, found.get(key).cloned());
+            runner.set_finding(reason.clone(), subject, found.get(key).cloned());
         }
         open = found;
         Ok::<_, Failure>(())

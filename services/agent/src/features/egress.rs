@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::egress::{BgpRouter, Input, SessionState, SourceRoutes};
 use berth_datapath::{Problem, Topic};
 use berth_proto::v1::BgpSession;
@@ -85,7 +86,7 @@ impl Egress {
         round.problems = problems.unwrap_or_else(|error| {
             let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
             // A node that announces nothing need not have nftables.
-            Vec::from_iter(is_active.then(|| Problem::new("AnnouncementFailed", message)))
+            Vec::from_iter(is_active.then(|| Problem::new(Reason::AnnouncementFailed, message)))
         });
         round.interval = is_active.then(|| self.routes.pause());
     }

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use berth_address::octets;
+use berth_conventions::reason::Reason;
 use berth_datapath::flows::{self as tables, FlowRecorder};
 use berth_datapath::{Attachment, CountedFlow, Denials, Node, Pace, Problem, Request, Settings};
 use berth_proto::flow_gap;
@@ -95,7 +96,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         if matches!(round.cause, Cause::Timer) {
             let problem = pace.run(|| flows.record()).err().map(|cause| {
                 let message = format!("this node records no flows, or only some: {cause}");
-                Problem::new("FlowsNotRecorded", message)
+                Problem::new(Reason::FlowsNotRecorded, message)
             });
             round.problems = Vec::from_iter(problem);
             // Readings take half of the usual share of a core, because the fast path polls the same connections.

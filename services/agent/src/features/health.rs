@@ -2,6 +2,7 @@
 
 pub mod limits;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 use tracing::{info, warn};
 
@@ -30,14 +31,14 @@ fn publish(parts: &Parts) {
     let mut problems = Vec::from_iter(parts.findings.borrow().values().flatten().cloned());
     limits::save(&parts.state_dir, &problems);
     // Notes must not crowd out faults.
-    problems.sort_by_key(|one| is_note(one.reason));
+    problems.sort_by_key(|one| is_note(&one.reason));
     problems.truncate(PROBLEMS_MAX);
     let before = parts.cluster.problems.send_replace(problems.clone());
     for problem in problems.iter().filter(|one| !before.contains(one)) {
-        if is_note(problem.reason) {
-            info!(reason = problem.reason, "{}", problem.message);
+        if is_note(&problem.reason) {
+            info!(reason = problem.reason.name(), "{}", problem.message);
         } else {
-            warn!(reason = problem.reason, "{}", problem.message);
+            warn!(reason = problem.reason.name(), "{}", problem.message);
         }
     }
     if problems.is_empty() && !before.is_empty() {
@@ -62,12 +63,12 @@ fn check_age(parts: &Parts, resource: Resource) -> Option<Problem> {
     };
     let mut problem = parts.streams.problem(resource, consequence)?;
     if parts.is_auto && matches!(resource, Resource::Services) && has_kube_proxy {
-        problem.reason = limits::LIMITED;
+        problem.reason = Reason::DataPathLimited;
     }
     Some(problem)
 }
 
 /// Whether such a problem fails no check, and raises no alert.
-pub fn is_note(reason: &str) -> bool {
-    [limits::LIMITED, Problem::TRANSLATED_AS_ALLOWED].contains(&reason)
+pub fn is_note(reason: &Reason) -> bool {
+    [Reason::DataPathLimited, Reason::SourceTranslatedAsAllowed].contains(reason)
 }

@@ -1,5 +1,6 @@
 //! Repairs the routes to other nodes' pods. The stream's updates do not wait for it.
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Overlay, Problem};
 use tracing::info;
 
@@ -30,7 +31,7 @@ pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
     let failure = routes
         .error
         .clone()
-        .map(|error| Problem::new("OverlayFailed", error));
+        .map(|error| Problem::new(Reason::OverlayFailed, error));
     // With direct routes only a node on another link needs the device, and that node is reported.
     let needs_device = cluster
         .settings
@@ -51,7 +52,7 @@ fn remove_old(parts: &Parts, round: &mut Round) -> Result<(), Error> {
     if is_off && parts.links.summary().has_overlay_pods {
         let message = "this node has overlay pods, but its agent runs without an overlay, so their routes are not updated; start the \
             agent with --overlay vxlan (Helm value network.mode=overlay), or drain the node";
-        round.problems = vec![Problem::new("OverlayMismatch", message.into())];
+        round.problems = vec![Problem::new(Reason::OverlayMismatch, message.into())];
         return Ok(());
     }
     round.problems.clear();

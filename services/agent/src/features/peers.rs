@@ -6,6 +6,7 @@ mod unrouted;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Mac, Overlay, Problem, Uplink};
 
 use super::Parts;
@@ -27,7 +28,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
                 .problems
                 .extend(match Uplink::find(&cluster.settings) {
                     Ok(uplink) => probe(parts, &mut probes, &uplink, &mut report),
-                    Err(reason) => vec![Problem::new("NoUplink", reason.to_string())],
+                    Err(reason) => vec![Problem::new(Reason::NoUplink, reason.to_string())],
                 });
         }
         let before = cluster

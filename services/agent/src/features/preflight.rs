@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use berth_address::parse;
+use berth_conventions::reason::Reason;
 use berth_datapath::{FirstPod, Problem};
 use berth_proto::v1::{Displacement, Preflight};
 
@@ -30,8 +31,9 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
             wait.asked_at - wait.since >= SETTLES_WITHIN
                 && wait.asked_at.elapsed() < FORGOTTEN_AFTER
         });
-        round.problems =
-            Vec::from_iter(lasting.map(|wait| Problem::new("InstallBlocked", wait.reason.clone())));
+        round.problems = Vec::from_iter(
+            lasting.map(|wait| Problem::new(Reason::InstallBlocked, wait.reason.clone())),
+        );
         round.interval = (!round.problems.is_empty()).then_some(FORGOTTEN_AFTER);
         Ok(())
     });
@@ -39,7 +41,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
         let reason =
             Some(parts.network_problem.borrow().clone()).filter(|reason| !reason.is_empty());
         round.problems =
-            Vec::from_iter(reason.map(|reason| Problem::new("NetworkNotInUse", reason)));
+            Vec::from_iter(reason.map(|reason| Problem::new(Reason::NetworkNotInUse, reason)));
         Ok(())
     });
     vec![

@@ -1,5 +1,6 @@
 use std::sync::mpsc;
 
+use berth_conventions::reason::Reason;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::*;
@@ -19,7 +20,7 @@ fn start() -> Handle {
     let scripted = Reconciler::new("follow its script", move |round| {
         let outcome: Result<&str, &str> = script.recv().unwrap_or(Err("the test is over"));
         let message = outcome.map_err(|cause| Error::Config(cause.into()))?;
-        round.problems = vec![Problem::new("Firewall", message.into())];
+        round.problems = vec![Problem::new(Reason::Firewall, message.into())];
         Ok(())
     });
     let report = move |found: &[Problem]| {
@@ -78,7 +79,7 @@ fn a_lasting_failure_is_a_problem() {
     assert!(work.problems().is_empty());
     work.failing_since = work.failing_since.map(|since| since - FAILING_AFTER);
     work = work.run();
-    assert_eq!(work.problems()[0].reason, TASK_FAILING);
+    assert_eq!(work.problems()[0].reason, Reason::AgentTaskFailing);
     work.reconcile = Box::new(|_| Ok(()));
     assert!(work.run().problems().is_empty());
 }

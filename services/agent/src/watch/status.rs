@@ -1,5 +1,6 @@
 //! How old each resource is on this node, and what to tell the administrator when it is too old.
 
+use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 
 use crate::clock::boot_time_ms;
@@ -73,7 +74,7 @@ impl Streams {
         let cause = self.of(resource).0.lock().cause(boot_time_ms())?;
         let noun = resource.noun();
         let message = format!("this node receives no {noun} updates, so {consequence}: {cause}");
-        Some(Problem::new("NoClusterState", message))
+        Some(Problem::new(Reason::NoClusterState, message))
     }
 }
 

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 
 use crate::host::rules::model::Hook;
@@ -176,5 +177,5 @@ fn blocked(culprits: &[&Suspect], call: &Call, subnet: IpNet, scope: &Scope) -> 
     if scope.shared.contains(&subnet) {
         message += ". This subnet may hold other hosts too; to keep them out, name only the pods' addresses in the command";
     }
-    Some(Problem::new("Firewall", message))
+    Some(Problem::new(Reason::Firewall, message))
 }

@@ -12,6 +12,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 use rustix::io::Errno;
 
@@ -313,7 +314,7 @@ impl Overlay {
                 Err(error) if error.is(Errno::OPNOTSUPP) => {
                     let message = "the node's kernel does not support VXLAN; run `modprobe vxlan` on the node, or use direct routes (Helm \
                         value network.mode=direct) if all nodes are on the same link (layer 2)";
-                    self.device_problem = Some(Problem::new("KernelSupport", message.into()));
+                    self.device_problem = Some(Problem::new(Reason::KernelSupport, message.into()));
                 }
                 made => made?,
             }

@@ -33,6 +33,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use aya::programs::links::FdLink;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::ServiceUpdate;
 
 use crate::kernel::conntrack::TCP;
@@ -51,7 +52,6 @@ use table::Table;
 
 /// In the agent's folder for pins.
 const FOLDER: &str = "services";
-const FALLBACK: &str = "DataPathFallback";
 
 /// The translation for the calling thread's network namespace and its pods. Dropping it leaves new calls to kube-proxy, if there is one.
 #[derive(Debug)]
@@ -131,7 +131,7 @@ impl Services {
                 ""
             };
             Problem::new(
-                FALLBACK,
+                Reason::DataPathFallback,
                 format!("Services on this node are left to kube-proxy, because {subject}{error}"),
             )
         })
@@ -298,7 +298,7 @@ impl Services {
         });
         let messages = udp.chain(tcp).chain(full);
         messages
-            .map(|message| Problem::new(FALLBACK, message))
+            .map(|message| Problem::new(Reason::DataPathFallback, message))
             .collect()
     }
 

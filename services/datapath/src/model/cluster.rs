@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 
 use crate::{Announce, GATEWAY_IPV4, Mac, Outside};
@@ -67,8 +68,8 @@ pub struct Changes {
 /// Something that keeps the node from carrying its pods' packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// In one word, as Kubernetes events have it.
-    pub reason: &'static str,
+    /// Its row in the table of findings.
+    pub reason: Reason,
     /// The cause, and what to do.
     pub message: String,
     /// The other node's name, if it concerns one.
@@ -206,16 +207,8 @@ impl ClusterState {
 }
 
 impl Problem {
-    /// The reason for a peer that answers no probe.
-    pub const PEER_UNREACHABLE: &str = "PeerUnreachable";
-
-    /// The reason of a note: another program's rule changes pods' source, and may.
-    pub const TRANSLATED_AS_ALLOWED: &str = "SourceTranslatedAsAllowed";
-    /// The reason of a node that is slower, but works as it should. The servers and berthctl make it a warning.
-    pub const PAUSED: &str = "DataPathPaused";
-
     /// One of this node alone.
-    pub fn new(reason: &'static str, message: String) -> Self {
+    pub fn new(reason: Reason, message: String) -> Self {
         Self {
             reason,
             message,

@@ -7,6 +7,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use berth_conventions::reason::Reason;
 use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
 use berth_proto::v1::{CopiedNode, CopyLedgerRequest, LedgerCopy};
 use k8s_openapi::ByteString;
@@ -134,8 +135,8 @@ pub async fn keep(
         match keeper.reconcile().await {
             Ok(problem) => {
                 worked_at = Instant::now();
-                runner.set_finding("LedgerCopyStale", COPY, (problem == IS_BEHIND).then(|| problem.clone()));
-                runner.set_finding("LedgerCopyTooLarge", COPY, (problem == IS_TOO_LARGE).then_some(problem));
+                runner.set_finding(Reason::LedgerCopyStale, COPY, (problem == IS_BEHIND).then(|| problem.clone()));
+                runner.set_finding(Reason::LedgerCopyTooLarge, COPY, (problem == IS_TOO_LARGE).then_some(problem));
                 Ok(())
             }
             Err(error) => {
@@ -148,7 +149,7 @@ pub async fn keep(
                     worked_at = Instant::now();
                 } else if worked_at.elapsed() > STALE_AFTER {
                     let message = format!("Kubernetes' copy of the claims and settings is not being updated: {}; remove the cause", chain(&*error));
-                    runner.set_finding("LedgerCopyStale", COPY, Some(message));
+                    runner.set_finding(Reason::LedgerCopyStale, COPY, Some(message));
                 }
                 Err(error)
             }

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use berth_client::Client;
+use berth_conventions::reason::Reason;
 use berth_proto::v1::ListMembersResponse;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::runtime::watcher::Config;
@@ -276,7 +277,7 @@ impl<'a> Membership<'a> {
     ) -> Result<(), Failure> {
         let other_ledger = snapshot.inventory.other_ledger();
         self.runner
-            .set_finding("OtherLedgerFound", "servers", other_ledger.clone());
+            .set_finding(Reason::OtherLedgerFound, "servers", other_ledger.clone());
         if self.rebuilder.is_manual {
             return Ok(());
         }

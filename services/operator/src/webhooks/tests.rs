@@ -1,14 +1,15 @@
 use berth_conventions::beside::Beside;
+use berth_conventions::reason::Reason;
 use serde_json::{Value, json};
 
 use super::verdict::{blocked, need_berth};
 use super::writes::{Installation, NAMESPACE_LABEL};
 
-const BLOCKS: Option<&str> = Some("WebhookBlocksStart");
-const MAY_BLOCK: Option<&str> = Some("WebhookMayBlockStart");
+const BLOCKS: Option<Reason> = Some(Reason::WebhookBlocksStart);
+const MAY_BLOCK: Option<Reason> = Some(Reason::WebhookMayBlockStart);
 
 /// The finding about a webhook for these resources, with further keys.
-fn reason(resource: &str, keys: &Value) -> Option<&'static str> {
+fn reason(resource: &str, keys: &Value) -> Option<Reason> {
     let mut webhook = json!({
         "name": "rules.example.org", "admissionReviewVersions": ["v1"], "sideEffects": "None", "clientConfig": {},
         "rules": [{"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": [resource]}],

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use berth_conventions::beside::Beside;
+use berth_conventions::reason::Reason;
 use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::core::{Selector, SelectorExt};
@@ -104,11 +105,11 @@ fn covers(rule: &RuleWithOperations, write: &Write) -> bool {
 }
 
 impl Blocked {
-    pub fn reason(&self) -> &'static str {
+    pub fn reason(&self) -> Reason {
         if self.is_certain {
-            "WebhookBlocksStart"
+            Reason::WebhookBlocksStart
         } else {
-            "WebhookMayBlockStart"
+            Reason::WebhookMayBlockStart
         }
     }
 

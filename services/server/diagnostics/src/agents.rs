@@ -1,7 +1,7 @@
 //! Findings that come with the agents' sessions: pods with other addresses, second machines, and network problems.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{BootId, NodeName};
 use berthd_allocator::holder::Judge;

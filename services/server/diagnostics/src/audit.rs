@@ -1,7 +1,7 @@
 //! The audit's findings and gaps.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::audit::{self, Gap, Object};
 use berthd_leader::Backend;
@@ -50,7 +50,7 @@ fn of_audit(found: audit::Finding) -> Finding {
     };
     Finding {
         detail: found.contested.map(|address| address.to_string()),
-        ..Finding::new(Reason::named(found.reason.name()), subject, found.message)
+        ..Finding::new(found.reason, subject, found.message)
     }
 }
 

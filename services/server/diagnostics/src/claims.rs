@@ -1,8 +1,8 @@
 //! Findings about claims that need a person's decision.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
 use crate::workloads::Workloads;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Claim, ClaimState};
 use berth_domain::version::OWNERS;

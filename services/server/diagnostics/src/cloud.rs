@@ -1,7 +1,7 @@
 //! Findings about cloud jobs that do not end, EIPs, and changes that wait after a recovery.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::ledger::CloudGate;
 use berth_domain::row::Node;

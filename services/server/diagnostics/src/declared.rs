@@ -1,7 +1,7 @@
 //! Findings about Berth's own Kubernetes objects.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::id::ClusterName;
 use berth_proto::v1::DeclaredState;
 use berthd_facts::declared::{CLAIM, Declared, TEMPLATE};

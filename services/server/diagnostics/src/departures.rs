@@ -1,7 +1,7 @@
 //! A machine that is taken away on purpose gets one note, in place of the findings that its absence causes.
 
 use crate::finding::Finding;
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berthd_facts::{Departure, Facts};
 

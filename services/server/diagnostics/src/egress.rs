@@ -1,7 +1,7 @@
 //! The findings about egress claims, and what `explain` says of them.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName, NodeId};
 use berth_domain::row::{Claim, Egress};

@@ -1,6 +1,6 @@
 //! One thing that is wrong with one subject.
 
-use crate::reason::{Reason, Severity};
+use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, FindingId};
 use berth_domain::row::{Acknowledgement, Allocation};

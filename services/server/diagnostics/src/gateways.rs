@@ -1,7 +1,7 @@
 //! Where a subnet has no gateway, a bridge takes its first address, and a pod may have had that before.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::address::{NetworkKind, Subnet};
 use berth_domain::row::VSwitch;

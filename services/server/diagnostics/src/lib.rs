@@ -22,7 +22,6 @@ pub mod outside;
 pub mod overlaps;
 mod pod_network;
 pub mod preflight;
-pub mod reason;
 pub mod usage;
 pub mod workloads;
 

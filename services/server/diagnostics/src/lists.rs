@@ -1,7 +1,7 @@
 //! Arranges findings for their readers, within the size of one answer.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::{Reason, Severity};
+use berth_conventions::reason::{Reason, Severity};
 use berth_proto::v1;
 use std::collections::{BTreeMap, HashMap};
 

@@ -6,7 +6,7 @@ mod difference;
 mod ignored;
 mod running;
 
-use crate::reason::{Reason, Severity};
+use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::row::{Allocation, ClaimState};

@@ -4,8 +4,8 @@
 mod tests;
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
 use berth_conventions::beside::{Beside, Serve, opts_in};
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, NodeName};
 use berth_domain::row::AddressState;

@@ -4,9 +4,9 @@ use crate::departures::excuse;
 use crate::finding::{Finding, Subject};
 use crate::mismatches::Mismatch;
 use crate::outside::OutsideView;
-use crate::reason::Reason;
 use crate::workloads::Workloads;
 use crate::{agents, audit, claims, gateways};
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::Node;
@@ -106,10 +106,10 @@ fn nodes(ledger: &Ledger, backend: &Backend) -> Vec<Finding> {
     let of_node = |name: &str, reason, message| Finding::new(reason, Subject::node(name), message);
     // The operator may not have reported a new machine's Node yet.
     let refused = facts.refused_nodes().into_iter().filter(|(_, wait)| {
-        Reason::named(wait.reason) != Reason::UnknownNode || !facts.any_predate(wait.since_ms)
+        wait.reason != Some(Reason::UnknownNode) || !facts.any_predate(wait.since_ms)
     });
     let refused =
-        refused.map(|(name, wait)| of_node(name.as_str(), Reason::named(wait.reason), wait.why));
+        refused.filter_map(|(name, wait)| Some(of_node(name.as_str(), wait.reason?, wait.why)));
     let moved = ledger.nodes().filter_map(|node| {
         let moved = backend.registration.relabelled_warning(ledger, node.id)?;
         Some(of_node(node.name.as_str(), Reason::Relabelled, moved))
@@ -193,10 +193,8 @@ fn ipam_claims(ledger: &Ledger, facts: &Facts) -> impl Iterator<Item = Finding> 
                 kind: "IPAMClaim".into(),
                 ..Subject::pod(&name.cluster, &name.namespace, object)
             };
-            ledger
-                .claim_named(&name)
-                .is_none()
-                .then(|| Finding::new(Reason::named(wait.reason), subject, wait.why))
+            let finding = Finding::new(wait.reason?, subject, wait.why);
+            ledger.claim_named(&name).is_none().then_some(finding)
         })
 }
 
@@ -217,7 +215,7 @@ fn of_waiting(ledger: &Ledger, facts: &Facts, waiting: &Waiting) -> Option<Findi
     if rows.iter().any(|row| row.pod.uid.as_str() == uid) {
         return None;
     }
-    let reason = Reason::named(wait.reason);
+    let reason = wait.reason.clone()?;
     let subject = Subject::pod(&pod.cluster, &pod.namespace, name);
     Some(Finding {
         workload: fact

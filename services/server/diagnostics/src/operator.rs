@@ -1,7 +1,7 @@
 //! Findings that only the operator can see, and reports with its facts.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berthd_facts::Facts;
 
 /// Leaves out a newer operator's reasons, which would count as errors during an upgrade.

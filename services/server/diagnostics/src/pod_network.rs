@@ -3,8 +3,8 @@
 use crate::finding::{Finding, Subject};
 use crate::moving::{self, has_allocation};
 use crate::overlaps::Surroundings;
-use crate::reason::Reason;
 use berth_conventions::beside::Beside;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, ClusterName};
 use berth_domain::row::{Node, VSwitch};

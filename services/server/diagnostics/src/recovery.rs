@@ -1,7 +1,7 @@
 //! Findings about a ledger that its nodes contradict.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Node, Recovery, RecoveryKind};
 use berthd_leader::Backend;

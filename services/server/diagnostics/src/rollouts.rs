@@ -1,7 +1,7 @@
 //! Finds Deployments with static addresses whose strategy `Recreate` waits for a pod on a dead node.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::workload::split;
 use berthd_allocator::hand_over::no_surge_command;

@@ -1,7 +1,7 @@
 //! Warns of the protection that pods lose when they leave the other pod network, and of Berth's effect on Calico.
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_proto::v1::BesideFact;
 use berthd_facts::Facts;
@@ -79,7 +79,7 @@ fn is_on_tunnel(address: &str, lans: &BTreeSet<IpNet>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{BesideFact, Subject, of_network};
-    use crate::reason::Severity;
+    use berth_conventions::reason::Severity;
 
     /// Promise: each side effect is a warning, which passes `check`. Calico on the uplink is no finding (the control).
     #[test]

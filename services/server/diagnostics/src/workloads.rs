@@ -6,7 +6,7 @@ mod templates;
 mod tests;
 
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Namespace};
 use berth_domain::row::{Claim, ClaimState, ClaimTemplate};

@@ -10,7 +10,7 @@ mod services;
 mod withheld;
 mod witnesses;
 
-pub use findings::{Finding, Object, Reason};
+pub use findings::{Finding, Object};
 pub use reports::{Kind, PodKey, PodReport, Sighting, has_own_kernel};
 pub use services::ExternalAddresses;
 pub use witnesses::{Gap, Kubernetes};
@@ -199,7 +199,8 @@ impl Audit {
         {
             all.push(findings::awaits_node(address, node));
         }
-        all.sort_by_key(|one| one.reason);
+        // The table lists the worst first.
+        all.sort_by_key(|finding| finding.reason.clone());
         all
     }
 

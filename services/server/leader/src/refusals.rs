@@ -66,9 +66,9 @@ impl Refusals {
             return;
         }
         let reason = match (failure.event_reason(), failure) {
-            ("", Failure::Unavailable { .. }) => "Unavailable",
-            ("", _) => return,
-            (reason, _) => reason,
+            (Some(reason), _) => reason.name().to_owned(),
+            (None, Failure::Unavailable { .. }) => "Unavailable".to_owned(),
+            (None, _) => return,
         };
         let key = Key {
             cluster: request.key.cluster.to_string(),
@@ -78,7 +78,7 @@ impl Refusals {
                 name => name.to_owned(),
             },
             node: request.node.to_string(),
-            reason: reason.to_owned(),
+            reason,
         };
         let message = failure.to_string();
         self.state().count(key, message, wall_ms);

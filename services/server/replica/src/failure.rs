@@ -1,5 +1,6 @@
 //! The closed set of reasons why a request fails. Only `grpc` knows their form on the wire.
 
+use berth_conventions::reason::Reason;
 use berth_domain::command::CreateClaim;
 use berth_domain::id::{
     AttachmentKey, ClaimName, ClusterName, NodeName, NodePoolName, VSwitchName,
@@ -257,33 +258,34 @@ impl Failure {
         }
     }
 
-    /// The reason for a Kubernetes event; empty if a retry is enough.
-    pub fn event_reason(&self) -> &'static str {
-        match self {
-            Self::Interface { why, .. } => why.event_reason(),
-            Self::Refused(refusal) => of_ledger(refusal),
+    /// The reason for a Kubernetes event; none if a retry is enough.
+    pub fn event_reason(&self) -> Option<Reason> {
+        let reason = match self {
+            Self::Interface { why, .. } => why.event_reason()?,
+            Self::Refused(refusal) => of_ledger(refusal)?,
             Self::Exhausted { .. } | Self::RangeFull { .. } | Self::NoPrimaryAddress { .. } => {
-                "SubnetFull"
+                Reason::SubnetFull
             }
-            Self::Cooling { .. } => "AddressesCooling",
-            Self::HandOverPending { .. } | Self::HandOverAwaited { .. } => "WaitingForProof",
-            Self::SlotsTaken { .. } => "SlotsTaken",
-            Self::OutOfRange { .. } => "AddressOutOfRange",
-            Self::FactsMissing { .. } => "FactsMissing",
-            Self::ObjectAwaited { .. } => "WaitingForObject",
-            Self::Unregistered { .. } | Self::Missing { what: "node", .. } => "UnknownNode",
-            Self::Missing { .. } => "Refused",
-            Self::AnotherMachine { .. } => "AnotherMachine",
-            Self::Denied { .. } => "Denied",
-            Self::DiskLow { .. } => "DiskLow",
+            Self::Cooling { .. } => Reason::AddressesCooling,
+            Self::HandOverPending { .. } | Self::HandOverAwaited { .. } => Reason::WaitingForProof,
+            Self::SlotsTaken { .. } => Reason::SlotsTaken,
+            Self::OutOfRange { .. } => Reason::AddressOutOfRange,
+            Self::FactsMissing { .. } => Reason::FactsMissing,
+            Self::ObjectAwaited { .. } => Reason::WaitingForObject,
+            Self::Unregistered { .. } | Self::Missing { what: "node", .. } => Reason::UnknownNode,
+            Self::Missing { .. } => Reason::Refused,
+            Self::AnotherMachine { .. } => Reason::AnotherMachine,
+            Self::Denied { .. } => Reason::Denied,
+            Self::DiskLow { .. } => Reason::DiskLow,
             Self::NotLeader { .. }
             | Self::Busy { .. }
             | Self::DeadlineTooShort { .. }
             | Self::Unknown { .. }
             | Self::Membership { .. }
             | Self::ClaimNeeded(_)
-            | Self::Unavailable { .. } => "",
-        }
+            | Self::Unavailable { .. } => return None,
+        };
+        Some(reason)
     }
 
     /// The address that was chosen, and somebody else has by now.
@@ -316,23 +318,26 @@ impl Failure {
     }
 }
 
-fn of_ledger(refusal: &Refusal) -> &'static str {
-    match refusal {
-        Refusal::NotAll { why, .. } => of_ledger(why),
-        Refusal::NotFound { what: "node", .. } => "UnknownNode",
-        Refusal::HeldByLiveHolder { .. } => "WaitingForProof",
-        Refusal::AddressInUse { .. } => "AddressInUse",
-        Refusal::OutOfRange { .. } => "AddressOutOfRange",
+fn of_ledger(refusal: &Refusal) -> Option<Reason> {
+    let reason = match refusal {
+        Refusal::NotAll { why, .. } => of_ledger(why)?,
+        Refusal::NotFound { what: "node", .. } => Reason::UnknownNode,
+        Refusal::HeldByLiveHolder { .. } => Reason::WaitingForProof,
+        Refusal::AddressInUse { .. } => Reason::AddressInUse,
+        Refusal::OutOfRange { .. } => Reason::AddressOutOfRange,
         Refusal::NodeFull { .. } | Refusal::NoEniSlot { .. } | Refusal::EniFull { .. } => {
-            "NodeFull"
+            Reason::NodeFull
         }
-        Refusal::QuotaExceeded { .. } => "QuotaExceeded",
-        Refusal::NamespaceNotAllowed { .. } => "NamespaceNotAllowed",
-        Refusal::Recovering { .. } => "Recovering",
+        Refusal::QuotaExceeded { .. } => Reason::QuotaExceeded,
+        Refusal::NamespaceNotAllowed { .. } => Reason::NamespaceNotAllowed,
+        Refusal::Recovering { .. } => Reason::Recovering,
         // Somebody else was faster, or the caller is of yesterday: the next ADD is another one.
-        Refusal::Taken { .. } | Refusal::Tombstone { .. } | Refusal::SessionOver { .. } => "",
-        _ => "Refused",
-    }
+        Refusal::Taken { .. } | Refusal::Tombstone { .. } | Refusal::SessionOver { .. } => {
+            return None;
+        }
+        _ => Reason::Refused,
+    };
+    Some(reason)
 }
 
 impl From<Refusal> for Failure {

@@ -1,13 +1,13 @@
 //! This replica's state at the moment of a scrape: address states, raft's numbers, broken rules that are cheap to see.
 
 use super::Health;
+use berth_conventions::reason::{Reason, Severity};
 use berth_domain::Ledger;
 use berth_domain::ledger::{FamilyCounts, Sizes};
 use berth_domain::row::Node;
 use berth_raft::status::Status;
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_api::peer::Links;
-use berthd_diagnostics::reason::{Reason, Severity};
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
 //! The gauges behind the alert rules in `deploy/monitoring`.
 
 use super::backups::{BackupGauges, LastBackup};
+use berth_conventions::reason::Reason;
 use berth_proto::v1::{AddressFamily, Forecast};
 use berth_telemetry::{Gauge, GaugeFamily, Registry, Unit};
 use berthd_diagnostics::finding::Finding;
 use berthd_diagnostics::leader::{Freshness, LeaderFindings};
 use berthd_diagnostics::lists;
-use berthd_diagnostics::reason::Reason;
 use berthd_diagnostics::usage::Fill;
 use berthd_diagnostics::usage::forecaster::Forecaster;
 use berthd_diagnostics::usage::quotas::Limit;

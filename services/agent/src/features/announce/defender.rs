@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::announce::{Interface, is_in_networks};
 use berth_datapath::{Announce, Mac, Problem};
 use rustix::event::{EventfdFlags, eventfd};
@@ -105,7 +106,7 @@ impl Defender {
                 "this node cannot watch its announced addresses for other hosts that take them: {error}; check that berth-agent has the \
                  capability NET_RAW, and restart it"
             );
-            problems.push(Problem::new("AnnouncementFailed", message));
+            problems.push(Problem::new(Reason::AnnouncementFailed, message));
         }
         problems
     }
@@ -159,6 +160,6 @@ impl Defender {
              keeps the address; give that host another one, and take the vSwitch's range out of DHCP and load balancer pools",
             link.name()
         );
-        Some(Problem::new("AddressConflict", message))
+        Some(Problem::new(Reason::AddressConflict, message))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::announce::{Interface, node_networks, routed_addresses};
 use berth_datapath::{Error, Problem};
 use berth_proto::v1::BgpPeer;
@@ -211,5 +212,5 @@ impl Rounds {
 fn failure(error: &Error) -> Problem {
     let message =
         format!("hosts outside the cluster may not reach this node's announced addresses: {error}");
-    Problem::new("AnnouncementFailed", message)
+    Problem::new(Reason::AnnouncementFailed, message)
 }

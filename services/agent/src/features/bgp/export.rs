@@ -1,5 +1,6 @@
 //! Keeps the kernel table that a routing daemon reads, and empties the tables of earlier runs.
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Problem, route_export, speakers};
 
 use crate::features::Parts;
@@ -18,7 +19,7 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
         }
         let problem = outcome
             .err()
-            .map(|error| Problem::new("BgpRouteTable", error.to_string()));
+            .map(|error| Problem::new(Reason::BgpRouteTable, error.to_string()));
         round.problems = Vec::from_iter(problem);
         // Another program may flush a table that is in use.
         round.interval.take_if(|_| table == 0 && is_clean);

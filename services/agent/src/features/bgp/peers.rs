@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 
 use berth_bgp::{Attributes, Community, Password, Peer};
+use berth_conventions::reason::Reason;
 use berth_datapath::{Announce, Outside, Problem};
 use berth_proto::v1::BgpPeer;
 use ipnet::IpNet;
@@ -56,7 +57,7 @@ pub fn unreadable(BgpPeer { name, .. }: &BgpPeer) -> Problem {
     let message = format!(
         "this agent cannot read the settings of the BGP peer {name}; upgrade it to the servers' version"
     );
-    Problem::new("BgpPeer", message)
+    Problem::new(Reason::BgpPeer, message)
 }
 
 /// Some(None) for 0, and None if it is too large.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 
+use berth_conventions::reason::Reason;
 use berth_datapath::announce::routed_addresses;
 use berth_datapath::echo::{Hop, tracked_request};
 use berth_datapath::egress_ip::{Translation, router, sweep};
@@ -176,7 +177,7 @@ impl Connections {
              without a free port; raise the claim's portsPerNode, or spread its pods over more nodes",
             claim.name
         );
-        (ports.len() * 5 >= size * 4).then(|| Problem::new("EgressPortsLow", message))
+        (ports.len() * 5 >= size * 4).then(|| Problem::new(Reason::EgressPortsLow, message))
     }
 }
 
@@ -187,7 +188,7 @@ fn not_accepted(ping: &Ping) -> Problem {
          to the claim's announcer",
         ping.hop.router, ping.address, ping.claim
     );
-    Problem::new("EgressNotAccepted", message)
+    Problem::new(Reason::EgressNotAccepted, message)
 }
 
 /// The selected pods that have their address from Berth, and their link from another plugin.
@@ -204,7 +205,7 @@ fn not_served(parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error>
                  another address; let berth-cni make the interface, or narrow the podSelector",
                 claim.name
             );
-            problems.insert(Problem::new("EgressPodNotServed", message));
+            problems.insert(Problem::new(Reason::EgressPodNotServed, message));
         }
     }
     Ok(problems.into_iter().collect())

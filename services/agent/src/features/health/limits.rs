@@ -3,16 +3,20 @@
 use std::fs;
 use std::path::Path;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 
-/// The servers make it a note, which fails no check and raises neither event nor alert.
-pub const LIMITED: &str = "DataPathLimited";
 /// In the state directory, for `inspect`.
 const FILE: &str = "data-path-limits";
 
 /// Whether it is about using less than all of V2.
 fn is_limit(problem: &Problem) -> bool {
-    [LIMITED, Problem::PAUSED, "DataPathFallback"].contains(&problem.reason)
+    [
+        Reason::DataPathLimited,
+        Reason::DataPathPaused,
+        Reason::DataPathFallback,
+    ]
+    .contains(&problem.reason)
 }
 
 /// Turns the limits among these problems into notes, if they cost only speed.
@@ -21,7 +25,7 @@ pub fn as_notes_if(cost_only_speed: bool, mut problems: Vec<Problem>) -> Vec<Pro
         .iter_mut()
         .filter(|one| cost_only_speed && is_limit(one))
     {
-        problem.reason = LIMITED;
+        problem.reason = Reason::DataPathLimited;
     }
     problems
 }
@@ -47,11 +51,17 @@ mod tests {
     /// Promise: a limit that costs only speed is a note. One that nothing takes over stays a fault, and so does any other problem.
     #[test]
     fn only_slowness_is_a_note() {
-        let problems =
-            ["DataPathFallback", "Firewall"].map(|reason| Problem::new(reason, String::new()));
-        for (cost_only_speed, reason) in [(true, LIMITED), (false, "DataPathFallback")] {
+        let problems = [Reason::DataPathFallback, Reason::Firewall]
+            .map(|reason| Problem::new(reason, String::new()));
+        for (cost_only_speed, reason) in [
+            (true, Reason::DataPathLimited),
+            (false, Reason::DataPathFallback),
+        ] {
             let noted = as_notes_if(cost_only_speed, problems.to_vec());
-            assert_eq!([noted[0].reason, noted[1].reason], [reason, "Firewall"]);
+            assert_eq!(
+                [&noted[0].reason, &noted[1].reason],
+                [&reason, &Reason::Firewall]
+            );
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{
     ClusterState, DEVICE, GATEWAY_IPV4, NodeId, Path, Peer, Problem, Settings, Uplink,
 };
@@ -138,11 +139,11 @@ impl<'a> Facts<'a> {
         found.collect()
     }
 
-    fn of_settings(&self, node: NodeId, peer: &Peer) -> Option<(&'static str, String)> {
+    fn of_settings(&self, node: NodeId, peer: &Peer) -> Option<(Reason, String)> {
         let (name, uplink, own) = (&peer.name, self.uplink.name(), &self.uplink.addresses);
         if let Some(same) = peer.addresses.iter().find(|ip| own.contains(ip)) {
             return Some((
-                "WrongUplink",
+                Reason::WrongUplink,
                 format!(
                     "this node and node {name} both have the address {same}, so {uplink} cannot be the uplink between them. Give each \
                      kubelet its own --node-ip, or set the right interface with the agents' --uplink (Helm value network.plugin.uplink)"
@@ -158,7 +159,7 @@ impl<'a> Facts<'a> {
         let is_ipv6 = |addresses: &[IpAddr]| addresses.first().map(IpAddr::is_ipv6);
         Some(if peer.vxlan_port != port {
             (
-                "OverlayMismatch",
+                Reason::OverlayMismatch,
                 format!(
                     "pods on node {name} are unreachable, because it has no overlay on UDP port {port}; run all agents with the same \
                      --overlay and --vxlan-port (Helm values network.mode and network.vxlanPort)"
@@ -166,7 +167,7 @@ impl<'a> Facts<'a> {
             )
         } else if is_ipv6(&peer.addresses) != is_ipv6(own) {
             (
-                "OverlayMismatch",
+                Reason::OverlayMismatch,
                 format!(
                     "cannot create a tunnel to node {name}: its primary address and this node's are of different IP families; list the same \
                      family first in every kubelet's --node-ip"
@@ -174,7 +175,7 @@ impl<'a> Facts<'a> {
             )
         } else if self.settings.overlay.as_ref()?.direct_routes {
             (
-                "KernelSupport",
+                Reason::KernelSupport,
                 format!(
                     "node {name} is on another layer 2 network, and this node has no VXLAN device to reach it; run `modprobe vxlan` on this node"
                 ),
@@ -185,12 +186,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Only what two probes in a row have shown: a new peer may not know this node yet.
-    fn of_probes(
-        &self,
-        node: NodeId,
-        peer: &Peer,
-        probes: &Probes,
-    ) -> Option<(&'static str, String)> {
+    fn of_probes(&self, node: NodeId, peer: &Peer, probes: &Probes) -> Option<(Reason, String)> {
         let (outcome, _) = probes
             .outcomes
             .get(&node)
@@ -200,21 +196,21 @@ impl<'a> Facts<'a> {
         Some(match (outcome, self.path(node)?) {
             (Outcome::Answered, _) => return None,
             (Outcome::TooLarge(mtu), _) => (
-                "MtuTooLarge",
+                Reason::MtuTooLarge,
                 format!(
                     "small packets reach node {name} ({address}), but packets as large as the pods' MTU {mtu} are lost. Correct the MTU \
                      of {uplink}, or lower mtu in the CNI configuration (Helm value network.mtu); then re-create the pods"
                 ),
             ),
             (Outcome::Silent, Path::Tunnel(_)) => (
-                Problem::PEER_UNREACHABLE,
+                Reason::PeerUnreachable,
                 format!(
                     "node {name} ({address}) does not answer through the VXLAN tunnel. Allow UDP port {port} between the nodes in both \
                      directions, in their firewalls and security groups, or choose an open port (Helm value network.vxlanPort)"
                 ),
             ),
             (Outcome::Silent, Path::Direct) => (
-                Problem::PEER_UNREACHABLE,
+                Reason::PeerUnreachable,
                 format!(
                     "node {name} ({address}) does not answer ARP on the uplink {uplink}, but direct routing needs all nodes on the same \
                      link (layer 2). Set the right interface with the agents' --uplink (Helm value network.plugin.uplink), or use the \

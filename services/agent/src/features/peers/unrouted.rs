@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 
 use crate::clock::boot_time_ms;
@@ -57,7 +58,7 @@ impl Unrouted {
             "this node has no working route to {address} of {whose}{others}. Run `ip route get {address}` and `ip rule` there, and remove the \
              route or rule that overrides Berth's; if there is none, see the agent's log"
         );
-        Some(Problem::new("NoRoute", message))
+        Some(Problem::new(Reason::NoRoute, message))
     }
 
     /// Looks at the next part of the cluster's addresses, and at those that failed before.

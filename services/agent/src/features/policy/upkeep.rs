@@ -1,5 +1,6 @@
 //! Restores filters that another program has changed, and names the pods that are closed or without their filter.
 
+use berth_conventions::reason::Reason;
 use berth_datapath::{Node, PolicyMode, Problem};
 use berth_proto::v1::PolicyPod;
 use tracing::warn;
@@ -65,7 +66,7 @@ impl Findings {
              berth-operator and the servers run; the rules then arrive by themselves",
             named(&pods)
         );
-        Some(Problem::new("PodClosed", message))
+        Some(Problem::new(Reason::PodClosed, message))
     }
 
     fn unfiltered(
@@ -90,7 +91,7 @@ impl Findings {
                 named(pods)
             );
             self.unfiltered =
-                (was_lost || error.is_some()).then(|| Problem::new("PodUnfiltered", message));
+                (was_lost || error.is_some()).then(|| Problem::new(Reason::PodUnfiltered, message));
         }
         self.unfiltered.clone()
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 
 use super::Input;
@@ -16,10 +17,8 @@ use crate::model::settings::overlap;
 use crate::pods::plan::is_like;
 use crate::{Error, Host, Problem};
 
-const ASYMMETRIC: &str = "AsymmetricRoute";
-const SILENT: &str = "RouterSilent";
 /// The reasons of problems with which the pods may work well.
-pub const WARNINGS: [&str; 2] = [ASYMMETRIC, SILENT];
+pub const WARNINGS: [Reason; 2] = [Reason::AsymmetricRoute, Reason::RouterSilent];
 
 /// Only for a subnet that has pods on this node.
 pub fn of_way_out(
@@ -65,7 +64,7 @@ pub fn of_way_out(
                 "the node's default route"
             },
         );
-        return Some(Problem::new(SILENT, message));
+        return Some(Problem::new(Reason::RouterSilent, message));
     }
     if let Some(router) = candidates
         .named_address()
@@ -78,7 +77,7 @@ pub fn of_way_out(
             "router {router} of vSwitch {vswitch} is on none of this node's networks, so packets from {subnet} leave by the node's \
              default route; connect the node to the router's network, or name another with {remedy}"
         );
-        return Some(Problem::new(SILENT, message));
+        return Some(Problem::new(Reason::RouterSilent, message));
     }
     let is_decided = candidates
         .neighbours()
@@ -93,7 +92,7 @@ pub fn of_way_out(
             names(inputs, routing),
             names(&outputs, routing),
         );
-        return Some(Problem::new(ASYMMETRIC, message));
+        return Some(Problem::new(Reason::AsymmetricRoute, message));
     }
     // Without a default route, there may be no router to name.
     route.filter(has_gateway)?;
@@ -102,7 +101,7 @@ pub fn of_way_out(
         "no router is known for {subnet}, so its answers leave by the default route, and go directly to the hosts of {lan}; a router \
          that tracks connections cuts those hosts off, so name the one through which they reach the pods with {remedy}"
     );
-    Some(Problem::new(ASYMMETRIC, message))
+    Some(Problem::new(Reason::AsymmetricRoute, message))
 }
 
 /// A network of the incoming links whose hosts send through a router, because the subnet is no part of it.
@@ -193,7 +192,7 @@ fn of_rule(
          vswitch set NAME --router ADDRESS`",
         rule.priority
     );
-    Some(Problem::new("PodTrafficDiverted", message))
+    Some(Problem::new(Reason::PodTrafficDiverted, message))
 }
 
 /// One of the node's pods in this range.

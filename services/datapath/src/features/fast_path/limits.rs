@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 
 use crate::Problem;
@@ -130,7 +131,7 @@ impl Limits {
             Traffic::Tunnel => "the overlay's tunnel to the kernel's slower VXLAN driver".into(),
         };
         let message = format!("DataPath V2 leaves {effect}, because {cause}");
-        Some(Problem::new(Problem::PAUSED, message))
+        Some(Problem::new(Reason::DataPathPaused, message))
     }
 
     fn all(&self) -> impl Iterator<Item = &Limit> {

@@ -7,6 +7,7 @@ pub mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use berth_conventions::reason::Reason;
 use ipnet::IpNet;
 
 use crate::kernel::Kernel;
@@ -172,7 +173,7 @@ pub fn fallback(cause: &str) -> Problem {
     let message = format!(
         "DataPath V2 is not in use, so pod traffic falls back to ordinary kernel routing: {cause}"
     );
-    Problem::new("DataPathFallback", message)
+    Problem::new(Reason::DataPathFallback, message)
 }
 
 /// The node's address may be in the pods' subnet.

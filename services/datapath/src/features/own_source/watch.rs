@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
+use berth_conventions::reason::Reason;
 use tracing::debug;
 
 use super::translators::{self, ALLOW_COMMENT, Translator};
@@ -122,7 +123,7 @@ impl SourceWatch {
             )
         });
         let both = seen.into_iter().chain(foreseen);
-        both.min_by_key(|one| one.reason == Problem::TRANSLATED_AS_ALLOWED)
+        both.min_by_key(|one| one.reason == Reason::SourceTranslatedAsAllowed)
     }
 }
 
@@ -157,15 +158,15 @@ fn describe(scope: &Scope, evidence: &str, rules: &[Translator]) -> Problem {
     }
     let (reason, remedy) = if !scope.is_enforced() {
         let remedy = "If that is not wanted, remove the rule, or add the destinations to the vSwitch's exempt ones";
-        (Problem::TRANSLATED_AS_ALLOWED, remedy.to_owned())
+        (Reason::SourceTranslatedAsAllowed, remedy.to_owned())
     } else if !rules.is_empty() && rules.iter().all(|rule| rule.is_allowed) {
         let remedy = "Its comment allows that; remove the rule if it is no longer wanted";
-        (Problem::TRANSLATED_AS_ALLOWED, remedy.to_owned())
+        (Reason::SourceTranslatedAsAllowed, remedy.to_owned())
     } else {
         let remedy = format!(
             "Berth cannot overrule it. Exclude the subnet from the rule, or give it the comment {ALLOW_COMMENT} if it is wanted"
         );
-        ("SourceTranslated", remedy)
+        (Reason::SourceTranslated, remedy)
     };
     let message = format!(
         "pods in {subnet} of vSwitch {vswitch} lose their address towards outside hosts: {evidence} {}. {remedy}",

@@ -1,8 +1,8 @@
 //! Finds bandwidth annotations without effect. It goes by what the agent sees in the kernel, because a pod may be older than the conflist.
 
 use super::Mismatch;
-use crate::reason::Reason;
 use berth_conventions::annotations::{BANDWIDTH, TERWAY_BANDWIDTH};
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::Generation;
 use berthd_allocator::sessions::{Sessions, Unshaped};

@@ -1,7 +1,7 @@
 //! Finds networks that go on although they disagree with their definitions. Each gets one warning, on one of its pods.
 
 use super::Mismatch;
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::row::{Allocation, Provenance, VSwitch};
 use berthd_leader::Place;

@@ -2,8 +2,8 @@
 
 use super::cluster_flag;
 use super::running::{FreeSlots, Running};
-use crate::reason::Reason;
 use berth_conventions::annotations::OWN;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimIdentity, ClaimName};
 use berth_domain::row::{Claim, ClaimState, Overflow, Policy};

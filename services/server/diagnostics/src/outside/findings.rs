@@ -2,7 +2,7 @@
 
 use super::{ADD_A_PEER, IPAM_ONLY, NoReport, OutsideView, listed, peer_label, why_down};
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::id::VSwitchId;
 use berth_domain::row::{Allocation, Announce, BgpPeer, Node, VSwitch};
 use berthd_allocator::sessions::{ESTABLISHED, Expected};

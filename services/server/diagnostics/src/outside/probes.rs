@@ -2,7 +2,7 @@
 
 use super::{OutsideView, listed};
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::row::Node;
 use berthd_allocator::sessions::{OutsideReport, Probe};
 use berthd_leader::outside::pods_with_settings;

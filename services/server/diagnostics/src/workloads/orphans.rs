@@ -2,8 +2,8 @@
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
 use berth_conventions::annotations::is_of_peer;
+use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimIdentity, ClaimKey};
 use berth_domain::row::{Claim, Policy};
 use berth_domain::workload::stateful_set_of;

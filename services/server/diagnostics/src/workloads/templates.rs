@@ -2,7 +2,7 @@
 
 use super::Workloads;
 use crate::finding::{Finding, Subject};
-use crate::reason::Reason;
+use berth_conventions::reason::Reason;
 use berth_domain::capacity::near::changes;
 use berth_domain::pod_networking::Labels;
 use berth_domain::row::{Claim, ClaimTemplate};

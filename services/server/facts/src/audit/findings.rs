@@ -4,6 +4,7 @@ use super::index::Source;
 use super::limits::Limit;
 use super::reports::PodKey;
 use super::services::ServiceKey;
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Namespace, NodeName, VSwitchName};
 use berth_domain::row::{Allocation, Claim, VSwitch};
@@ -27,25 +28,6 @@ pub struct Finding {
     pub message: String,
 }
 
-/// The worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
-    /// An address has two users.
-    DuplicateAddress,
-    /// A Service has the announced address of a pod or claim.
-    AddressConflict,
-    /// A pod still has an address that the ledger has released.
-    AddressNotRecorded,
-    /// Something uses the address that a claim keeps for its pod.
-    ClaimInUse,
-    /// A Service has another address of an announced vSwitch.
-    ServiceInRange,
-    /// A pod's annotation names an address that is not withheld for it.
-    NetworkStatusIgnored,
-    /// A vSwitch has withheld addresses.
-    AddressesWithheld,
-}
-
 /// What a finding is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
@@ -54,21 +36,6 @@ pub enum Object {
     /// A node, where the pod is not known.
     Node(NodeName),
     VSwitch(VSwitchName),
-}
-
-impl Reason {
-    /// As events and metrics have it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::DuplicateAddress => "DuplicateAddress",
-            Self::AddressConflict => "AddressConflict",
-            Self::AddressNotRecorded => "AddressNotRecorded",
-            Self::ClaimInUse => "ClaimInUse",
-            Self::ServiceInRange => "ServiceInRange",
-            Self::NetworkStatusIgnored => "NetworkStatusIgnored",
-            Self::AddressesWithheld => "AddressesWithheld",
-        }
-    }
 }
 
 impl fmt::Display for Source {
@@ -149,7 +116,7 @@ fn about_each(
     message: impl Fn(&Object) -> String,
 ) -> Vec<Finding> {
     let finding = |object| Finding {
-        reason,
+        reason: reason.clone(),
         message: message(&object),
         object,
         contested: Some(address),

@@ -1,6 +1,7 @@
 //! Remembers what ADDs said about their pods, and why pods and nodes wait. Facts may lack both.
 
 use super::{NamedPod, PodFact};
+use berth_conventions::reason::Reason;
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeName, PodIdentity, PodName, PodUid};
 use berthd_replica::failure::Failure;
 use std::collections::{BTreeMap, HashMap};
@@ -38,8 +39,8 @@ struct ObservedPod {
 pub struct Wait {
     /// Of a pod; empty if its runtime does not say it.
     pub uid: Option<PodUid>,
-    /// In one word; empty = nobody need know.
-    pub reason: &'static str,
+    /// None = the caller will just try again, so nobody needs to know.
+    pub reason: Option<Reason>,
     /// In a sentence, with what to do.
     pub why: String,
     /// Since when nothing else was heard.
@@ -65,9 +66,7 @@ impl Wait {
 
     /// Whether it has lasted for so long, and was said lately.
     fn lasts(&self, for_ms: u64, now_ms: u64) -> bool {
-        !self.reason.is_empty()
-            && now_ms >= self.since_ms + for_ms
-            && now_ms <= self.at_ms + WAITS_MS
+        self.reason.is_some() && now_ms >= self.since_ms + for_ms && now_ms <= self.at_ms + WAITS_MS
     }
 }
 

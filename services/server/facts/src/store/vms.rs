@@ -151,7 +151,7 @@ impl Facts {
     pub fn note_ipam_claim(&self, key: &AttachmentKey, pod: &PodIdentity, failure: &Failure) {
         if let Some(name) = self
             .ipam_claim_of(key, pod)
-            .filter(|_| !failure.event_reason().is_empty())
+            .filter(|_| failure.event_reason().is_some())
         {
             let now_ms = self.now_ms();
             self.state().heard.claim(name, failure, now_ms);

@@ -34,7 +34,7 @@ impl Facts {
 
     /// The same, if it will not just be tried again.
     pub fn note_refusal(&self, cluster: &ClusterName, pod: &PodIdentity, failure: &Failure) {
-        if !failure.event_reason().is_empty() {
+        if failure.event_reason().is_some() {
             self.note_wait(cluster, pod, failure);
         }
     }
@@ -42,7 +42,7 @@ impl Facts {
     /// A node's agent gets no session; none = it has one.
     pub fn note_node(&self, node: &NodeName, failure: Option<&Failure>) {
         let now_ms = self.now_ms();
-        if failure.is_none_or(|failure| !failure.event_reason().is_empty()) {
+        if failure.is_none_or(|failure| failure.event_reason().is_some()) {
             self.state().heard.node(node, failure, now_ms);
         }
     }

@@ -4,6 +4,7 @@ use super::needs::Needs;
 use super::node_load::{self, NodeLoad, reason};
 use super::shares::Stock;
 use super::{Cluster, resource};
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{NodeName, PodNetworkingName};
 use berth_domain::row::Node;
@@ -145,13 +146,13 @@ pub(super) fn of_node(
     let closed = cluster
         .closed
         .get(name)
-        .map(|why| ("NoNewPods", format!("takes no new pods: {why}")));
+        .map(|why| (Reason::NoNewPods, format!("takes no new pods: {why}")));
     let of_node = closed
         .or_else(|| limit(load?, stock))
         .map(|(reason, rest)| Trouble {
             kind: "Node".into(),
             name: name.to_string(),
-            reason: reason.into(),
+            reason: reason.name().into(),
             message: format!("node {name} {rest}"),
             ..Trouble::default()
         });
@@ -165,7 +166,7 @@ pub(super) fn of_node(
 }
 
 /// Why it offers ordinary pods less than its ENIs carry.
-fn limit(load: &NodeLoad<'_>, stock: &Stock) -> Option<(&'static str, String)> {
+fn limit(load: &NodeLoad<'_>, stock: &Stock) -> Option<(Reason, String)> {
     let shortage = load
         .shortage(&Needs::default(), stock)
         .unwrap_or(Some(Shortage::Addresses));
@@ -173,16 +174,16 @@ fn limit(load: &NodeLoad<'_>, stock: &Stock) -> Option<(&'static str, String)> {
         let rest = format!(
             "takes new pods only for its warm addresses: {why}; see `berthctl cloud status`"
         );
-        return Some(("CloudUnavailable", rest));
+        return Some((Reason::CloudUnavailable, rest));
     }
     match shortage? {
-        Shortage::Addresses => Some(("AddressesExhausted", format!(
+        Shortage::Addresses => Some((Reason::AddressesExhausted, format!(
             "takes only pods that have a static address or a rule's vSwitch: its pool has no usable address in zone {}; add a vSwitch \
              to the pool, or see `berthctl check --cloud`",
             load.node.zone
         ))),
         Shortage::Slots if load.free_pods > 0 => Some((
-            "EniSlotsExhausted",
+            Reason::EniSlotsExhausted,
             "takes no more ordinary pods: no ENI slot is free, and its ENIs with room are a rule's, or in an exhausted vSwitch; add a \
              node, or move all pods off one ENI (see `berthctl eni list`)".to_owned(),
         )),
@@ -204,7 +205,7 @@ fn stuck(pod: &NamedPod, why: &str) -> Trouble {
         kind: "Pod".into(),
         namespace: namespace.to_string(),
         name: name.to_string(),
-        reason: "StuckOnNode".into(),
+        reason: Reason::StuckOnNode.name().into(),
         message: format!(
             "pod {namespace}/{name} cannot start on its node: {why}. The pod {cause}. To have it scheduled again, run `kubectl \
              --namespace {namespace} delete pod {name}`"

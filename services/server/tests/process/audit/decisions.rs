@@ -1,10 +1,11 @@
 //! The audit's decisions, against a real ledger and in simulated time.
 
 use super::world::{World, node, pod, seen, status};
+use berth_conventions::reason::Reason;
 use berth_domain::command::*;
 use berth_domain::id::ClaimName;
 use berth_domain::row::{AddressState, Policy};
-use berthd_facts::audit::{Audit, Kind, Kubernetes, PodReport, Reason, Sighting};
+use berthd_facts::audit::{Audit, Kind, Kubernetes, PodReport, Sighting};
 use std::net::IpAddr;
 
 pub(super) fn ip(last: u8) -> IpAddr {
@@ -51,7 +52,7 @@ impl World {
             .audit
             .findings(&self.ledger)
             .iter()
-            .map(|one| one.reason)
+            .map(|one| one.reason.clone())
             .collect();
         reasons.dedup();
         reasons

@@ -2,11 +2,12 @@
 
 use super::decisions::{ip, world};
 use super::world::{World, node, pod, seen, status};
+use berth_conventions::reason::Reason;
 use berth_domain::address::AddressRange;
 use berth_domain::command::{Command, Note, NoteVSwitch};
 use berth_domain::id::{Namespace, NetworkName, VSwitchName};
 use berth_domain::row::{NetworkRanges, Quota};
-use berthd_facts::audit::{Audit, Kind, Object, PodKey, PodReport, Reason};
+use berthd_facts::audit::{Audit, Kind, Object, PodKey, PodReport};
 
 fn annotation(addresses: impl IntoIterator<Item = u8>) -> PodReport {
     PodReport {

@@ -2,8 +2,9 @@
 
 use super::decisions::ip;
 use super::world::{World, node, pod};
+use berth_conventions::reason::Reason;
 use berth_domain::row::Announce;
-use berthd_facts::audit::{Object, Reason};
+use berthd_facts::audit::Object;
 use std::sync::Arc;
 
 fn world(announce: Announce) -> World {

@@ -2,6 +2,7 @@
 
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
+use berth_conventions::reason::Reason;
 use berth_domain::Ledger;
 use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_policy::{Direction, Pod, Policy};
@@ -15,12 +16,11 @@ use tokio::time::Instant;
 /// After a leader change the nodes need a moment to watch again.
 pub(super) const SETTLE_MS: u64 = 10_000;
 
-pub(super) const NOT_ENFORCED: &str = "NotEnforced";
 pub(super) const UNCHOSEN: &str = "NetworkPolicies are not enforced; set Berth's Helm value network.policy to enforce, audit or off";
 
 /// Why a pod is not held to its policies, although the cluster wants that.
 pub(super) struct Gap {
-    pub reason: &'static str,
+    pub reason: Reason,
     /// A clause about the pod or its node, with what to do.
     pub cause: String,
 }
@@ -101,7 +101,7 @@ impl Enforcement<'_> {
                     .is_some_and(|other| other.name == pod.name && other.namespace == pod.namespace)
             });
         let own = unenforced.map(|one| Gap {
-            reason: "PodNotEnforced",
+            reason: Reason::PodNotEnforced,
             cause: one.reason.clone(),
         });
         own.or_else(|| self.node_gap(&pod.node))
@@ -115,7 +115,7 @@ impl Enforcement<'_> {
         let report = report.unwrap_or_default();
         let (reason, cause) = if !report.error.is_empty() {
             (
-                "RulesNotInstalled",
+                Reason::RulesNotInstalled,
                 format!(
                     "node {node} cannot install its NetworkPolicy rules: {}; see berth-agent's log on that node",
                     report.error
@@ -125,7 +125,7 @@ impl Enforcement<'_> {
             && self.list.mode == NetworkPolicyMode::Enforce
         {
             (
-                NOT_ENFORCED,
+                Reason::NotEnforced,
                 format!(
                     "node {node} only audits NetworkPolicies; start its berth-agent with --network-policy enforce"
                 ),
@@ -135,7 +135,7 @@ impl Enforcement<'_> {
                 "node {node} is not fetching its NetworkPolicy rules; check that berth-agent runs there with --network-policy, and that \
                  berth-cni is the main plugin"
             );
-            (NOT_ENFORCED, cause)
+            (Reason::NotEnforced, cause)
         } else {
             return None;
         };

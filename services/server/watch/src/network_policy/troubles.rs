@@ -1,8 +1,9 @@
 //! Says on each NetworkPolicy where it does not hold, and why.
 
-use super::enforcement::{Enforcement, Gap, NOT_ENFORCED, SETTLE_MS, UNCHOSEN};
+use super::enforcement::{Enforcement, Gap, SETTLE_MS, UNCHOSEN};
 use super::nodes::Status;
 use super::{NetworkPolicies, lock};
+use berth_conventions::reason::Reason;
 use berth_domain::id::{Namespace, PodName};
 use berth_policy::{Direction, ENTRIES_MAX, Pod, Policy};
 use berth_proto::v1::{NetworkPolicyMode, Trouble};
@@ -17,7 +18,7 @@ const NO_NODE: &str = "no node enforces NetworkPolicies. Berth cannot enforce th
  or set the Helm value network.policy=off if another plugin enforces them";
 
 impl NetworkPolicies {
-    /// The present troubles of all clusters. `berthd-diagnostics` gives them their severity.
+    /// The present troubles of all clusters.
     pub async fn troubles(&self) -> Result<Vec<Trouble>, Failure> {
         let mut troubles = self.node_troubles();
         troubles.extend(self.policy_troubles().await?);
@@ -32,7 +33,7 @@ impl NetworkPolicies {
         let troubles = firsts.into_iter().map(|reuse| Trouble {
             kind: "Node".into(),
             name: reuse.node.clone(),
-            reason: "StalePolicyPeer".into(),
+            reason: Reason::StalePolicyPeer.name().into(),
             message: reuse.to_string(),
             ..Trouble::default()
         });
@@ -79,11 +80,11 @@ impl Enforcement<'_> {
         };
         for policy in policies.values().flatten() {
             if let Some(cause) = everywhere {
-                found.add(policy, NOT_ENFORCED, cause.into());
+                found.add(policy, Reason::NotEnforced, cause.into());
             } else if !policy.problems.is_empty() {
                 found.add(
                     policy,
-                    "InvalidRule",
+                    Reason::InvalidRule,
                     format!("{}; correct the policy", policy.problems.join("; ")),
                 );
             }
@@ -92,12 +93,12 @@ impl Enforcement<'_> {
             self.find_gaps(facts, &policies, &mut found);
             self.find_truncated(facts, &policies, &mut found);
         }
-        let trouble = |((namespace, name, reason), message): (_, String)| Trouble {
+        let trouble = |((namespace, name, reason), message): ((_, _, Reason), _)| Trouble {
             cluster: self.list.cluster.to_string(),
             kind: "NetworkPolicy".into(),
             namespace,
             name,
-            reason: String::from(reason),
+            reason: reason.name().into(),
             message,
             ..Trouble::default()
         };
@@ -139,7 +140,7 @@ impl Enforcement<'_> {
             }) {
                 found.add(
                     policy,
-                    reason,
+                    reason.clone(),
                     format!(
                         "this policy may not be enforced for pod {}: {cause}",
                         pod.name
@@ -193,7 +194,7 @@ impl Enforcement<'_> {
                     PODS_MAX,
                 ) {
                     for policy in berth_policy::truncated(policies, &pod, direction) {
-                        found.add(policy, "TooManyRules", format!(
+                        found.add(policy, Reason::TooManyRules, format!(
                             "this policy's {direction} rules allow nothing for pod {}, because the pod's policies exceed the limit of \
                              {ENTRIES_MAX} peers, prefixes and ports; merge or remove some",
                             pod.name
@@ -207,11 +208,11 @@ impl Enforcement<'_> {
 
 /// One message per policy and reason, because an object has one event per reason.
 #[derive(Default)]
-struct Found(BTreeMap<(String, String, &'static str), String>);
+struct Found(BTreeMap<(String, String, Reason), String>);
 
 impl Found {
     /// The least of several messages stays, so that the event does not change with the order of the pods.
-    fn add(&mut self, policy: &Policy, reason: &'static str, message: String) {
+    fn add(&mut self, policy: &Policy, reason: Reason, message: String) {
         let key = (policy.namespace.clone(), policy.name.clone(), reason);
         if self.0.get(&key).is_none_or(|known| message < *known) {
             self.0.insert(key, message);

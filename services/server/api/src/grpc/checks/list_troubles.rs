@@ -1,12 +1,12 @@
 //! Lists the findings that become Kubernetes events. Before 0.5.0, `berthctl check` took its verdict from this list too.
 
 use crate::grpc::decode::optional_name;
+use berth_conventions::reason::{Reason, Severity};
 use berth_domain::id::ClusterName;
 use berth_proto::v1;
 use berthd_diagnostics::finding::Finding;
 use berthd_diagnostics::leader::{Freshness, LeaderFindings};
 use berthd_diagnostics::lists;
-use berthd_diagnostics::reason::{Reason, Severity};
 use berthd_diagnostics::usage::warnings;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;

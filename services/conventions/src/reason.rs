@@ -24,7 +24,9 @@ pub struct Definition {
     pub subjects: &'static [(&'static str, Severity)],
     /// The rule in `deploy/chart/alerts.yaml` that fires for it; empty = none.
     pub alert: &'static str,
+    /// The fault, for the manual.
     pub meaning: &'static str,
+    /// What to do, for the manual.
     pub remedy: &'static str,
 }
 

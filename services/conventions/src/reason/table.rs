@@ -1,4 +1,4 @@
-//! The table of all reasons. After a change, run `BERTH_REGENERATE=1 cargo test -p berthd-diagnostics` for the manual and the alerts.
+//! The table of all reasons. After a change, run `BERTH_REGENERATE=1 cargo test -p berth-conventions` for the manual and the alerts.
 
 use super::{Definition, Severity};
 
@@ -7,6 +7,7 @@ macro_rules! reasons {
     ($($topic:literal {
         $($name:ident($($kind:ident: $severity:ident),+) alert $alert:literal, $meaning:literal, $remedy:literal;)+
     })+) => {
+        /// Why something is a finding. Reasons sort in the table's order.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
             $($(#[doc = $meaning] $name,)+)+
@@ -19,7 +20,7 @@ macro_rules! reasons {
         pub(super) const TOPICS: &[(&str, &[Reason])] = &[$(($topic, &[$(Reason::$name),+])),+];
 
         impl Reason {
-            /// For the words of agents, and of the crates below this one.
+            /// Reads a name from another program's message.
             pub fn named(name: &str) -> Self {
                 match name {
                     $($(stringify!($name) => Self::$name,)+)+
@@ -35,6 +36,7 @@ macro_rules! reasons {
                 }
             }
 
+            /// Its row in the table.
             pub fn definition(&self) -> Definition {
                 match self {
                     $($(Self::$name => Definition {
@@ -58,9 +60,6 @@ reasons! {
         AddressConflict(Pod: Error, Node: Error, VSwitch: Error) alert "BerthAddressConflict",
             "a host on the link or a Service has taken an announced address",
             "give that host or Service another address; the pod keeps its own";
-        ServiceInRange(VSwitch: Warning) alert "",
-            "a Service has a LoadBalancer address or an external IP in an announced range",
-            "take the range out of the load balancer's pool";
         AddressNotRecorded(Pod: Error, Node: Error) alert "BerthAddressConflict",
             "a pod still uses an address that the ledger has released",
             "re-create the pod";
@@ -73,6 +72,9 @@ reasons! {
         ClaimInUse(Pod: Warning, Node: Warning, VSwitch: Warning) alert "BerthAddressConflict",
             "something else uses the address that a claim keeps for its next pod",
             "remove that user before the pod starts";
+        ServiceInRange(VSwitch: Warning) alert "",
+            "a Service has a LoadBalancer address or an external IP in an announced range",
+            "take the range out of the load balancer's pool";
         GatewayTaken(Pod: Error) alert "BerthCheckFails",
             "a pod has the address that its node's bridge takes",
             "delete the pod, and give the vSwitch that gateway";
@@ -94,12 +96,12 @@ reasons! {
         CloudJobSlow(Node: Warning, Cluster: Warning) alert "",
             "a change of an ENI has taken minutes",
             "see `berthctl job list` and `berthctl cloud status`";
-        AddressesWithheld(VSwitch: Warning) alert "",
-            "addresses are in use outside the ledger, so no pod gets them",
-            "import their pods, or exclude the addresses";
         NetworkStatusIgnored(Pod: Warning) alert "",
             "an annotation names another pod's address, or one that its namespace may not withhold",
             "correct the annotation, or re-create the pod";
+        AddressesWithheld(VSwitch: Warning) alert "",
+            "addresses are in use outside the ledger, so no pod gets them",
+            "import their pods, or exclude the addresses";
         AddressLeaked(Pod: Warning) alert "BerthAddressesLeaked",
             "a pod that Kubernetes no longer has still holds an address",
             "if its containers are gone, run `berthctl allocation release`";

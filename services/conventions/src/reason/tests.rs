@@ -3,7 +3,7 @@ use super::{Reason, Severity};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berthd-diagnostics";
+const REGENERATE: &str = "BERTH_REGENERATE=1 cargo test -p berth-conventions";
 const ALERTS: &str = "deploy/chart/alerts.yaml";
 const HEAD: &str = "\
 # Findings
@@ -14,28 +14,19 @@ Each finding's message has the remedy for its own case.
 
 fn path(from_root: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../..")
+        .join("../..")
         .join(from_root)
 }
 
-/// A file, or all files of a folder but its tests.
-fn read(path: &Path) -> String {
-    let Ok(entries) = fs::read_dir(path) else {
-        return fs::read_to_string(path).expect("a text file");
-    };
-    let paths = entries.map(|entry| entry.expect("an entry").path());
-    paths
-        .filter(|path| path.extension().is_none_or(|end| end == "rs"))
-        .filter(|path| path.file_stem().is_some_and(|stem| stem != "tests"))
-        .map(|path| read(&path))
-        .collect()
+fn read(file: &str) -> String {
+    fs::read_to_string(path(file)).expect("a text file")
 }
 
 fn assert_current(file: &str, text: &str) {
     if std::env::var_os("BERTH_REGENERATE").is_some() {
         fs::write(path(file), text).expect("it can be written");
     }
-    assert!(read(&path(file)) == text, "{file} is stale: {REGENERATE}");
+    assert!(read(file) == text, "{file} is stale: {REGENERATE}");
 }
 
 fn all() -> impl Iterator<Item = &'static Reason> {
@@ -78,7 +69,7 @@ fn the_manual_is_current() {
 fn the_alerts_are_current() {
     const RULE: &str = "- alert: ";
     const SELECTOR: &str = "{reason=~\"";
-    let mut rules = Vec::from_iter(read(&path(ALERTS)).split(RULE).map(str::to_owned));
+    let mut rules = Vec::from_iter(read(ALERTS).split(RULE).map(str::to_owned));
     for reason in all() {
         let row = reason.definition();
         if row.alert.is_empty() {
@@ -102,35 +93,10 @@ fn the_alerts_are_current() {
     assert_current(ALERTS, &rules.join(RULE));
 }
 
-/// Promise: the table has the reasons that other crates give as words. One that it lacks is an error (the control).
+/// Promise: a newer agent's reason is an error. A known one has its own severity (the control).
 #[test]
-fn the_table_has_the_words_of_other_crates() {
-    const KINDS: [&str; 3] = ["Node", "Pod", "NetworkPolicy"];
-    for (source, before) in [
-        ("agent/src", "Problem::new(\""),
-        ("agent/src/features/peers/diagnose.rs", "  \""),
-        ("datapath/src", "Problem::new(\""),
-        ("server/facts/src/audit/findings.rs", "=> \""),
-        ("server/leader/src/scheduling/troubles.rs", "\""),
-        ("server/replica/src/failure.rs", "\""),
-        ("server/watch/src/network_policy/enforcement.rs", "\""),
-        ("server/watch/src/network_policy/troubles.rs", "\""),
-    ] {
-        let text = read(&path("services").join(source));
-        let literals = text.split(before).filter_map(|rest| rest.split('"').next());
-        let words = Vec::from_iter(literals.filter(|word| {
-            word.starts_with(char::is_uppercase)
-                && word.ends_with(char::is_lowercase)
-                && word.chars().all(char::is_alphabetic)
-                && !KINDS.contains(word)
-        }));
-        assert!(!words.is_empty(), "{source} names no reason any more");
-        for word in words {
-            assert!(
-                all().any(|one| one.name() == word),
-                "add {word} of {source} to the table"
-            );
-        }
-    }
+fn an_unknown_reason_is_an_error() {
     assert_eq!(Reason::named("Unheard").severity("Node"), Severity::Error);
+    let known = Reason::named("DataPathLimited");
+    assert_eq!(known.severity("Node"), Severity::Note);
 }
