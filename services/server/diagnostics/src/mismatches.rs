@@ -17,7 +17,7 @@ use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use difference::Comparison;
 use running::{FreeSlots, Running};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// A pod's allocation, and what is wrong with it; a sentence each.
@@ -143,27 +143,15 @@ fn asking(ledger: &Ledger, facts: &Facts) -> Vec<NamedPod> {
         let may_have_claim = uids.contains(&fact.uid) || uids.contains("") || fact.uid.is_empty();
         !fact.annotations.is_empty() || may_have_claim
     };
-    let mut templates = BTreeMap::<_, Vec<_>>::new();
-    for row in ledger.claim_templates() {
-        templates
-            .entry(row.name.namespace.as_str())
-            .or_default()
-            .push(row.selection());
-    }
-    let may_be_selected = |pod: &NamedPod| {
-        let fact = &pod.fact;
-        let mut near = templates.get(pod.namespace.as_str()).into_iter().flatten();
-        // A restored pod lacks its owner, and may still have its slot.
-        near.any(|one| fact.owner.is_empty() || fact.is_selected_by(*one))
-            || ledger
-                .pod_networkings()
-                .any(|rule| rule.mismatch(pod.subject()).is_none())
+    let is_selected = |named: &NamedPod| {
+        let pod = Pod::reported(named.clone(), facts);
+        pod.rule(ledger).is_some() || !pod.templates(ledger).is_empty()
     };
     let is_of_machine =
         |fact: &PodFact| !fact.ipam_claims.is_empty() || fact.owner.starts_with(INSTANCE);
     facts.asking_where(
         |fact| !fact.is_terminating && (has_selectors || asks_itself(fact)),
-        |pod| asks_itself(&pod.fact) || is_of_machine(&pod.fact) || may_be_selected(pod),
+        |pod| asks_itself(&pod.fact) || is_of_machine(&pod.fact) || is_selected(pod),
     )
 }
 

@@ -1,6 +1,5 @@
 //! Reads what a pod asks for on one interface, whether or not it has a claim of its own.
 
-use super::slots::last_slot;
 use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, no_statics};
 use crate::release_policy;
 use berth_domain::id::{ClaimIdentity, ClaimKey, VSwitchId};
@@ -238,25 +237,7 @@ impl<R: Rows> Reader<'_, R> {
     }
 
     fn template(&self) -> Option<Arc<ClaimTemplate>> {
-        let pod = &self.pod.named;
-        // Unknown labels would pass a selector that only excludes.
-        if !self.pod.has_labels && pod.fact.owner.is_empty() && pod.fact.labels.is_empty() {
-            return None;
-        }
-        let near = || {
-            self.rows.templates().filter(|row| {
-                row.name.namespace == pod.namespace && row.name.cluster == pod.cluster
-            })
-        };
-        let mut selecting = pod.fact.templates(near());
-        // Velero restores pods without their owner, which adopts them only later.
-        if selecting.is_empty() && pod.fact.owner.is_empty() {
-            selecting.extend(near().filter(|row| {
-                row.selection()
-                    .selects(&[row.workload.as_str()], &pod.fact.labels)
-                    && last_slot(row, &pod.name, self.rows).is_some()
-            }));
-        }
+        let selecting = self.pod.templates(self.rows);
         let fits = selecting.into_iter().map(|row| {
             let has_slot = |other: &Allocation| {
                 let claim = other

@@ -1,5 +1,6 @@
 //! What a request is computed from: a pod, one of its interfaces, and rows.
 
+use super::slots::last_slot;
 use crate::term::LedgerView;
 use berth_domain::Ledger;
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName, ClusterName, Namespace, PodName};
@@ -129,7 +130,7 @@ impl Pod {
     }
 
     /// The PodNetworking that applies.
-    pub(crate) fn rule(&self, rows: &impl Rows) -> Option<Arc<PodNetworking>> {
+    pub fn rule(&self, rows: &impl Rows) -> Option<Arc<PodNetworking>> {
         // A rule for all pods would send a load test's to real vSwitches.
         if !self.has_labels || self.named.cluster.is_load_test() {
             return None;
@@ -138,6 +139,30 @@ impl Pod {
             .applies?
             .id;
         rows.rules().find(|rule| rule.id == id).cloned()
+    }
+
+    /// The claim templates that select the pod, the most specific first.
+    pub fn templates<'a>(&self, rows: &'a impl Rows) -> Vec<&'a Arc<ClaimTemplate>> {
+        let pod = &self.named;
+        // Unknown labels would pass a selector that only excludes.
+        if !self.has_labels && pod.fact.owner.is_empty() && pod.fact.labels.is_empty() {
+            return Vec::new();
+        }
+        let near = || {
+            rows.templates().filter(|row| {
+                row.name.namespace == pod.namespace && row.name.cluster == pod.cluster
+            })
+        };
+        let mut selecting = pod.fact.templates(near());
+        // Velero restores pods without their owner, which adopts them only later.
+        if selecting.is_empty() && pod.fact.owner.is_empty() {
+            selecting.extend(near().filter(|row| {
+                row.selection()
+                    .selects(&[row.workload.as_str()], &pod.fact.labels)
+                    && last_slot(row, &pod.name, rows).is_some()
+            }));
+        }
+        selecting
     }
 
     /// The name of a claim in the pod's namespace.
