@@ -1,13 +1,17 @@
 //! What time it is, for actors and for those who test them.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 
 use tokio::time::Instant;
 
-/// A clock that never goes back. Says nothing of the time of day.
+/// The time for code that reads no clock itself.
 pub trait Clock: Send + Sync + 'static {
-    /// ms since some fixed moment before the clock was made.
+    /// ms since some fixed moment before the clock was made. It never goes back.
     fn now_ms(&self) -> u64;
+
+    /// ms since 1970. It may jump, so use it only beside other machines' times.
+    fn wall_ms(&self) -> u64;
 }
 
 /// tokio's clock since it was made: real time, or virtual time where the runtime's is paused.
@@ -37,11 +41,19 @@ impl Clock for MonotonicClock {
         let elapsed_ms = self.origin.elapsed().as_millis();
         u64::try_from(elapsed_ms).unwrap_or(u64::MAX)
     }
+
+    fn wall_ms(&self) -> u64 {
+        let since_1970 = UNIX_EPOCH.elapsed().unwrap_or_default();
+        u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+    }
 }
 
 // === impl ManualClock ===
 
 impl ManualClock {
+    /// Its wall time before the first move: 2026-01-01.
+    pub const START_WALL_MS: u64 = 1_767_225_600_000;
+
     /// Moves it forward.
     pub fn advance(&self, by_ms: u64) {
         self.now_ms.fetch_add(by_ms, Ordering::SeqCst);
@@ -51,5 +63,9 @@ impl ManualClock {
 impl Clock for ManualClock {
     fn now_ms(&self) -> u64 {
         self.now_ms.load(Ordering::SeqCst)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        Self::START_WALL_MS + self.now_ms()
     }
 }

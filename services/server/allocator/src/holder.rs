@@ -400,7 +400,7 @@ impl<'a> Judge<'a> {
             // The pod had an address, so it is not on its host's network.
             return Pod::Ended(version);
         }
-        if fact.is_past_grace_period() && fact.uid == pod.uid.as_str() {
+        if self.facts.is_past_grace_period(&fact) && fact.uid == pod.uid.as_str() {
             Pod::Overdue(version)
         } else if fact.is_terminating {
             Pod::Terminating(version)

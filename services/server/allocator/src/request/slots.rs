@@ -61,7 +61,7 @@ pub fn reserved_for<'a>(
     let name = pod_of_slot(template, number, rows)?;
     let is_expected = if let Lookup::Known(fact, _) = facts.pod(cluster, namespace, name)
         && !fact.no_address
-        && !fact.is_past_grace_period()
+        && !facts.is_past_grace_period(&fact)
     {
         let is_selected = fact.is_selected_by(template.selection());
         let pod = Pod::with_fact(cluster, namespace, name, fact, facts);

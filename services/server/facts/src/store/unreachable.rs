@@ -3,7 +3,6 @@
 use super::{FRESH_MS, Facts, PodFact};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::NodeFact;
-use std::time::UNIX_EPOCH;
 
 /// Older facts mean that the API server or the operator is away.
 const CURRENT_MS: u64 = 15_000;
@@ -29,20 +28,13 @@ impl Facts {
     /// Whether the API server has confirmed the cluster's facts lately, and after this wall time.
     pub fn are_current(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
         self.age_ms(cluster).is_some_and(|ms| ms <= CURRENT_MS)
-            && !self.predate(cluster, after_wall_ms, now_wall_ms())
+            && !self.predate(cluster, after_wall_ms, self.inner.clock.wall_ms())
     }
-}
 
-impl PodFact {
-    /// This compares two machines' clocks. A wrong one can shorten a grace period, but no proof rests on it.
-    pub fn is_past_grace_period(&self) -> bool {
-        self.grace_ends_wall_ms
-            .is_some_and(|end_ms| end_ms <= now_wall_ms())
+    /// Whether the pod's grace period has ended, by two machines' clocks. A wrong one can shorten it, but no proof rests on it.
+    pub fn is_past_grace_period(&self, pod: &PodFact) -> bool {
+        let wall_ms = self.inner.clock.wall_ms();
+        pod.grace_ends_wall_ms
+            .is_some_and(|end_ms| end_ms <= wall_ms)
     }
-}
-
-fn now_wall_ms() -> u64 {
-    UNIX_EPOCH
-        .elapsed()
-        .map_or(0, |since| since.as_millis() as u64)
 }
