@@ -682,7 +682,8 @@ impl Cluster {
 
     fn take(&mut self, message: v1::FactsReport, now_ms: u64) -> Result<(), Failure> {
         let Some(report) = message.report else {
-            return Err(invalid("report", "is empty".into()));
+            // A newer source's kind of report decodes as none. Skipping it lets each new kind have its own message.
+            return Ok(());
         };
         let is_complete = self.coming.is_none() || matches!(report, Report::Synced(_));
         let list = match (&mut self.coming, &mut self.current) {

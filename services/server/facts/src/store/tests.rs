@@ -140,7 +140,7 @@ fn a_new_list_replaces_the_old_at_once() {
     assert!(world.begin(1).is_err(), "an older epoch may not begin");
 }
 
-/// Promise: a version that does not grow is refused, and so is an empty report.
+/// Promise: a version that does not grow is refused.
 #[test]
 fn disorder_is_refused() {
     let mut world = World::leading();
@@ -148,11 +148,6 @@ fn disorder_is_refused() {
     world.say(&mut session, pod("web-0", false)).expect("taken");
     world.version -= 1;
     assert!(world.say(&mut session, pod("web-1", false)).is_err());
-    let empty = v1::FactsReport {
-        version: 9,
-        report: None,
-    };
-    assert!(session.report(empty).is_err());
     assert!(world.begin(0).is_err(), "epochs start at 1");
 }
 
