@@ -63,6 +63,36 @@ fn pod(name: &str, gone: bool) -> Report {
     })
 }
 
+/// Promise: a newer source's kind of report is skipped, and the list that has it counts.
+#[test]
+fn an_unknown_kind_of_report_is_skipped() {
+    let mut world = World::leading();
+    let mut session = world.begin(7).expect("begins");
+    world.version += 1;
+    let unknown = v1::FactsReport {
+        version: world.version,
+        report: None,
+    };
+    session.report(unknown).expect("skipped");
+    world.say(&mut session, pod("web-0", false)).expect("taken");
+    let synced = Report::Synced(v1::FactsSynced {});
+    world.say(&mut session, synced).expect("taken");
+    assert!(matches!(world.lookup("web-0"), Lookup::Known(..)));
+}
+
+/// Promise: a grace period ends by the facts' own clock, and not earlier (the control).
+#[test]
+fn a_grace_period_ends_by_the_given_clock() {
+    let world = World::leading();
+    let pod = PodFact {
+        grace_ends_wall_ms: Some(ManualClock::START_WALL_MS + 30_000),
+        ..PodFact::default()
+    };
+    assert!(!world.facts.is_past_grace_period(&pod));
+    world.clock.advance(30_000);
+    assert!(world.facts.is_past_grace_period(&pod));
+}
+
 /// Promise: without a source nothing waits; with one, nothing is decided before its list is complete.
 #[test]
 fn a_list_decides_only_when_complete() {
