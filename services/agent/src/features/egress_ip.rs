@@ -8,7 +8,7 @@ pub mod sync;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{fs, io};
 
 use berth_datapath::egress_ip::{EgressRoutes, Plan, end_outdated_connections};
@@ -17,6 +17,7 @@ use berth_proto::v1::NodeEgress;
 use prost::Message;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
+use tracing::warn;
 
 use super::Parts;
 use crate::clock::boot_time_ms;
@@ -35,6 +36,8 @@ pub struct EgressIps {
     routes: Mutex<EgressRoutes>,
     /// When the leader last answered.
     heard_at_ms: AtomicU64,
+    /// The kernel has claims that the file lacks, so the leader must be asked even if the cluster has none any more.
+    is_file_lost: AtomicBool,
 }
 
 /// The node's part in announcing, by the claims' names.
@@ -68,6 +71,7 @@ impl EgressIps {
             role: watch::Sender::new(role),
             routes: Mutex::default(),
             heard_at_ms: AtomicU64::new(boot_time_ms()),
+            is_file_lost: AtomicBool::default(),
         }
     }
 
@@ -128,7 +132,12 @@ impl EgressIps {
 
 /// Gives the node its saved claims, before anything writes the pods' table.
 pub fn restore(parts: &Parts, node: &mut Node) {
-    node.set_egress(parts.egress_ips.claims(), node_addresses(parts));
+    let egress = parts.egress_ips;
+    node.set_egress(egress.claims(), node_addresses(parts));
+    if node.keep_unrecorded_egress() {
+        warn!(file = %egress.file.display(), "the file of egress claims is lost or damaged; the pods' rules stay until a server answers");
+        egress.is_file_lost.store(true, Ordering::Relaxed);
+    }
 }
 
 fn node_addresses(parts: &Parts) -> BTreeSet<IpAddr> {
@@ -154,6 +163,7 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
         step: "save the egress claims in --state-dir".into(),
         source,
     })?;
+    egress.is_file_lost.store(false, Ordering::Relaxed);
     egress.applied.send_replace(orders);
     Ok(())
 }

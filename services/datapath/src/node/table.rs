@@ -105,7 +105,7 @@ impl Node {
         // A pod without a record may need any of the rules.
         let must_stay = self.has_unrecorded && !requests.iter().any(|one| self.needs_table(one));
         let was_unknown = self.table.written().is_none();
-        if !must_stay {
+        if !must_stay && !self.egress.is_unrecorded {
             // Other chains replace the whole table, which also empties the records of translated connections.
             if self.table.written().map(|known| &known.chains) != Some(&wanted.chains) {
                 self.table.forget();

@@ -13,6 +13,8 @@ use crate::pods::netfilter::{KEEP_SOURCE_PRIORITY, POD_LINKS, REPLY};
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{DEVICE, EgressIp, PodRanges, Request};
 
+/// The chain that drops a selected pod's packets with another source.
+pub const GUARD_CHAIN: &str = "egress_guard";
 /// The first NAT chain that translates decides, and a pod of an announced subnet would keep its own address.
 const NAT_PRIORITY: i32 = KEEP_SOURCE_PRIORITY - 1;
 /// The guard runs behind all NAT, and before flows count a call.
@@ -170,7 +172,7 @@ impl EgressNat {
                 NAT_PRIORITY,
                 [others, translations].concat(),
             ),
-            Chain::filter("egress_guard", Hook::Postrouting, GUARD_PRIORITY, guard),
+            Chain::filter(GUARD_CHAIN, Hook::Postrouting, GUARD_PRIORITY, guard),
         ]);
     }
 

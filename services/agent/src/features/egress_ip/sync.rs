@@ -27,7 +27,7 @@ pub async fn run(parts: &'static Parts, client: Client) {
     let mut error = String::new();
     loop {
         let applied = egress.applied.borrow().clone();
-        if applied.claims.is_empty() {
+        if applied.claims.is_empty() && !egress.is_file_lost.load(Ordering::Relaxed) {
             let mut updates = parts.cluster.changed();
             drop(
                 updates

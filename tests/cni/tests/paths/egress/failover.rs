@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use berth_cni_tests::admin::patience;
+use berth_cni_tests::admin::{patience, until};
 use berth_cni_tests::paths::World;
 use berth_cni_tests::paths::egress::{CLAIM, SELECTED, spec};
 use berth_cni_tests::paths::kubernetes::{Kubernetes, gone, pod};
@@ -90,6 +90,34 @@ fn connections_outlive_the_announcer_by_bgp() {
         let world = guarded_office(3);
         let _router = world.announce_to_bird();
         outlive_the_announcer(world);
+    });
+}
+
+/// Promise: an agent that has lost its file of claims keeps translating while no server answers. Other pods are not translated (control).
+#[test]
+fn a_lost_file_changes_no_source() {
+    with_vxlan(|| {
+        let mut world = guarded_office(2);
+        world.announce_on_link();
+        let kubernetes = Kubernetes::start(&world, Vec::new());
+        let shared = kubernetes.set_egress(CLAIM, spec());
+        let at = 1 - kubernetes.announcer(&world);
+        let selected = kubernetes.run(&world, at, "billing", SELECTED);
+        let other = kubernetes.run(&world, at, "web", "web");
+        assert_ne!(seen_as(&world, &other), shared);
+
+        let signal_server = |world: &mut World, signal| world.cluster.members()[0].signal(signal);
+        signal_server(&mut world, Signal::STOP).expect("it runs");
+        world.nodes[at].agent.stop();
+        let file = world.nodes[at].agent.state().join("egress");
+        std::fs::remove_file(&file).expect("the agent has saved its claims");
+        start_until(&mut world, at, "ready");
+        // A DEL writes the pods' table.
+        world.nodes[at].stop(&other);
+        assert_eq!(seen_as(&world, &selected), shared);
+
+        signal_server(&mut world, Signal::CONT).expect("it runs");
+        until("the file is back", || file.exists());
     });
 }
 
