@@ -21,7 +21,7 @@ const HASTE: f64 = 10.0;
 // === impl Retention ===
 
 impl Default for Retention {
-    /// A year, and 4 GiB: about twenty million events.
+    /// A year, and 4 GiB: over fifteen million events.
     fn default() -> Self {
         Self {
             age: Some(Duration::from_secs(365 * 86_400)),
