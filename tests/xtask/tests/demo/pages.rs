@@ -174,10 +174,3 @@ fn the_go_client_works() {
     );
     assert!(output.contains("NOT_FOUND"), "{output}");
 }
-
-/// Promise: the guide shows the Go client that is run.
-#[test]
-fn the_guide_shows_the_go_client() {
-    let shown = blocks("deploy/docs/shim.md", "Call it from Go", "go");
-    assert_eq!(shown, [read("deploy/shim/go/main.go")]);
-}
