@@ -1,4 +1,4 @@
-//! Programs see the same with DataPath V2 as with V1, beside the real kube-proxy. See deploy/docs/reference/tests.md.
+//! Programs see the same with DataPath V2 as with V1, beside the real kube-proxy. See README.md.
 //!
 //! This program has only one test. A process that another test started would hold copies of the sockets for a moment, and delay
 //! their closing.
