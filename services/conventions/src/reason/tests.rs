@@ -9,7 +9,7 @@ const HEAD: &str = "\
 # Findings
 
 An error fails `berthctl check`. [Monitoring](../monitoring.md#findings) explains the severities, and how to acknowledge a finding.
-Each finding's message has the remedy for its own case.
+Each finding's message has the remedy for its own case. An error fires the alert BerthCheckFails, unless its row names another.
 ";
 
 fn path(from_root: &str) -> PathBuf {
@@ -38,10 +38,8 @@ fn all() -> impl Iterator<Item = &'static Reason> {
 fn the_manual_is_current() {
     let mut page = format!("<!-- Generated; do not edit. To update: {REGENERATE} -->\n{HEAD}");
     for (topic, reasons) in TOPICS {
-        page += &format!(
-            "\n## {topic}\n\n| reason | severity and subject | meaning | remedy | alert |\n"
-        );
-        page += "| --- | --- | --- | --- | --- |\n";
+        page += &format!("\n## {topic}\n\n| reason | severity | meaning | remedy |\n");
+        page += "| --- | --- | --- | --- |\n";
         for reason in *reasons {
             let row = reason.definition();
             let groups = row
@@ -51,13 +49,16 @@ fn the_manual_is_current() {
                     let kinds = Vec::from_iter(group.iter().map(|(kind, _)| *kind));
                     format!("{} on {}", group[0].1.name(), kinds.join(", "))
                 });
-            let subjects = Vec::from_iter(groups).join("; ");
+            let mut severity = Vec::from_iter(groups).join("; ");
+            let is_error = row.subjects.iter().any(|(_, own)| *own == Severity::Error);
+            let is_usual = row.alert.is_empty() || is_error && row.alert == "BerthCheckFails";
+            if !is_usual {
+                severity += &format!(" ({})", row.alert);
+            }
+            let name = reason.name();
             page += &format!(
-                "| `{}` | {subjects} | {} | {} | {} |\n",
-                reason.name(),
-                row.meaning,
-                row.remedy,
-                row.alert
+                "| `{name}` | {severity} | {} | {} |\n",
+                row.meaning, row.remedy
             );
         }
     }

@@ -13,6 +13,9 @@ const SHARED_BY: usize = 4;
 /// A help of this many bytes is worth a link to another noun's command. A shorter one is repeated.
 const LONG_HELP_BYTES: usize = 60;
 
+/// Fewer arguments read better as sentences.
+const TABLE_ROWS_MIN: usize = 3;
+
 /// The shared options that every list takes.
 const LIST_OPTIONS: &str =
     "`--filter`, `--sort-by`, `--no-headers`, `--no-pager`, `--limit`, `--watch`";
@@ -47,8 +50,8 @@ const HEAD: &str = "\
 # Commands
 
 Every command of `berthctl`, which is also `kubectl berth`. [Using berthctl](../berthctl.md) explains formats, filters
-and contexts. For the other programs, see `berth-agent --help`, `berth-operator --help` and
-[berthd's sample configuration](../../../services/server/config.example.toml).
+and contexts. A command's `--help` may have more examples. For the other programs, see `berth-agent --help`,
+`berth-operator --help` and [berthd's sample configuration](../../../services/server/config.example.toml).
 ";
 
 /// An argument as people type it, and its help.
@@ -182,9 +185,18 @@ fn about(command: &Command) -> String {
 }
 
 fn examples(command: &Command) -> String {
-    let help = command.get_after_help();
-    help.map(|help| format!("\n```text\n{help}\n```\n"))
-        .unwrap_or_default()
+    let Some(help) = command.get_after_help().map(ToString::to_string) else {
+        return String::new();
+    };
+    let is_example = |line: &str| line.starts_with("  ") && line.contains("berth");
+    let mut lines = Vec::from_iter(help.lines());
+    // The first example shows the form. A note may refer to another.
+    if help.starts_with("Example") && !help.contains("last example") {
+        lines.remove(0);
+        let count = lines.iter().take_while(|line| is_example(line)).count();
+        lines.drain(count.min(1)..count);
+    }
+    format!("\n```text\n{}\n```\n", lines.join("\n"))
 }
 
 fn rows(command: &Command) -> Vec<Row> {
@@ -238,8 +250,9 @@ fn help(argument: &Arg) -> String {
 }
 
 fn table(title: &str, rows: &[Row]) -> String {
-    if rows.is_empty() {
-        return String::new();
+    if rows.len() < TABLE_ROWS_MIN {
+        let line = |(name, help): &Row| format!("\n{}: {}\n", escaped(name), escaped(help));
+        return rows.iter().map(line).collect();
     }
     let head = format!("\n| {title} | meaning |\n| --- | --- |\n");
     rows.iter().fold(head, |text, (name, help)| {
