@@ -189,18 +189,27 @@ impl NodeView {
         node: &'a Holding,
         selector: Option<usize>,
     ) -> (Vec<Suspect<'a>>, Vec<FlowGap>) {
-        let is_match =
-            |record: &&Record| Some(record.selector) == selector && sighting.admits(record);
+        let is_block = node.kind == "claim";
+        // A node pings its router from an egress claim's address, to see whether the network accepts it.
+        let is_probe = |record: &Record| is_block && record.source == sighting.address;
+        let is_match = |record: &&Record| {
+            Some(record.selector) == selector && sighting.admits(record) && !is_probe(record)
+        };
         let records = Vec::from_iter(self.flows.records.iter().filter(is_match));
         let mut gaps = self.gaps(sighting);
-        let is_complete = gaps.is_empty();
+        let mut is_complete = gaps.is_empty();
         let mut holdings: Vec<&Holding> = Vec::new();
         for record in &records {
             let holders = self.holders.during(record.source, record);
             let mut callers = Vec::from_iter(holders.filter(|one| one.kind == "pod"));
-            // The node also answers for other containers that it masquerades, and for the clients of its node ports.
             if callers.is_empty() {
-                callers.push(node);
+                if is_block {
+                    // Only pods use a block, so the caller may be any of them.
+                    is_complete = false;
+                } else {
+                    // The node also answers for other containers that it masquerades, and for the clients of its node ports.
+                    callers.push(node);
+                }
                 if record.seen_as.is_some()
                     && self.holders.during(record.source, record).next().is_none()
                 {
@@ -219,7 +228,6 @@ impl NodeView {
         gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
         // A line that matches no record has a wrong time or peer, so it rules nobody out.
         if called == 0 || !is_complete {
-            let is_block = node.kind == "claim";
             let is_translated = |pod: &Holding| {
                 if is_block {
                     pod.cluster == node.cluster && pod.namespace == node.namespace

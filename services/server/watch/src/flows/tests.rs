@@ -228,6 +228,15 @@ fn names_are_those_of_the_moment() {
 
 /// The candidates for a line of second 50. Uncertain ones end in a question mark.
 fn candidates(records: Vec<Record>, gaps: Vec<FlowGap>, is_start: bool) -> String {
+    candidates_behind(&node(), records, gaps, is_start)
+}
+
+fn candidates_behind(
+    node: &Holding,
+    records: Vec<Record>,
+    gaps: Vec<FlowGap>,
+    is_start: bool,
+) -> String {
     let sighting = Sighting {
         address: address(NODE),
         from_wall_ms: 50_000,
@@ -253,8 +262,7 @@ fn candidates(records: Vec<Record>, gaps: Vec<FlowGap>, is_start: bool) -> Strin
             ..NodeFlows::default()
         },
     };
-    let node = node();
-    let callers = sighting.callers(view.suspects(&sighting, &node, Some(0)).0, &[], 10);
+    let callers = sighting.callers(view.suspects(&sighting, node, Some(0)).0, &[], 10);
     let names = callers
         .candidates
         .into_iter()
@@ -286,6 +294,23 @@ fn one_caller_is_named_only_without_doubt() {
         |is_start| candidates(vec![call(&2), open(1, OUTSIDE, 50)], Vec::new(), is_start);
     assert_eq!(beside_pool(false), "web0?|web1?");
     assert_eq!(beside_pool(true), "web1");
+}
+
+/// Promise: behind an egress claim, neither the node's probe nor an unknown caller rules a pod out. A pod's call does (the control).
+#[test]
+fn only_pods_are_behind_an_egress_claim() {
+    let block = Holding {
+        kind: "claim".into(),
+        ..node()
+    };
+    let names = |sources: &[u8]| {
+        let call = |source: &u8| record(*source, OUTSIDE, FlowStage::Passed, 1, 50);
+        let records = sources.iter().map(call).collect();
+        candidates_behind(&block, records, Vec::new(), false)
+    };
+    assert_eq!(names(&[2, NODE]), "web1");
+    assert_eq!(names(&[NODE]), "vip?|web0?|web1?");
+    assert_eq!(names(&[2, 77]), "web1?|vip?|web0?");
 }
 
 /// Promise: thousands of silent nodes make one sentence, and the gap lists all of them.

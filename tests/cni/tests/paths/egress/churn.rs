@@ -317,8 +317,9 @@ impl Run {
     /// The port alone leads to the pod's node, so no pod of another node is named.
     fn assert_whohas(&mut self) {
         let places = [0, 1].map(|node| self.start_pod(node, None, true));
-        let source = self.calls.last().expect("it has called").line.client;
-        let answer = self.world.berthctl(&format!("whohas {source}")).to_string();
+        let line = &self.calls.last().expect("it has called").line;
+        let question = format!("whohas {} --at {}", line.client, line.wall_ms / 1_000);
+        let answer = self.world.berthctl(&question).to_string();
         let named = places
             .map(|place| answer.contains(&format!("\"{}\"", self.callers[place].running.pod.name)));
         assert_eq!(named, [false, true], "{answer}");
