@@ -76,6 +76,9 @@ own delete persistentvolumeclaims --all --wait=false >/dev/null
 own delete pods --selector app.kubernetes.io/component=server >/dev/null
 for server in berth-0 berth-1; do symptom 'cannot join the cluster' own logs "$server"; done
 remedy "The servers wait after their volumes were deleted"
+# The nodes still have the old folders, so the page's last step applies.
+symptom 'other-ledger dismiss' own get events --field-selector reason=RebuildWaiting
+berthctl recover --other-ledger dismiss >/dev/null
 works third
 
 diff <(sed -n 's/^### //p' <<<"$section" | sort) <(printf '%s\n' "${tried[@]}" | sort) || fail "a remedy of the page was not tried"
