@@ -14,9 +14,14 @@ use berth_domain::row::{EgressSpec, LabelSelector, PORTS_PER_NODE};
 use berth_proto::v1;
 use berthd_leader::egress::ClaimStatus;
 use berthd_replica::failure::Failure;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// See egress.proto.
 const PODS_MAX: usize = 1_000;
+/// The leader needs a round of its plan to end a deleted claim.
+const ENDS_WITHIN: Duration = Duration::from_secs(5);
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(in crate::grpc::admin) async fn set(
     service: &AdminService,
@@ -104,19 +109,34 @@ fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateC
 }
 
 /// A deletion is done only when the address is free, so the caller repeats it until then.
-pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Refusal> {
-    let Some(nodes) = service.backend.egress.ended(name).await else {
-        return Ok(());
+pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Failure> {
+    let deadline = Instant::now() + ENDS_WITHIN;
+    let nodes = loop {
+        if let Some(nodes) = service.backend.egress.ended(name).await {
+            break nodes;
+        }
+        // The leader's last plan may be older than the claim, so only the ledger shows its end.
+        let sought = name.clone();
+        let is_gone = service.look(true, move |ledger| ledger.claim_named(&sought).is_none());
+        if is_gone.await? {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(Failure::Unknown {
+                reason: "the claim is deleted, but its address is not free yet",
+            });
+        }
+        sleep(LOOK_EVERY).await;
     };
     let nodes = Vec::from_iter(nodes.iter().map(ToString::to_string)).join(", ");
-    Err(Refusal::InUse {
+    Err(Failure::Refused(Refusal::InUse {
         what: "claim",
         name: name.to_string(),
         by: format!(
             "it is deleted, but keeps its address until these nodes confirm that they have stopped using it: {nodes}. If one is off for \
              good, run `berthctl node remove NODE --confirmed-dead`"
         ),
-    })
+    }))
 }
 
 pub(super) async fn status(
