@@ -24,8 +24,13 @@ const THREADS_PER_CORE: usize = 2;
 const PATIENT: &str = "tests/integration cloud";
 /// These packages' tests read no clock, so they yield the processor to the tests that do.
 const DETERMINISTIC: [&str; 3] = ["services/domain", "services/policy", "tests/sim"];
-/// These programs run one test at a time, so they get a higher priority than the many tests beside them.
-const PRIORITIZED: [&str; 2] = ["tests/integration faults", "tests/operator objects"];
+/// These programs get a higher priority than the many tests beside them. The first two run one test at a time, and the last runs the
+/// README's load test, whose servers must keep up.
+const PRIORITIZED: [&str; 3] = [
+    "tests/integration faults",
+    "tests/operator objects",
+    "tests/xtask demo",
+];
 /// A program that runs longer is killed, so that its output shows which test hangs.
 const TIME_LIMIT: Duration = Duration::from_secs(3_600);
 
