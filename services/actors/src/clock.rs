@@ -51,7 +51,7 @@ impl Clock for MonotonicClock {
 // === impl ManualClock ===
 
 impl ManualClock {
-    /// Its wall time before the first move: 2026-01-01.
+    /// The wall time at which the clock starts: 2026-01-01.
     pub const START_WALL_MS: u64 = 1_767_225_600_000;
 
     /// Moves it forward.

@@ -26,7 +26,7 @@ pub struct Definition {
     pub alert: &'static str,
     /// The fault, for the manual.
     pub meaning: &'static str,
-    /// What to do, for the manual.
+    /// The remedy that the manual prints.
     pub remedy: &'static str,
 }
 

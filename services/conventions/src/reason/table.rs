@@ -36,7 +36,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// Its row in the table.
+            /// Returns the reason's row in the table.
             pub fn definition(&self) -> Definition {
                 match self {
                     $($(Self::$name => Definition {

@@ -68,7 +68,7 @@ pub struct Changes {
 /// Something that keeps the node from carrying its pods' packets.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Its row in the table of findings.
+    /// The kind of problem, which decides its severity.
     pub reason: Reason,
     /// The cause, and what to do.
     pub message: String,
