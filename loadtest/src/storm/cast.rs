@@ -30,8 +30,8 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const STARTED_TOGETHER: usize = 128;
 /// Until the word is given all ADDs of the storm have come and wait for it.
 const CALM: Duration = Duration::from_secs(1);
-/// Questions to the history at a time.
-const ASKED_TOGETHER: usize = 32;
+/// A server has four readers of the history, at a low priority. More questions would only use up their deadline in its queue.
+const ASKED_TOGETHER: usize = 4;
 
 pub(super) struct Cast {
     prepared: Prepared,
