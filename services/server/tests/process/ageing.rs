@@ -1,11 +1,12 @@
 //! Three years of ever new pods, claims, namespaces and nodes, on three real servers whose clocks jump by a month at a time.
 
-use crate::backups::next_backup;
+use crate::backups::backup_with;
 use crate::harness::*;
 use crate::load::client;
 use crate::three::{Plan, leader, status};
 use berth_client::Client;
 use berth_proto::v1;
+use berth_testkit::polling::eventually_within;
 use berth_testkit::repetitions;
 use futures::stream::{self, StreamExt};
 use std::fs;
@@ -176,7 +177,7 @@ impl Cluster {
     }
 
     /// Makes an event, and returns the name of the next backup that has it.
-    async fn back_up(&mut self) -> String {
+    async fn back_up(&self) -> String {
         let client = &self.client;
         client.register_node(node("passing")).await.expect("a node");
         let request = v1::RemoveNodeRequest {
@@ -186,7 +187,14 @@ impl Cluster {
         };
         client.remove_node(request).await.expect("removed");
         let nodes = client.list_nodes(v1::ListNodesRequest::default()).await;
-        next_backup(&mut self.servers[0], nodes.expect("nodes").revision)
+        let revision = nodes.expect("nodes").revision;
+        // The long run's backups are thirty times as large, and their thread yields to all other tests.
+        let limit = PATIENCE * repetitions(1, 10);
+        let backup = eventually_within(limit, async || {
+            let log = self.servers[0].log();
+            log.lines().find_map(|line| backup_with(line, revision))
+        });
+        backup.await.expect("a backup with the event")
     }
 
     async fn keeps_only_a_year(&self, month: u8) -> bool {
@@ -204,7 +212,7 @@ impl Cluster {
         page.expect("a page").into_inner().kept_since_wall_ms > oldest_ms - MONTH_MS / 2
     }
 
-    async fn size(&mut self, month: u8) -> Size {
+    async fn size(&self, month: u8) -> Size {
         // The last month's DELs are remembered until the leader's next round.
         let scrape = eventually("old DELs are forgotten", async || {
             let scrape = self.servers[0].fresh_scrape();

@@ -33,16 +33,21 @@ pub fn listed(location: &str, variables: &[(&str, &str)]) -> Vec<String> {
 /// Waits for the next backup that has this revision or a later one.
 pub fn next_backup(berthd: &mut Berthd, revision: u64) -> String {
     loop {
-        let line: Value = serde_json::from_str(&berthd.until(MADE)).expect("a JSON line");
-        let name = line["name"].as_str().expect("a name");
-        if berthd_recovery::archive::Name::parse(name)
-            .expect("ours")
-            .revision
-            >= revision
-        {
-            return name.into();
+        if let Some(name) = backup_with(&berthd.until(MADE), revision) {
+            return name;
         }
     }
+}
+
+/// The backup that this line of the log announces, if it has this revision or a later one.
+pub fn backup_with(line: &str, revision: u64) -> Option<String> {
+    if !line.contains(MADE) {
+        return None;
+    }
+    let line: Value = serde_json::from_str(line).expect("a JSON line");
+    let name = line["name"].as_str().expect("a name");
+    let parsed = berthd_recovery::archive::Name::parse(name).expect("ours");
+    (parsed.revision >= revision).then(|| name.to_owned())
 }
 
 /// Gives a pod an address; returns the ledger's revision after that.
