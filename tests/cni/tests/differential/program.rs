@@ -80,6 +80,18 @@ impl Server {
     }
 }
 
+impl Client {
+    /// The local and the remote end of a connected UDP socket.
+    fn udp_flow(&self) -> Option<[(IpAddr, u16); 2]> {
+        if self.is_tcp {
+            return None;
+        }
+        let remote = internet(net::getpeername(&self.socket).ok()?);
+        let local = internet(net::getsockname(&self.socket).ok());
+        Some([local, remote].map(|end| (end.ip().to_canonical(), end.port())))
+    }
+}
+
 impl Program {
     pub fn new(seed: u64, lane: Lane, servers: Arc<[Server]>) -> Self {
         Self {
@@ -205,6 +217,7 @@ impl Program {
         let peer = self.read_servers(cluster, number, &mut seen);
         for (number, client) in self.clients.iter().enumerate() {
             if let Some(client) = client {
+                let number = self.first_twin(client).unwrap_or(number);
                 self.read_client(cluster, number, client, &mut seen);
             }
         }
@@ -226,6 +239,15 @@ impl Program {
             }
         }
         seen
+    }
+
+    /// The first UDP socket with the same addresses and ports as this one. The kernel may give a datagram to any of them.
+    fn first_twin(&self, client: &Client) -> Option<usize> {
+        let flow = client.udp_flow()?;
+        let is_twin = |other: &Client| other.udp_flow() == Some(flow);
+        self.clients
+            .iter()
+            .position(|other| other.as_ref().is_some_and(is_twin))
     }
 
     fn note_caller(&self, cluster: &Cluster, number: usize, caller: SocketAddr, seen: &mut Seen) {
