@@ -67,7 +67,10 @@ esac
 case $setup in k3s | debian) in_parallel "$(all_nodes)" move_cni_folders "${folders[@]}" ;; esac
 case $setup in
   none) ;;
-  calico) create_calico_objects && in_parallel "$(all_nodes)" start_calico ;;
+  calico)
+    create_calico_objects
+    in_parallel "$(all_nodes)" start_calico
+    ;;
   *) in_parallel "$(all_nodes)" start_flannel "${folders[@]}" ;;
 esac
 [ "$setup" = none ] || start_load

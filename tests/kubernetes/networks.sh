@@ -65,5 +65,10 @@ spec:
       containers: [{name: calico-node, image: "localhost/busybox:1", env: [{name: IP, value: autodetect}]}]
 END
   retry "$PATIENCE" kubectl get ippools
-  kubectl apply --filename - >/dev/null <<<"{apiVersion: crd.projectcalico.org/v1, kind: IPPool, metadata: {name: pods}, spec: {cidr: $OTHER_RANGE}}"
+  kubectl apply --filename - >/dev/null <<END
+apiVersion: crd.projectcalico.org/v1
+kind: IPPool
+metadata: {name: pods}
+spec: {cidr: $OTHER_RANGE}
+END
 }
