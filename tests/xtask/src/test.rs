@@ -317,7 +317,13 @@ fn with_tests(programs: &[Program], is_wanted: impl Fn(&str) -> bool) -> Vec<Pro
 
 fn paths_with_v2(programs: &[Program]) -> Result<Stage> {
     // These choose their data path themselves.
-    let unaffected = ["with_v2::", "fast_path::", "services::", "debian_kernel::"];
+    let unaffected = [
+        "with_v2::",
+        "fast_path::",
+        "services::",
+        "debian_kernel::",
+        "nat_bypass::the_overlay_skips_long_lists",
+    ];
     let mut programs = with_tests(programs, |test| {
         !unaffected.iter().any(|name| test.starts_with(name))
     });
