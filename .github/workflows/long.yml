@@ -16,6 +16,8 @@ jobs:
       - uses: actions/checkout@v5
       - run: |
           # shellcheck source=/dev/null
+          . .ci/prepare
+          # shellcheck source=/dev/null
           . .ci/install
           cargo-deny --locked check advisories
           cargo xtask test --long
