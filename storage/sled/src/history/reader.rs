@@ -120,6 +120,7 @@ impl HistoryReader {
     /// `Damaged`, or the disk's own.
     pub fn revision_at(&self, wall_ms: u64) -> Result<Option<u64>, Error> {
         let query = Query {
+            last_revision: self.shared.state().last_revision_by(wall_ms),
             last_wall_ms: wall_ms,
             limit: 1,
             ..Query::default()
@@ -188,10 +189,14 @@ impl HistoryReader {
     fn candidates(&self, hash: u64, query: &Query) -> (BTreeSet<u64>, Vec<Arc<Index>>) {
         // Both under one lock, because a volume may get its index at any moment.
         let state = self.shared.state();
-        let newest = state
-            .postings
-            .iter()
-            .filter(|posting| posting.hash() == hash);
+        // The newest volume's postings are unsorted, so a query that ends before it is spared the scan.
+        let is_reached = |first: &u64| *first <= query.last_revision;
+        let postings = if state.firsts.iter().any(is_reached) {
+            state.postings.as_slice()
+        } else {
+            &[]
+        };
+        let newest = postings.iter().filter(|posting| posting.hash() == hash);
         let newest = newest.map(|posting| query.rank(state.firsts[posting.block()]));
         let mut indexes = state.indexes.clone();
         indexes.retain(|index| query.overlaps(index.revisions, index.wall_ms));

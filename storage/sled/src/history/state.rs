@@ -108,6 +108,20 @@ impl HistoryState {
         (block.last >= revision).then_some(block)
     }
 
+    /// All later revisions have a later wall time. It looks at whole volumes, because a long history has too many blocks to walk.
+    pub(super) fn last_revision_by(&self, wall_ms: u64) -> u64 {
+        let full = self.indexes.iter();
+        let in_full = full
+            .filter(|index| index.wall_ms.0 <= wall_ms)
+            .map(|index| index.revisions.1);
+        let newest = self.firsts.iter();
+        let in_newest = newest
+            .filter_map(|first| self.blocks.get(first))
+            .filter(|block| block.wall_min_ms <= wall_ms)
+            .map(|block| block.last);
+        in_full.chain(in_newest).max().unwrap_or(0)
+    }
+
     /// Shows a commit to readers.
     pub(super) fn publish(&mut self, head: &Head, volume: &mut Volume) {
         self.head.clone_from(head);
