@@ -47,6 +47,8 @@ struct Generator<'a> {
     /// The name of the claim that each user's object declares, and the reverse.
     declared: HashMap<Key, String>,
     declarers: HashMap<String, HashSet<Key>>,
+    /// The keys whose own or declaring object has changed since `claims` was read.
+    changed: HashSet<Key>,
     due: HashSet<Key>,
     /// The keys to try again at the next resync.
     failed: HashSet<Key>,
@@ -77,6 +79,7 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
         shown: HashMap::new(),
         declared: HashMap::new(),
         declarers: HashMap::new(),
+        changed: HashSet::new(),
         due: HashSet::new(),
         failed: HashSet::new(),
         closed: HashMap::new(),
@@ -117,6 +120,7 @@ impl Generator<'_> {
     /// Makes the keys due whose claims have changed. No claim is known in an outage, or before the cluster version has risen.
     async fn resync(&mut self) {
         self.due.extend(self.failed.drain());
+        self.changed.clear();
         self.closed
             .retain(|_, since| since.elapsed() < NAMESPACE_AGAIN);
         let last = std::mem::take(&mut self.claims);
@@ -182,13 +186,17 @@ impl Generator<'_> {
                 .or_default()
                 .insert(key.clone());
         } else {
+            self.changed.insert(key.clone());
             self.due.insert(key);
         }
         let claims = before
             .iter()
             .chain(&after)
             .filter_map(|name| self.claims.rows.get(name));
-        self.due.extend(claims.map(|shown| shown.key.clone()));
+        for shown in claims {
+            self.changed.insert(shown.key.clone());
+            self.due.insert(shown.key.clone());
+        }
     }
 
     fn claim_name(&self, object: &DynamicObject) -> Option<String> {
@@ -256,10 +264,17 @@ impl Generator<'_> {
         }
     }
 
-    async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
-        // The claim may have ended with a user's object just now.
+    /// Whether the claim has ended with an object just now. The leader reads all nodes for each answer, so it is asked only where that can be.
+    async fn has_just_ended(&self, key: &Key, claim: &Claim) -> Result<bool, Trouble> {
+        if !self.changed.contains(key) && !self.declarers.contains_key(&claim.name) {
+            return Ok(false);
+        }
         let current = changes::find(self.context.berth, claim.name.clone()).await?;
-        if current.is_none_or(|current| current.id != claim.id) {
+        Ok(current.is_none_or(|current| current.id != claim.id))
+    }
+
+    async fn create(&mut self, key: &Key, claim: Claim) -> Result<(), Trouble> {
+        if self.has_just_ended(key, &claim).await? {
             return Ok(());
         }
         let labels = [generated_claim::LABEL, "velero.io/exclude-from-backup"];
