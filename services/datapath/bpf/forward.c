@@ -9,6 +9,7 @@
 #include "exceptions.h"
 #include "next_hop.h"
 #include "tunnel.h"
+#include "verifier.h"
 
 #define AF_INET 2
 #define AF_INET6 10
@@ -159,6 +160,7 @@ INLINE enum verdict track(struct __sk_buff *skb, const struct packet *packet, co
 // A reassembled packet has the mark of its first fragment.
 INLINE enum verdict admit(struct __sk_buff *skb, const struct packet *packet, struct ends *ends,
                           enum verdict shape) {
+    shape = opaque(skb, shape);
     if (shape != ADMITTED && packet->protocol == IPPROTO_UDP)
         return shape;
     ends->needs_stack = shape != ADMITTED;
@@ -260,6 +262,7 @@ SEC("classifier") int from_pod(struct __sk_buff *skb) {
     enum verdict verdict = from->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
     if (verdict != ADMITTED)
         return finish(verdict);
+    make_opaque(skb, &packet);
     struct ends ends = {};
     if (!set_source(&ends, from, &packet))
         return finish(DROPPED_INTERNAL);
@@ -352,6 +355,7 @@ SEC("classifier") int from_link(struct __sk_buff *skb) {
     enum verdict verdict = to->mode == MODE_ORDINARY ? ORDINARY_POD : sort_out(skb, &packet, kind);
     if (verdict != ADMITTED)
         return finish(verdict);
+    make_opaque(skb, &packet);
     enum arrival way = arrival(skb, &packet, to);
     if (way == BY_OTHER_WAY && !packet.may_open)
         note_other_way(&packet);

@@ -10,6 +10,7 @@ mod slow_rules;
 mod steering;
 pub mod tracking;
 mod tunnel;
+mod verifier;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
