@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use berth_cni_tests::paths::services::SERVICE_PORT;
-use nix::sys::socket::{getsockopt, sockopt::TcpMaxSeg};
+use nix::sys::socket::sockopt::{DontRoute, TcpMaxSeg};
+use nix::sys::socket::{getsockopt, setsockopt};
 use rustix::io::{Errno, Result};
 use rustix::net::{
     self, AddressFamily, RecvFlags, SendFlags, SocketAddrAny, SocketFlags, SocketType, sockopt,
@@ -81,6 +82,16 @@ impl Server {
 }
 
 impl Client {
+    /// Drops the routes that a TCP connection's ends have cached; setting this option does that. After the test has flushed the path
+    /// MTUs, Linux 6.18 may give such a route an MTU of 68, and TCP would cut its next data into segments of 36 bytes.
+    fn forget_routes(&self) {
+        if let Some(Peer::Tcp(peer)) = &self.peer {
+            for end in [&self.socket, peer] {
+                setsockopt(end, DontRoute, &false).expect("every socket has this option");
+            }
+        }
+    }
+
     /// The local and the remote end of a connected UDP socket.
     fn udp_flow(&self) -> Option<[(IpAddr, u16); 2]> {
         if self.is_tcp {
@@ -138,6 +149,7 @@ impl Program {
             _ => {}
         }
         if let Some(client) = &self.clients[number] {
+            client.forget_routes();
             let make_call = || self.try_call(cluster, client, call).err();
             let error = if matches!(client.host, Host::Node(_)) {
                 make_call()
