@@ -41,6 +41,8 @@ facts() {
   for pod in web db-0 ended queued offline; do
     report 4 "$(nested 1 shop; nested 2 $pod; nested 3 uid-$pod; nested 4 worker-1; nested 5 "$(nested 1 app; nested 2 $pod)")"
   done
+  report 5 "$(nested 1 billing)"
+  report 4 "$(nested 1 billing; nested 2 payer; nested 3 uid-payer; nested 4 worker-2; nested 5 "$(nested 1 app; nested 2 payer)")"
   report 9 "$(nested 1 shop; nested 2 closed; nested 4 "$(nested 1 "$(nested 1 app; nested 2 In; nested 3 db-0)")"; nested 5 '')"
   report 7 ''
   while sleep 2; do report 8 ''; done
@@ -70,7 +72,7 @@ cni() { # COMMAND POD [NODE]
     '{cniVersion: "1.0.0", name: "pods", type: "berth-cni", mode: "overlay", node_cidrs: ["10.96.0.0/12"],
       runtimeConfig: {"io.kubernetes.cri.pod-annotations": {}}, ipam: {type: "berth-cni", endpoints: ["unix:///run/\($node).sock"], node: $node}}' |
     CNI_COMMAND=$1 CNI_CONTAINERID=$2 CNI_IFNAME=eth0 CNI_NETNS=/run/netns/$2 CNI_PATH=. \
-      CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=$2;K8S_POD_UID=uid-$2" nsenter --net="/run/netns/$node" berth-cni
+      CNI_ARGS="K8S_POD_NAMESPACE=${NAMESPACE:-shop};K8S_POD_NAME=$2;K8S_POD_UID=uid-$2" nsenter --net="/run/netns/$node" berth-cni
 }
 
 ip link set lo up
@@ -102,6 +104,16 @@ has_flow() { berthctl flows --port "$1" --output json | jq --exit-status '.items
 retry has_flow 443
 retry has_flow 5432
 berthctl flows
+
+# An egress claim that gives worker-2 a block of ports. berthctl cannot create one, so this calls the console's HTTP API.
+berthctl vswitch create public --zone a --cidr 192.168.50.128/28 --announce link
+berthctl console --port 7490 >console.log 2>&1 &
+retry grep token= console.log
+curl --silent --show-error --fail-with-body --oauth2-bearer "$(grep --only-matching --perl-regexp --max-count 1 'token=\K[\w-]+' console.log)" \
+  --json '{"name": "default/billing/egress=partner", "vswitches": ["public"], "addresses": ["192.168.50.130"], "spec": {"pod_selector": "app=payer"}}' \
+  http://127.0.0.1:7490/api/berth.v1.Claims/SetEgressClaim
+NAMESPACE=billing cni ADD payer worker-2
+retry grep worker-2 worker-1/egress
 
 kill -KILL "$server"
 cni ADD offline

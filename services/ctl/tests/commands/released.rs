@@ -80,6 +80,12 @@ fn printed(program: &Path, command: &str, endpoint: &str, cloud: &str) -> Value 
     for look in documents.iter_mut().filter(|one| one["answered"].is_u64()) {
         look["time"] = "now".into();
     }
+    // Each release prints its own number.
+    for document in &mut documents {
+        if let Some(version) = document.get_mut("client_version") {
+            *version = version.as_str().map(|_| "this release").into();
+        }
+    }
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!documents.is_empty(), "{command}: {said}");
     documents.into()

@@ -1,5 +1,5 @@
 #!/bin/bash
-# record.sh PROGRAMS CLOUD-SIM FOLDER: lets a release's programs write what this test opens, into a new folder. Needs root and jq.
+# record.sh PROGRAMS CLOUD-SIM FOLDER: lets a release's programs write what this test opens, into a new folder. Needs root, jq and curl.
 set -euo pipefail
 if [ -z "${IS_ISOLATED:-}" ]; then
   # The programs then have their default ports to themselves, and end with this script.
@@ -35,12 +35,13 @@ start_server() { # FLAG...
 stop_server() { kill "$server" && wait "$server"; }
 
 # cni COMMAND POD NODE VSWITCH [ANNOTATIONS [ENDPOINT]]; the variable IPAM may have more keys, and SANDBOX tells pods of one name apart.
+# NAMESPACE replaces the namespace shop.
 cni() {
   jq --null-input --arg node "$3" --arg vswitch "$4" --argjson annotations "${5:-null}" --arg endpoint "${6:-http://127.0.0.1:7400}" \
     '{cniVersion: "1.0.0", name: "pods", type: "bridge", runtimeConfig: {"io.kubernetes.cri.pod-annotations": ($annotations // {})},
       ipam: {type: "berth-cni", endpoints: [$endpoint], node: $node, vswitch: $vswitch}} | .ipam += '"${IPAM:-null}" |
     CNI_COMMAND=$1 CNI_CONTAINERID=${SANDBOX:-$2} CNI_IFNAME=eth0 CNI_NETNS=/proc/1/ns/net CNI_PATH=. \
-      CNI_ARGS="K8S_POD_NAMESPACE=shop;K8S_POD_NAME=$2;K8S_POD_UID=uid-${SANDBOX:-$2}" berth-cni
+      CNI_ARGS="K8S_POD_NAMESPACE=${NAMESPACE:-shop};K8S_POD_NAME=$2;K8S_POD_UID=uid-${SANDBOX:-$2}" berth-cni
 }
 
 is_withheld() { berthctl whohas "$1" --output json | jq --exit-status '.state == "foreign"'; }
@@ -53,9 +54,32 @@ is_parked() { berthctl eni list --output json | jq --exit-status --arg address "
 
 has_holdings() { berthctl holdings --workload "$1" --output json | jq --exit-status '.items[0]'; }
 
+# egress_claim NUMBER: an egress claim, and a pod whose node gets a block of its ports. berthctl cannot create such a claim, so this
+# calls the console's HTTP API.
+egress_claim() {
+  berthctl vswitch create "public-$1" --zone default --cidr "192.168.50.$((128 + 16 * $1))/28" --announce link
+  berthctl console --port 7490 >console.log 2>&1 &
+  local console=$!
+  retry grep token= console.log
+  curl --silent --show-error --fail-with-body --noproxy '*' --oauth2-bearer "$(grep --only-matching --perl-regexp --max-count 1 'token=\K[\w-]+' console.log)" \
+    --json '{"name": "default/billing/egress=partner-'"$1"'", "vswitches": ["public-'"$1"'"],
+      "spec": {"pod_selector": "app=billing-'"$1"'", "destinations": ["192.0.2.0/24"]}}' \
+    http://127.0.0.1:7490/api/berth.v1.Claims/SetEgressClaim
+  kill "$console"
+  wait "$console" || true
+  rm console.log
+  {
+    echo '{"kind": "namespace", "name": "billing"}'
+    seq --format '{"kind": "node", "name": "joined-%g", "uid": "uid"}' "$1"
+    NAMESPACE=billing pod_fact "billing-$1" "joined-$1" '' "billing-$1"
+    echo '{"kind": "synced"}'
+  } | berthctl facts report
+  NAMESPACE=billing retry cni ADD "billing-$1" "joined-$1" default null "unix://$work/agent.sock"
+}
+
 pod_fact() { # POD NODE OWNER APP
-  printf '{"kind": "pod", "namespace": "shop", "name": "%s", "uid": "uid-%s", "node": "%s", "owner": "%s", "labels": {"app": "%s"}}\n' \
-    "$1" "${SANDBOX:-$1}" "$2" "$3" "$4"
+  printf '{"kind": "pod", "namespace": "%s", "name": "%s", "uid": "uid-%s", "node": "%s", "owner": "%s", "labels": {"app": "%s"}}\n' \
+    "${NAMESPACE:-shop}" "$1" "${SANDBOX:-$1}" "$2" "$3" "$4"
 }
 
 # workloads NUMBER: the rows that need Kubernetes' facts, namely pods' owners, templates' slots and a fence.
@@ -141,11 +165,13 @@ past() {
   retry is_withheld "10.6$1.0.77"
   berthctl claim create "shop/fenced-$1" --vswitch default
   retry cni ADD "fenced-$1" "joined-$1" default null "unix://$work/agent.sock"
+  egress_claim "$1"
   kill "$agent" && wait "$agent"
   retry acknowledge_a_finding
   workloads "$1"
   berthctl vswitch create "moved-$1" --zone c --cidr "10.7$1.0.0/24" --fencing overlay
   berthctl vswitch set "moved-$1" --cidr "10.8$1.0.0/24"
+  berthctl vswitch set "moved-$1" --auto-assign false
 
   berthctl pool set "pool-$1" --vswitch cloud --mode shared
   berthctl node register "ecs-$1" --zone cn-hangzhou-i --identity "$2" --instance-type "$3" --pool "pool-$1"

@@ -162,6 +162,22 @@ fn the_folder_of_0_7_0_opens() {
     open_recorded_folder("e67d75a1");
 }
 
+/// Promise: so does a state folder of release 0.8.0, with its egress claim and that claim's ports.
+#[test]
+fn the_folder_of_0_8_0_opens() {
+    open_recorded_folder("c32fae33");
+
+    let folder = Path::new(GOLDEN).with_file_name("c32fae33");
+    let egress = crate::features::egress_ip::EgressIps::open(&folder, "worker-1");
+    let orders = egress.applied().borrow().clone();
+    let claim = &orders.claims[0];
+    assert_eq!(claim.claim, "default/billing/egress=partner");
+    assert_eq!(claim.addresses, ["192.168.50.130"]);
+    let block = &claim.blocks[0];
+    assert_eq!(block.node, "worker-2");
+    assert_eq!(block.first_port..=block.last_port, 1_024..=3_039);
+}
+
 /// Checks what `tests/golden/record.sh` has put into the folder of this commit, and returns its copy of the cluster.
 fn open_recorded_folder(commit: &str) -> crate::cluster::mirror::Mirror {
     let folder = TempDir::new().expect("a folder");
