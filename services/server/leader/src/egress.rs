@@ -8,7 +8,7 @@ mod plan;
 pub use plan::{ClaimStatus, Input, Plan, Report, Verdict};
 
 use crate::admission::AdmissionGate;
-use crate::release::is_upgraded;
+use crate::release::supports_egress_claims;
 use berth_domain::Ledger;
 use berth_domain::command::{Command, EgressChange, SetEgress};
 use berth_domain::id::{ClaimName, ClusterName, Namespace, NodeId, NodeName, SessionEpoch};
@@ -294,7 +294,7 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
     };
     let is_outdated = |epoch| {
         let version = admission.sessions.agent_version(epoch);
-        version.is_some_and(|version| !is_upgraded(&format!("berth/{version}")))
+        version.is_some_and(|version| !supports_egress_claims(&version))
     };
     Plan::new(&Input {
         ledger,
