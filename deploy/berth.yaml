@@ -1943,7 +1943,7 @@ spec:
         seLinuxOptions: {"level":"s0","type":"spc_t"}
       initContainers:
         - name: certificate
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node, --certificate-only]
           env: &node
@@ -1972,7 +1972,7 @@ spec:
             - {name: state, mountPath: /var/lib/berth-agent}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         - name: prepare
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, prepare-node]
           resources: {"limits":{"memory":"128Mi"},"requests":{"cpu":"5m","memory":"16Mi"}}
@@ -1984,7 +1984,7 @@ spec:
               valueFrom: {configMapKeyRef: {name: berth-node, key: BERTH_AGENT_IPAM_ONLY, optional: true}}
       containers:
         - name: agent
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, run-agent]
           env:
@@ -2054,7 +2054,7 @@ spec:
             - {name: ca, mountPath: /etc/berth/ca, readOnly: true}
             - {name: state, mountPath: /var/lib/berth-agent}
         - name: node
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, node]
           env: *node
@@ -2071,7 +2071,7 @@ spec:
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
         # It asks the runtime for its CNI folders and writes there, so it has the node's root, and no token.
         - name: install
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator, install]
           env:
@@ -2182,7 +2182,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berth-operator
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berth-operator]
           env:
@@ -2349,7 +2349,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: berthd
-          image: "localhost/berth:0.8.0"
+          image: "localhost/berth:0.9.0"
           imagePullPolicy: IfNotPresent
           command: [berthd]
           envFrom:
