@@ -37,9 +37,9 @@ const AGAIN: &str = "then run this command again; it continues where it stopped"
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct Options {
     /// Print the plan without replacing any data
-    #[arg(long, conflicts_with = "yes")]
+    #[arg(long)]
     pub plan: bool,
-    /// Run the plan without asking for confirmation
+    /// Do not ask for confirmation
     #[arg(short, long)]
     pub yes: bool,
     /// The reason, up to 256 bytes; recorded in the history
@@ -95,6 +95,20 @@ impl Options {
                 "to run it, answer yes or add --yes",
             )),
         }
+    }
+
+    /// Returns an error unless `--yes` was given or the user agrees. Reading the data of servers
+    /// that have a leader causes an outage, so even `--plan` must ask.
+    fn agree_to_stop_working_servers(&self) -> Result<(), Error> {
+        let question = "The servers are working. Stop them, so that their data can be read and a \
+                        recovery planned? Pods with static addresses cannot start meanwhile.";
+        if self.yes || ask(question)? {
+            return Ok(());
+        }
+        Err(Error::with_remedy(
+            "the servers are working, and even a plan must stop them to read their data; nothing was changed",
+            "to allow that outage, answer yes or add --yes",
+        ))
     }
 
     /// Shows the plan, and asks.

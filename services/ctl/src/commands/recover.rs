@@ -23,8 +23,9 @@ Examples:
   berthctl recover status
 
 Without a subcommand, this recovers a cluster on Kubernetes that has permanently lost the majority of its servers. It runs
-`kubectl`, and --context is a kubectl context. It stops the servers to read their data, even with --plan. If it is
-interrupted, run it again. The exit status is 1 while new pods still wait for a node to report its pods, or for your confirmation.";
+`kubectl`, and --context is a kubectl context. It stops the servers to read their data, even with --plan. If they are
+working, as with --other-ledger continue, it asks first. If it is interrupted, run it again.
+The exit status is 1 while new pods still wait for a node to report its pods, or for your confirmation.";
 
 /// The whole recovery on Kubernetes, or one of the verbs.
 #[derive(Debug, Args)]

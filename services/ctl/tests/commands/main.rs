@@ -3,6 +3,7 @@
 mod login;
 mod manners;
 mod preflight;
+mod recover;
 mod released;
 mod simulated;
 mod stand_in;

@@ -57,7 +57,9 @@ pub async fn run(
         ));
     }
     servers.check_stoppable()?;
-    if !options.plan {
+    if servers.have_leader() {
+        options.agree_to_stop_working_servers()?;
+    } else if !options.plan {
         options
             .agree("Stop the servers, so that their data can be read and a recovery planned?")?;
     }
