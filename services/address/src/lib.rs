@@ -1,6 +1,8 @@
-//! Addresses, subnets and ranges: their arithmetic, checked and never wrapping, and the one parser of what people write.
+//! Types for IP addresses, subnets and ranges, with overflow-safe arithmetic and the parser that
+//! all programs use for user input.
 //!
-//! Knows nothing of the ledger, of files or of the wire, so that every program can use it, down to the CNI shim.
+//! This crate knows nothing of the ledger, of files or of wire formats, so every program can use
+//! it, including the small CNI plugin.
 
 mod number;
 pub mod parse;
@@ -14,7 +16,7 @@ use ipnet::IpNet;
 use std::fmt;
 use std::net::IpAddr;
 
-/// IPv4 or IPv6.
+/// An IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// IPv4.
@@ -23,47 +25,52 @@ pub enum Family {
     V6,
 }
 
-/// The addresses from `first` to `last`, both included, of one family.
+/// An inclusive range of IP addresses. Both ends belong to the same family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AddressRange {
-    /// The lowest.
+    /// The lowest address in the range.
     pub first: IpAddr,
-    /// The highest; never below `first`.
+    /// The highest address in the range. It is never less than `first`.
     pub last: IpAddr,
 }
 
-/// One family of a vSwitch.
+/// The IPv4 or IPv6 subnet of a vSwitch. A dual-stack vSwitch has one of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Subnet {
     /// The CIDR, without host bits.
     pub cidr: IpNet,
-    /// The gateway told to pods; none = by the network's rule.
+    /// The gateway that is configured for pods. If this is `None`, the default for the
+    /// [`NetworkKind`] applies.
     pub gateway: Option<IpAddr>,
 }
 
-/// Which addresses a network excludes by rule.
+/// The type of network that a subnet belongs to. It determines which addresses can never be
+/// assigned to pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NetworkKind {
-    /// Network, broadcast and the configured gateway.
+    /// An ordinary routed network. The network address, the broadcast address and the configured
+    /// gateway cannot be assigned.
     Routed,
-    /// The first and the last three; the gateway is the third from the end.
+    /// A cloud VPC. The first address and the last three cannot be assigned. The gateway is the
+    /// third address from the end.
     Vpc,
 }
 
 // === impl NetworkKind ===
 
 impl NetworkKind {
-    /// Every one. Stores number them as they stand here: new ones come last.
+    /// All network kinds. Stored data identifies a kind by its index in this array, so new kinds
+    /// must be added at the end.
     pub const ALL: [Self; 2] = [Self::Routed, Self::Vpc];
 }
 
 // === impl Family ===
 
 impl Family {
-    /// Both, IPv4 first.
+    /// Both address families, with IPv4 first.
     pub const ALL: [Self; 2] = [Self::V4, Self::V6];
 
-    /// The family of an address.
+    /// Returns the family of `address`.
     pub fn of(address: IpAddr) -> Self {
         match address {
             IpAddr::V4(_) => Self::V4,
@@ -71,14 +78,16 @@ impl Family {
         }
     }
 
-    /// The family that an address counts in. Cluster versions 1 to 4 took an IPv4 address that was written as IPv6 for one,
-    /// so rows and changes of then may have it.
+    /// Returns the family of `address`, treating an IPv4-mapped IPv6 address as IPv4. Cluster
+    /// versions 1 to 4 accepted such addresses, so rows and changes that they stored may still
+    /// contain them.
     pub fn counted(address: IpAddr) -> Self {
         Self::of(address.to_canonical())
     }
 }
 
-/// Whether an address is among these, in whichever of its spellings.
+/// Returns true if `addresses` contains `address`. An IPv4 address and its IPv4-mapped IPv6 form
+/// count as equal.
 pub fn lists(addresses: &[IpAddr], address: IpAddr) -> bool {
     let same = |own: &IpAddr| own.to_canonical() == address.to_canonical();
     addresses.iter().any(same)

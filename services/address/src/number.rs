@@ -1,11 +1,15 @@
-//! An address as one number: IPv4 stands at its IPv4-mapped place (RFC 4291 §2.5.5.2), so that both families share one order.
+//! Converts between IP addresses and 128-bit numbers. An IPv4 address uses the number of its
+//! IPv4-mapped IPv6 form (RFC 4291 §2.5.5.2), so that both families share one ordering.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+/// The number of `::ffff:0.0.0.0`, the first IPv4-mapped address.
 const MAPPED: u128 = 0xffff_0000_0000;
-/// IPv6 subnets below this are refused, so no IPv6 address has the number of an IPv4 one.
+/// The number of the last IPv4-mapped address. IPv6 subnets below this number are rejected, so an
+/// IPv6 address never has the same number as an IPv4 address.
 pub const MAPPED_LAST: u128 = 0xffff_ffff_ffff;
 
+/// Converts an IP address to a 128-bit number. An IPv4 address uses its IPv4-mapped IPv6 form.
 pub fn number(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(v4) => MAPPED | u128::from(v4.to_bits()),
@@ -13,6 +17,8 @@ pub fn number(address: IpAddr) -> u128 {
     }
 }
 
+/// Converts a 128-bit number to an IP address. A number in the IPv4-mapped range becomes an IPv4
+/// address.
 pub fn address(number: u128) -> IpAddr {
     match number >> 32 {
         0xffff => IpAddr::V4(Ipv4Addr::from_bits(number as u32)),
@@ -20,7 +26,7 @@ pub fn address(number: u128) -> IpAddr {
     }
 }
 
-/// The address' 4 or 16 bytes, in network order.
+/// Returns the 4 or 16 bytes of `address`, in network byte order.
 pub fn octets(address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(v4) => v4.octets().into(),
@@ -28,7 +34,8 @@ pub fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// None unless there are 4 or 16 bytes.
+/// Builds an IP address from bytes in network byte order. Returns `None` unless there are exactly 4
+/// or 16 bytes.
 pub fn from_octets(bytes: &[u8]) -> Option<IpAddr> {
     let ipv4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     ipv4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))

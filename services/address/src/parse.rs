@@ -1,56 +1,61 @@
-//! The one parser of addresses, networks and ranges, as people type them and logs print them.
+//! Parses IP addresses, networks and ranges in the forms that users type and logs print. All of
+//! Berth's programs use this parser.
 //!
-//! Nothing is guessed: what can be read in two ways is refused, and the error names the cause. An IPv4 address that is
-//! written as IPv6 (`::ffff:10.0.3.7`, RFC 4291 §2.5.5.2) is IPv4.
+//! Ambiguous input is rejected with an error that explains the cause. An IPv4-mapped IPv6 address
+//! (`::ffff:10.0.3.7`, RFC 4291 §2.5.5.2) is parsed as IPv4.
 
 use crate::AddressRange;
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Between the first and the last address of a range; documents have other dashes than keyboards.
+/// The characters that can separate the first and last address of a range. Typographic dashes are
+/// included, because text copied from documents often contains them.
 const DASHES: [char; 5] = ['-', '\u{2010}', '\u{2011}', '\u{2013}', '\u{2014}'];
 
-/// Why a text was not read. Each names the text and says what to write instead.
+/// An error from parsing an address, network or range. Each message quotes the input and explains
+/// the expected form.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// No address at all.
+    /// The input is not an IP address.
     #[error("{0:?} is not an IP address such as 10.0.3.7")]
     Address(String),
-    /// "010.0.3.7": 10 for some programs, 8 for others.
+    /// The input has a leading zero, as in "010.0.3.7". This is ambiguous, because some programs
+    /// read "010" as 10 and others as 8.
     #[error(
         "{0:?} has a number with a leading zero, which some programs read as octal; write it without the zero"
     )]
     LeadingZero(String),
-    /// A network where one address is meant.
+    /// The input is a network, but a single address was expected.
     #[error("{0:?} is a whole network, not one IP address")]
     WholeNetwork(String),
-    /// Not a network at all.
+    /// The input is not a network in CIDR notation.
     #[error("{0:?} is not a CIDR such as 10.0.3.0/24 or fd00:3::/64")]
     Network(String),
-    /// An address without a prefix length where a network is meant.
+    /// A network was expected, but the input is an address without a prefix length.
     #[error(
         "{0:?} is not a CIDR: it has no prefix length; write it like 10.0.3.0/24 or fd00:3::/64"
     )]
     NoLength(String),
-    /// A network of the other programs' notation, with bits behind its length.
+    /// The input is a CIDR with bits set after its prefix, such as "10.0.3.7/24".
     #[error("{text:?} has host bits set; did you mean {network}?")]
     HostBits {
-        /// As it was written.
+        /// The input as the user wrote it.
         text: String,
-        /// The network that the address lies in.
+        /// The network that contains the address.
         network: IpNet,
     },
-    /// The end of a range is before its beginning, or of the other family.
+    /// The range ends before it starts, or its two ends belong to different address families.
     #[error(
         "{0:?} is not a valid range: both ends must be of the same IP family, lowest first, like 10.0.3.9-10.0.3.20 or 10.0.3.9-20"
     )]
     Range(String),
-    /// Two addresses where a pod has one.
+    /// The input has two addresses of the same family, but a pod can have only one.
     #[error("{0} and {1} are of the same IP family; give at most one IPv4 and one IPv6 address")]
     SameFamily(IpAddr, IpAddr),
 }
 
-/// One address. It may have a prefix length, a port or a zone, stand in brackets, and have spaces around it.
+/// Parses a single IP address. A prefix length, a port, an IPv6 zone, brackets and surrounding
+/// whitespace are accepted and discarded.
 pub fn address(text: &str) -> Result<IpAddr, Error> {
     let no_address = || Error::Address(clipped(text));
     let (host, length) = apart(text).ok_or_else(no_address)?;
@@ -64,7 +69,9 @@ pub fn address(text: &str) -> Result<IpAddr, Error> {
     Ok(written.to_canonical())
 }
 
-/// What one pod asks for: at most one address per family, IPv4 first. A text may have several, with commas between them.
+/// Parses the addresses that one pod requests, and returns them with IPv4 first. Each string may
+/// contain several comma-separated addresses. Fails if there are two different addresses of the
+/// same family.
 pub fn addresses<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<IpAddr>, Error> {
     let mut found: Vec<IpAddr> = Vec::new();
     for text in texts {
@@ -84,7 +91,8 @@ pub fn addresses<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<Vec<IpA
     Ok(found)
 }
 
-/// A network with its prefix length or its netmask. Host bits are kept: the caller says what they mean.
+/// Parses a network with a prefix length or a netmask. Host bits are preserved, so that the caller
+/// can decide how to handle them.
 pub fn network(text: &str) -> Result<IpNet, Error> {
     let no_network = || Error::Network(clipped(text));
     let by_space = || {
@@ -104,7 +112,8 @@ pub fn network(text: &str) -> Result<IpNet, Error> {
     joined(written, length).ok_or_else(no_network)
 }
 
-/// Addresses, ranges (`10.0.3.9-10.0.3.20`, or short `10.0.3.9-20`) and networks, with commas between them; at least one.
+/// Parses a non-empty, comma-separated list of addresses, ranges and networks. A range is written
+/// as `10.0.3.9-10.0.3.20` or, in short form, as `10.0.3.9-20`.
 pub fn ranges(text: &str) -> Result<Vec<AddressRange>, Error> {
     items(text)?.map(range).collect()
 }
@@ -139,7 +148,9 @@ fn range(text: &str) -> Result<AddressRange, Error> {
     })
 }
 
-/// "20" behind 10.0.3.9 is 10.0.3.20; behind fd00::9 it is fd00::20. None = it is no such short end.
+/// Expands the abbreviated end of a range by replacing the last component of `first`. For example,
+/// "20" gives 10.0.3.20 after 10.0.3.9, and fd00::20 after fd00::9. Returns `None` if `end` is not
+/// such an abbreviation.
 fn last_of(first: IpAddr, end: &str) -> Option<IpAddr> {
     match first {
         IpAddr::V4(first) => {
@@ -158,7 +169,8 @@ fn last_of(first: IpAddr, end: &str) -> Option<IpAddr> {
     }
 }
 
-/// What stands between commas, semicolons and line ends, empty places left out; an error if nothing does.
+/// Splits `text` at commas, semicolons and newlines, and skips empty items. Returns an error if
+/// there are no items.
 fn items(text: &str) -> Result<impl Iterator<Item = &str>, Error> {
     let items = || text.split([',', ';', '\n']).map(trimmed);
     match items().all(str::is_empty) {
@@ -167,8 +179,9 @@ fn items(text: &str) -> Result<impl Iterator<Item = &str>, Error> {
     }
 }
 
-/// As much of a text as an error names.
+/// Truncates `text` so that it can be quoted in an error message.
 fn clipped(text: &str) -> String {
+    /// The maximum number of input characters to quote in an error message.
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -176,12 +189,14 @@ fn clipped(text: &str) -> String {
     }
 }
 
-/// Without spaces, and without the marks that editors and web pages leave and nobody sees.
+/// Trims whitespace, as well as the byte order marks and zero-width spaces that editors and web
+/// pages leave in text.
 fn trimmed(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}'))
 }
 
-/// The address and the prefix length of a text: "10.0.3.7/24", "[fd00::7]/64", "[fd00::7/64]", "[fd00::7]:443", "10.0.3.7:443".
+/// Splits `text` into an address and an optional prefix length, and discards any port. Accepts
+/// forms such as "10.0.3.7/24", "[fd00::7]/64", "[fd00::7/64]", "[fd00::7]:443" and "10.0.3.7:443".
 fn apart(text: &str) -> Option<(&str, Option<&str>)> {
     let text = trimmed(text);
     let by_slash = |text| match str::split_once(text, '/') {
@@ -207,13 +222,15 @@ fn is_port(text: &str) -> bool {
     number(text).is_some_and(|port| port <= u32::from(u16::MAX))
 }
 
-/// The address as it was written, so that its prefix length can be read; `text` is all of it, for the error.
+/// Parses `host` as an IP address. An IPv4-mapped address stays in IPv6 form, because its prefix
+/// length must be read in that form too. `text` is the full input, used in error messages.
 fn host_of(host: &str, text: &str) -> Result<IpAddr, Error> {
     let host = trimmed(host);
     if let Ok(address) = host.parse() {
         return Ok(address);
     }
-    // "fe80::1%eth0": the zone says on which link, and is no part of the address (RFC 4007 §11).
+    // Discard the zone in an address such as "fe80::1%eth0". The zone identifies a link, and is not
+    // part of the address (RFC 4007 §11).
     if let Some((host, zone)) = host.split_once('%')
         && !zone.is_empty()
         && let Ok(address) = host.parse::<Ipv6Addr>()
@@ -228,7 +245,8 @@ fn host_of(host: &str, text: &str) -> Result<IpAddr, Error> {
     }
 }
 
-/// "24" or "255.255.255.0".
+/// Parses a prefix length for `address`, given either as a number ("24") or as a netmask
+/// ("255.255.255.0").
 fn prefix_length(address: IpAddr, text: &str) -> Option<u8> {
     let text = trimmed(text);
     let most = if address.is_ipv4() { 32 } else { 128 };
@@ -243,7 +261,8 @@ fn prefix_length(address: IpAddr, text: &str) -> Option<u8> {
     }
 }
 
-/// The network; one that is written as IPv6 and is IPv4 counts its length from the 96 bits that say so.
+/// Builds a network from an address and a prefix length. An IPv4-mapped IPv6 address gives an IPv4
+/// network, so the 96 bits of the mapping prefix are subtracted from the length.
 fn joined(written: IpAddr, length: u8) -> Option<IpNet> {
     let address = written.to_canonical();
     let length = match written.is_ipv4() == address.is_ipv4() {
@@ -253,12 +272,14 @@ fn joined(written: IpAddr, length: u8) -> Option<IpNet> {
     IpNet::new(address, length).ok()
 }
 
-/// Whether nobody would write one address of it so. Networks of one or two addresses have no address of their own.
+/// Returns true if `network` denotes a whole network rather than one host, because its host bits
+/// are all zero. Networks of one or two addresses never count, because they have no separate
+/// network address.
 fn is_whole_network(network: IpNet) -> bool {
     network.prefix_len() + 1 < network.max_prefix_len() && network.addr() == network.network()
 }
 
-/// A decimal number without sign and without leading zeros.
+/// Parses a decimal number that has no sign and no leading zeros.
 fn number(text: &str) -> Option<u32> {
     let number = digits(text)?;
     (text.len() == 1 || !text.starts_with('0')).then_some(number)

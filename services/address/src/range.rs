@@ -1,9 +1,9 @@
-//! Ranges of addresses: their size, and many made into sorted disjoint ones.
+//! Operations on address ranges, such as measuring, merging and subtracting them.
 
 use super::{AddressRange, address, number};
 use std::net::IpAddr;
 
-/// Sorted, disjoint, and none touching the next of its family.
+/// Sorts the ranges, and merges those of the same family that overlap or are adjacent.
 pub fn merge(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     ranges.sort();
     let mut merged: Vec<AddressRange> = Vec::with_capacity(ranges.len());
@@ -16,12 +16,14 @@ pub fn merge(mut ranges: Vec<AddressRange>) -> Vec<AddressRange> {
     merged
 }
 
-/// The first ranges without the others; both sorted and disjoint.
+/// Returns the parts of `ranges` that are not covered by `removed`. If `ranges` is sorted and
+/// disjoint, so is the result.
 pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<AddressRange> {
     let span = |range: &AddressRange| (number(range.first), number(range.last));
     let mut gaps: Vec<(u128, u128)> = removed.iter().map(span).collect();
     gaps.sort_unstable();
-    // The search below needs ascending ends, also of gaps that overlap.
+    // Drop any gap that is contained in an earlier gap, because the binary search below needs the
+    // gaps' ends in ascending order.
     gaps.dedup_by(|next, before| next.1 <= before.1);
     let mut left = Vec::with_capacity(ranges.len());
     for range in ranges {
@@ -42,7 +44,7 @@ pub fn without(ranges: Vec<AddressRange>, removed: &[AddressRange]) -> Vec<Addre
 
 // === impl AddressRange ===
 
-/// "10.0.3.9" or "10.0.3.9-10.0.3.20"
+/// Formats the range as "10.0.3.9-10.0.3.20", or as "10.0.3.9" if it has only one address.
 impl std::fmt::Display for AddressRange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.first == self.last {
@@ -53,12 +55,13 @@ impl std::fmt::Display for AddressRange {
 }
 
 impl AddressRange {
-    /// Whether both have an address in common.
+    /// Returns true if the two ranges have at least one address in common.
     pub fn overlaps(&self, other: &Self) -> bool {
         self.first <= other.last && other.first <= self.last
     }
 
-    /// From one number to another, both of one family.
+    /// Creates a range from the numeric values of its first and last address. Both must belong to
+    /// the same family.
     pub fn of(first: u128, last: u128) -> Self {
         Self {
             first: address(first),
@@ -66,20 +69,22 @@ impl AddressRange {
         }
     }
 
-    /// How many addresses it has.
+    /// Returns the number of addresses in the range.
     pub fn size(&self) -> u128 {
-        // A range over all of IPv6 is refused before it comes here: subnets have at most 2^80 addresses.
+        // This could only saturate for a range that covers all of IPv6. Such a range is rejected
+        // earlier, because subnets have at most 2^80 addresses.
         number(self.last)
             .saturating_sub(number(self.first))
             .saturating_add(1)
     }
 
-    /// Whether the address lies in it.
+    /// Returns true if the range contains `address`.
     pub fn contains(&self, address: IpAddr) -> bool {
         (number(self.first)..=number(self.last)).contains(&number(address))
     }
 
-    /// Whether a range that does not begin before this one overlaps or touches it.
+    /// Returns true if `next` overlaps this range or directly follows it. `next` must not start
+    /// before this range.
     fn reaches(&self, next: &Self) -> bool {
         self.first.is_ipv4() == next.first.is_ipv4()
             && number(next.first) <= number(self.last).saturating_add(1)

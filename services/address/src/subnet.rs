@@ -1,12 +1,14 @@
-//! What a subnet spans, and what it keeps back by rule.
+//! Computes a subnet's bounds and gateway, and the addresses in it that can never be assigned to
+//! pods.
 
 use super::{AddressRange, Family, NetworkKind, Subnet, address, number};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// The cloud keeps the first address and the last three of a vSwitch.
+/// The number of addresses that the cloud reserves at the end of a vSwitch. It also reserves the
+/// first address.
 const VPC_LAST: u128 = 3;
-/// With IPv6 it keeps the last nine.
+/// The number of addresses that the cloud reserves at the end of a vSwitch's IPv6 subnet.
 const VPC_LAST_IPV6: u128 = 9;
 
 // === impl Subnet ===
@@ -19,7 +21,7 @@ impl Subnet {
         }
     }
 
-    /// Its first and last address as numbers.
+    /// Returns the subnet's first and last address as numbers.
     pub fn span(&self) -> (u128, u128) {
         match self.cidr {
             IpNet::V4(net) => (number(net.network().into()), number(net.broadcast().into())),
@@ -27,20 +29,23 @@ impl Subnet {
         }
     }
 
-    /// How many addresses it has, all of them counted.
+    /// Returns the total number of addresses in the subnet, including those that cannot be
+    /// assigned.
     pub fn size(&self) -> u128 {
         let (first, last) = self.span();
-        // Of all of IPv6, which only a plan can have, it is one short.
+        // For `::/0` the result saturates and is too small by one. Only a planned subnet can be
+        // that large, never a stored one.
         (last - first).saturating_add(1)
     }
 
-    /// Whether the address lies in it.
+    /// Returns true if the subnet contains `address`.
     pub fn contains(&self, address: IpAddr) -> bool {
         let (first, last) = self.span();
         (first..=last).contains(&number(address))
     }
 
-    /// The gateway that pods are told: the configured one; on a VPC the third address from the end.
+    /// Returns the gateway for pods in this subnet. A routed network uses the configured gateway,
+    /// and a VPC uses the third address from the end.
     pub fn gateway(&self, kind: NetworkKind) -> Option<IpAddr> {
         match kind {
             NetworkKind::Routed => self.gateway,
@@ -48,17 +53,23 @@ impl Subnet {
         }
     }
 
-    /// The one behind the network's address, which `bridge` takes for itself where no gateway is said; none = the subnet has a single one.
+    /// Returns the address that follows the network address. The `bridge` CNI plugin takes this
+    /// address for itself if no gateway is configured. Returns `None` if the subnet has only one
+    /// address.
     pub fn first_host(&self) -> Option<IpAddr> {
         let (first, last) = self.span();
         (first < last).then(|| address(first + 1))
     }
 
-    /// The addresses that are never given out by the network's rule, not sorted.
+    /// Returns the addresses that can never be assigned in this kind of network, in no particular
+    /// order:
     ///
-    /// Routed IPv4: network, broadcast, gateway; a /31 and a /32 have neither network nor broadcast (RFC 3021).
-    /// Routed IPv6: the subnet-router anycast address (RFC 4291 §2.6.1; not in a /127 or /128, RFC 6164) and the gateway.
-    /// VPC: the first and the last three, in both families. See also [`Self::kept_by_the_cloud`].
+    /// - Routed IPv4: the network address, the broadcast address and the gateway. A /31 or /32 has
+    ///   no network or broadcast address (RFC 3021).
+    /// - Routed IPv6: the subnet-router anycast address (RFC 4291 §2.6.1) and the gateway. A /127
+    ///   or /128 has no anycast address (RFC 6164).
+    /// - VPC, in both families: the first address and the last three. See also
+    ///   [`Self::kept_by_the_cloud`].
     pub fn excluded_by_rule(&self, kind: NetworkKind) -> Vec<AddressRange> {
         let (first, last) = self.span();
         let one = |number| AddressRange::of(number, number);
@@ -80,8 +91,12 @@ impl Subnet {
         }
     }
 
-    /// What a VPC keeps of an IPv6 vSwitch besides: the six before the last three. Known since cluster version 5, so somebody may have one of
-    /// them; in a vSwitch so small as no cloud has one they are all that there is.
+    /// Returns the six additional addresses that a VPC reserves in an IPv6 subnet, just before the
+    /// last three. Berth has only excluded them since cluster version 5, so a pod may still have
+    /// one.
+    ///
+    /// Returns `None` for other subnets. Also returns `None` if the subnet is so small that no
+    /// address would be left, which does not happen in a real cloud.
     pub fn kept_by_the_cloud(&self, kind: NetworkKind) -> Option<AddressRange> {
         let (_, last) = self.span();
         let is_kept = kind == NetworkKind::Vpc && self.family() == Family::V6;

@@ -1,4 +1,5 @@
-//! The setting `beside`, which says which pods Berth serves while another pod network runs. Pure.
+//! Parses and evaluates the `beside` setting, which selects the pods that Berth serves when it runs
+//! alongside another pod network. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -8,41 +9,47 @@ use serde_json::Value;
 use crate::annotations::{NETWORKS, OWN};
 
 const EVERY_NAMESPACE: &str = "*";
+/// The maximum length of a namespace name in Kubernetes.
 const NAMESPACE_BYTES_MAX: usize = 63;
-/// The annotations that ask for an address, without prefix and separators. The others only modify such a request.
+/// The names of the annotations that request an address, with the `berth.io/` prefix and all
+/// separators removed. Berth's other annotations only modify such a request.
 const REQUESTS: [&str; 4] = ["address", "staticaddress", "claim", "vswitch"];
 
-/// The new pods that Berth serves.
+/// Selects which new pods Berth serves when it runs alongside another pod network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Serve {
     /// The other network serves every pod.
     None,
-    /// Namespaces and annotations decide.
+    /// Berth serves the pods that are selected by namespace or that opt in with an annotation.
     #[default]
     Chosen,
     /// Berth serves every pod.
     All,
 }
 
-/// The setting, as the chart and the conflist have it.
+/// The `beside` setting from the Helm chart and the CNI conflist. It configures how Berth runs
+/// alongside another pod network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Beside {
-    /// The other network's ranges, unchecked because this crate knows no addresses.
+    /// The other pod network's CIDRs. They are not validated here, because this crate has no
+    /// address parser.
     pub cidrs: Vec<String>,
     /// The pods that Berth serves.
     pub serve: Serve,
-    /// The namespaces whose pods are all chosen.
+    /// The namespaces in which Berth serves every pod, if `serve` is `Chosen`.
     pub namespaces: Vec<String>,
-    /// The namespaces whose pods are chosen by Berth's annotations; "*" is every namespace.
+    /// The namespaces in which pods can opt in to Berth with an annotation. "*" matches every
+    /// namespace.
     pub opt_in_namespaces: Vec<String>,
-    /// The folder of the other network's conflist; none = [`crate::conf_dir::CONF_DIR`].
+    /// The directory that contains the other network's conflist. Defaults to
+    /// [`crate::conf_dir::CONF_DIR`].
     pub conf_dir: Option<String>,
 }
 
 // === impl Serve ===
 
 impl Serve {
-    /// The word in the setting.
+    /// Returns the value as it is written in the `beside.serve` setting.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -70,7 +77,8 @@ impl FromStr for Serve {
 // === impl Beside ===
 
 impl Beside {
-    /// Reads the JSON object. A refusal begins with the key at fault, such as "beside.serve".
+    /// Parses the setting from a JSON object. An error message starts with the invalid key, such as
+    /// "beside.serve".
     pub fn parse(setting: &Value) -> Result<Self, String> {
         let object = setting.as_object().ok_or_else(|| {
             format!("beside is {setting}; make it an object, such as {{\"serve\": \"none\"}}")
@@ -93,7 +101,7 @@ impl Beside {
         Ok(beside)
     }
 
-    /// Whether Berth serves a new pod with this namespace and these annotations.
+    /// Returns true if Berth should serve a new pod with this namespace and these annotations.
     pub fn chooses(&self, namespace: &str, annotations: &BTreeMap<String, String>) -> bool {
         match self.serve {
             Serve::None => false,
@@ -103,7 +111,7 @@ impl Beside {
         }
     }
 
-    /// Whether the choice of this namespace's pods depends on their annotations.
+    /// Returns true if, in this namespace, a pod's annotations decide whether Berth serves the pod.
     pub fn goes_by_annotations(&self, namespace: &str) -> bool {
         self.serve == Serve::Chosen
             && lists(&self.opt_in_namespaces, namespace)
@@ -111,7 +119,9 @@ impl Beside {
     }
 }
 
-/// Whether the annotations ask Berth for the pod's own address. A request for a secondary network must not move `eth0`.
+/// Returns true if the annotations ask Berth for the address of the pod's primary interface. A
+/// request for a secondary network does not count, because it must not move `eth0` to Berth's
+/// network.
 pub fn opts_in(annotations: &BTreeMap<String, String>) -> bool {
     let mut own = annotations.keys().filter_map(|key| key.strip_prefix(OWN));
     let is_request =
@@ -134,7 +144,8 @@ fn text<'a>(key: &str, value: &'a Value) -> Result<&'a str, String> {
     text.ok_or_else(|| format!("beside.{key} has {value}; write a string there"))
 }
 
-/// The entries of a list, which people also type as one string with commas or spaces.
+/// Parses a list of strings, and converts the entries to lowercase. Also accepts a single string
+/// whose entries are separated by commas or spaces.
 fn words(key: &str, value: &Value) -> Result<Vec<String>, String> {
     let one = std::slice::from_ref(value);
     let mut words = Vec::new();

@@ -1,12 +1,13 @@
-//! The runtime's folder of CNI configurations, read as libcni reads it.
+//! Lists the container runtime's CNI configuration files in the same way as libcni.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The usual folder.
+/// The default directory for CNI configuration files.
 pub const CONF_DIR: &str = "/etc/cni/net.d";
 
-/// The files that a runtime reads, in its order. A folder that cannot be read has none.
+/// Returns the CNI configuration files in `folder`, in the order in which a container runtime reads
+/// them. Returns an empty list if the directory cannot be read.
 pub fn configurations(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut files = Vec::from_iter(entries.map(|entry| entry.path()));

@@ -1,11 +1,15 @@
-//! The names of the IPClaims that the operator generates. Such an object shows one claim, and declares nothing.
+//! Builds and parses the names of the IPClaim objects that the operator generates. A generated
+//! object only displays an existing claim. Unlike an IPClaim that a user writes, it does not
+//! request one.
 
 /// Set by the operator as a label on the IPClaims that it generates.
 pub const LABEL: &str = "berth.io/generated";
 const PREFIX: &str = "generated.";
+/// The maximum number of characters of a claim's identity that are copied into the object's name.
 const SLUG_CHARS_MAX: usize = 63;
 
-/// "generated.key-vip.417" for the claim "key=vip" with the id 417.
+/// Returns the name of the generated IPClaim object for a claim. For example, the claim "key=vip"
+/// with ID 417 gives "generated.key-vip.417".
 pub fn name(identity: &str, id: u64) -> String {
     let plain = |letter: char| {
         if letter.is_ascii_alphanumeric() {
@@ -18,7 +22,8 @@ pub fn name(identity: &str, id: u64) -> String {
     format!("{PREFIX}{}.{id}", slug.trim_matches('-'))
 }
 
-/// The id of the claim that an object of this name shows; none if the name is not reserved.
+/// Extracts the claim ID from the name of a generated IPClaim object. Returns `None` if the name
+/// does not have the form that is reserved for generated objects.
 pub fn id(name: &str) -> Option<u64> {
     name.strip_prefix(PREFIX)?.rsplit_once('.')?.1.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! What people type and save, read alike by every program: endpoints, text files and lengths of time.
+//! Parsers for user input that all programs share: endpoints, text files and durations.
 
 mod endpoint;
 pub use endpoint::endpoint;

@@ -1,9 +1,11 @@
-//! What Berth's programs must spell, read and print alike: shared names, and the forms of people's input.
+//! Names, input parsers and output helpers that all of Berth's programs share, so that they behave
+//! consistently.
 //!
-//! Knows nothing of Berth's other crates, and makes no call.
+//! This crate knows nothing of Berth's other crates, and makes no network calls.
 
 #![warn(missing_docs)]
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod annotations;

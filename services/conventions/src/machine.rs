@@ -1,19 +1,25 @@
-//! Reads the machine id, by which the servers tell a node's reboot from another machine with its name.
+//! Reads the machine ID. The servers use it to distinguish a rebooted node from a different machine
+//! with the same node name.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 const MACHINE_ID_FILE: &str = "/etc/machine-id";
-/// systemd mounts this over the other file until it has stored the id. It leaves the file behind afterwards.
+/// The file that holds a transient machine ID. systemd mounts it over `/etc/machine-id` until the
+/// ID has been saved to disk. The file still exists after that, so its presence alone does not mean
+/// that the ID is transient.
 const PASSING_MACHINE_ID_FILE: &str = "/run/machine-id";
 
-/// The file's content, which may be a placeholder. A runtime makes a directory where it should mount a file that is missing.
+/// Returns the content of `/etc/machine-id` without validating it, so it may be a dummy value such
+/// as "uninitialized". Returns `None` if the file is empty or unreadable. For example, a container
+/// runtime creates a directory at this path if the host has no file to mount.
 pub fn raw_id() -> Option<String> {
     let text = fs::read_to_string(MACHINE_ID_FILE).ok()?;
     Some(text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
-/// The id that outlasts a reboot; empty = the machine has none.
+/// Returns the machine ID if it is valid and persists across reboots. Otherwise returns an empty
+/// string.
 pub fn lasting_id() -> String {
     let inode = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let lasts =
@@ -21,7 +27,9 @@ pub fn lasting_id() -> String {
     raw_id().filter(lasts).unwrap_or_default()
 }
 
-/// Images have a placeholder until their first boot. A damaged file must not get every call refused.
+/// Returns true if `id` is a usable machine ID. This rejects the dummy values that OS images
+/// contain before their first boot. It also rejects the content of a corrupt file, which would make
+/// the servers refuse every request.
 fn is_valid(id: &str) -> bool {
     let is_placeholder = id == "uninitialized" || id.bytes().all(|byte| byte == b'0');
     !is_placeholder && id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_graphic())

@@ -1,10 +1,12 @@
-//! The Kubernetes nodes that cannot run an agent: virtual and Windows nodes. Their pods get their network from others.
+//! Identifies the Kubernetes nodes that cannot run Berth's agent: virtual nodes and Windows nodes.
+//! Other software provides the network for their pods.
 
-/// A Node with one of these labels and values is such a node. The chart's `berth.affinity` has the same.
+/// The labels and values that mark a Node as unable to run Berth's agent. The Helm chart's
+/// `berth.affinity` template contains the same list.
 pub const UNSUPPORTED: [(&str, &str); 2] =
     [("type", "virtual-kubelet"), ("kubernetes.io/os", "windows")];
 
-/// The label selector for all other nodes.
+/// Returns a label selector that matches the nodes that can run Berth's agent.
 pub fn supported_selector() -> String {
     UNSUPPORTED
         .map(|(key, value)| format!("{key}!={value}"))

@@ -1,13 +1,15 @@
-//! Printing for readers who may go away (`| head`, a restarted journal): std's macros panic then.
+//! Prints to stdout and stderr without panicking if the pipe is closed, for example by `| head` or
+//! a restart of journald. The standard `println!` macros panic in that case.
 
 use std::io::{self, ErrorKind, Write};
 
-/// Prints the text to stdout, at once, and ends its line. False: nobody reads any more, so there is no need to go on.
+/// Prints `text` to stdout, adds a final newline if needed, and flushes. Returns false if the pipe
+/// is closed, in which case the caller can stop printing.
 pub fn print(text: &str) -> io::Result<bool> {
     print_to(&mut io::stdout().lock(), text)
 }
 
-/// Says one line to whoever reads stderr; if nobody does there is nothing to do.
+/// Prints one line to stderr, and ignores any write error.
 pub fn note(line: &str) {
     let _ = print_to(&mut io::stderr().lock(), line);
 }
@@ -17,7 +19,7 @@ fn print_to(output: &mut dyn Write, text: &str) -> io::Result<bool> {
         true => "",
         false => "\n",
     };
-    // In one piece, so that lines of two processes do not mix.
+    // Write the text and its newline together, so that lines from two processes do not interleave.
     let whole = format!("{text}{end}");
     match output
         .write_all(whole.as_bytes())

@@ -1,4 +1,5 @@
-//! Why something is a finding, and how bad that is.
+//! Defines the reasons and severities of findings. A finding is a problem that `berthctl check`
+//! reports.
 
 mod table;
 #[cfg(test)]
@@ -6,32 +7,36 @@ mod tests;
 
 pub use table::Reason;
 
-/// The worst first.
+/// The severity of a problem that `berthctl check` reports. The variants are ordered from most to
+/// least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Fails `berthctl check`.
+    /// The problem makes `berthctl check` fail.
     Error,
-    /// Needs attention, so it fails only `berthctl status`.
+    /// The problem needs attention. It makes `berthctl status` fail, but not `berthctl check`.
     Warning,
-    /// May be harmless, and Berth cannot tell.
+    /// The condition may be harmless, but Berth cannot determine that by itself.
     Note,
 }
 
-/// A reason's row in the table.
+/// Describes one type of problem that `berthctl check` can report: its severity, alert, meaning and
+/// remedy.
 #[derive(Clone, Copy, Debug)]
 pub struct Definition {
-    /// The kinds of subject, each with its severity. Any other kind has that of the last.
+    /// The problem's severity for each kind of affected object, such as Pod or Node. A kind that is
+    /// not listed uses the severity of the last entry.
     pub subjects: &'static [(&'static str, Severity)],
-    /// The rule in `deploy/chart/alerts.yaml` that fires for it; empty = none.
+    /// The name of the rule in `deploy/chart/alerts.yaml` that fires for this problem. Empty if
+    /// there is no alert.
     pub alert: &'static str,
-    /// The fault, for the manual.
+    /// The description of the problem that appears in the manual.
     pub meaning: &'static str,
-    /// The remedy that the manual prints.
+    /// The advice on fixing the problem that appears in the manual.
     pub remedy: &'static str,
 }
 
 impl Severity {
-    /// As the API and the metrics have it.
+    /// Returns the severity's name as it appears in the API and in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -42,7 +47,8 @@ impl Severity {
 }
 
 impl Reason {
-    /// On this kind of subject.
+    /// Returns the severity of this problem when it affects an object of the given `kind`, such as
+    /// "Pod".
     pub fn severity(&self, kind: &str) -> Severity {
         let subjects = self.definition().subjects;
         let listed = subjects.iter().find(|(known, _)| *known == kind);

@@ -1,39 +1,48 @@
-//! What the operator, berthctl and the servers must spell alike to rebuild a cluster on Kubernetes.
+//! Names and formats that the operator, berthctl and the servers share to rebuild a Berth cluster
+//! on Kubernetes.
 
 use std::fmt;
 
-/// The ConfigMap that a rebuild holds as its lock.
+/// The name of the ConfigMap that serves as a lock while a cluster is being rebuilt.
 pub const LOCK: &str = "berth-rebuild";
-/// The lock's key that names its holder: [`OPERATOR`] or a user.
+/// The key in the lock ConfigMap that identifies the lock's owner: either [`OPERATOR`] or a user.
 pub const HOLDER: &str = "holder";
-/// The holder of an automatic rebuild, and its principal in the history.
+/// The name under which the operator holds the lock during an automatic rebuild. The history
+/// records the rebuild under the same name.
 pub const OPERATOR: &str = "operator/rebuild";
-/// On the servers' StatefulSet: how far a restore or recovery has come. It changes in one patch with the number of replicas,
-/// so the two always agree.
+/// The annotation on the servers' StatefulSet that records the progress of a restore or recovery.
+/// It is updated in the same patch as the replica count, so the two are always consistent.
 pub const PROGRESS: &str = "berth.io/rebuild";
-/// An older record of progress is left from a run that somebody finished by hand.
+/// How long the progress annotation of a restore or recovery stays valid, in seconds. An older
+/// annotation is assumed to be left over from a run that a user finished manually.
 pub const PROGRESS_LASTS_S: u64 = 24 * 3_600;
 
-/// The ConfigMap that describes the copies of the claims and settings.
+/// The name of the ConfigMap that describes the backup copies of claims and settings that the
+/// operator stores in Kubernetes.
 pub const COPY: &str = "berth-copy";
-/// The key, and the mounted file, that describes the newest copy.
+/// The ConfigMap key that describes the newest backup copy of the claims and settings. It is also
+/// the name of the mounted file.
 pub const CURRENT: &str = "current";
-/// The key that describes the last copy before a rebuild.
+/// The ConfigMap key that describes the last backup copy made before a rebuild.
 pub const PREVIOUS: &str = "previous";
-/// The chart mounts so many Secrets for each copy.
+/// The maximum number of Secrets that one backup copy can be split into. The Helm chart mounts this
+/// many for each copy.
 pub const PARTS_MAX: usize = 8;
 
-/// Tells one server, through its bootstrap file, to create a new cluster from what is left.
+/// An instruction in a server's bootstrap file to create a new cluster from the data that has
+/// survived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Order {
     /// The new cluster's id.
     pub cluster: String,
-    /// The newest copy's revision. The server waits for it, because a mounted copy lags.
+    /// The revision of the newest copy of the claims and settings in Kubernetes. The server waits
+    /// for this revision, because mounted files are updated with a delay.
     pub copy_revision: u64,
 }
 
 impl Order {
-    /// None if the file says something else, such as `existing`.
+    /// Parses a bootstrap file of the form `rebuild CLUSTER REVISION`. Returns `None` if the file
+    /// contains something else, such as `existing`.
     pub fn parse(text: &str) -> Option<Self> {
         let (cluster, revision) = text.trim().strip_prefix("rebuild ")?.split_once(' ')?;
         Some(Self {

@@ -1,27 +1,33 @@
-//! The extended resources by which Kubernetes' scheduler knows what a node can serve.
+//! The names of the extended resources that Berth advertises on nodes, so that the Kubernetes
+//! scheduler places pods only where they can get an address.
 
-/// The extended resource that counts a node's places for pods on shared or exclusive ENIs.
+/// The extended resource that counts how many pods fit on a node's shared or exclusive ENIs.
 pub const POD: &str = "berth.io/pod";
-/// The extended resource that counts a node's trunk members.
+/// The extended resource that counts how many member ENIs fit on a node's trunk ENI.
 pub const MEMBER_ENI: &str = "berth.io/member-eni";
-/// The extended resource that counts the ordinary pods for which a node has an address and room on an ENI.
+/// The extended resource that counts how many ordinary (non-static) pods a node can give both an
+/// address and room on an ENI.
 pub const NEW_ADDRESS: &str = "berth.io/new-address";
-/// Before a vSwitch's name: like [`NEW_ADDRESS`], but for pods of that vSwitch. With an ending such as `.static` it counts pods with static addresses.
+/// The prefix of the extended resources that work like [`NEW_ADDRESS`], but count only pods of one
+/// vSwitch. The vSwitch's name follows the prefix. With a suffix such as `.static`, the resource
+/// counts pods with static addresses.
 pub const OF_VSWITCH: &str = "vswitch.berth.io/";
-/// Before a PodNetworking's name: like [`NEW_ADDRESS`], but for its pods.
+/// The prefix of the extended resources that work like [`NEW_ADDRESS`], but count only pods
+/// selected by one PodNetworking. The PodNetworking's name follows the prefix.
 pub const OF_POD_NETWORKING: &str = "podnetworking.berth.io/";
 
-/// Whether it counts the pods that need one kind of address.
+/// Returns true if `name` is one of the extended resources that count addresses available to pods.
 pub fn is_address(name: &str) -> bool {
     name == NEW_ADDRESS || name.starts_with(OF_VSWITCH) || name.starts_with(OF_POD_NETWORKING)
 }
 
-/// Whether it is one of Berth's.
+/// Returns true if `name` is one of Berth's extended resources.
 pub fn is_own(name: &str) -> bool {
     name == POD || name == MEMBER_ENI || is_address(name)
 }
 
-/// Whether Kubernetes takes it as a label's value, and after the slash in a resource's name.
+/// Returns true if Kubernetes accepts `text` both as a label value and as the part of a resource
+/// name after the slash.
 pub fn is_label_value(text: &str) -> bool {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric();
     text.len() <= 63

@@ -1,6 +1,9 @@
-//! What the keys of Terway's `eni-config` become in Berth. The agent and `berthctl import terway` both read these tables.
+//! Maps the keys of Terway's `eni-config` to Berth's settings. Both the agent and
+//! `berthctl import terway` use these tables.
 
-/// (key, the flag of `berthctl pool set` that takes its values, the NodePool's field that takes its value unchanged)
+/// The Terway keys that correspond to a setting of a Berth node pool. Each entry has the Terway
+/// key, the equivalent flag of `berthctl pool set`, and the NodePool field that accepts the value
+/// unchanged, if there is one.
 const POOL_KEYS: &[(&str, &str, Option<&str>)] = &[
     ("max_pool_size", "--max-idle", Some("maxIdle")),
     ("min_pool_size", "--min-idle", Some("minIdle")),
@@ -26,7 +29,8 @@ const POOL_KEYS: &[(&str, &str, Option<&str>)] = &[
     ("eni_tag_filter", "--eni-tag", None),
 ];
 
-/// (keys, why Berth has nothing for them)
+/// The Terway keys that have no equivalent in Berth. Each entry has a space-separated list of keys,
+/// and the explanation to show to the user.
 const IGNORED: &[(&str, &str)] = &[
     (
         "access_key access_secret credential_path",
@@ -105,7 +109,8 @@ const IGNORED: &[(&str, &str)] = &[
     ),
 ];
 
-/// For a key in lower case; none = Berth has an equivalent, or does not know the key.
+/// Returns the explanation of why Berth ignores a Terway key. `key` must be lowercase. Returns
+/// `None` if Berth has an equivalent setting or the key is unknown.
 pub fn why_ignored(key: &str) -> Option<&'static str> {
     let found = IGNORED
         .iter()
@@ -113,13 +118,15 @@ pub fn why_ignored(key: &str) -> Option<&'static str> {
     found.map(|(_, why)| *why)
 }
 
-/// The flag of `berthctl pool set` that takes the values of a key in lower case.
+/// Returns the flag of `berthctl pool set` that corresponds to a Terway key. `key` must be
+/// lowercase.
 pub fn pool_flag(key: &str) -> Option<&'static str> {
     let (_, flag, _) = POOL_KEYS.iter().find(|(known, ..)| *known == key)?;
     Some(flag)
 }
 
-/// The NodePool's field that takes the value of a key in lower case unchanged.
+/// Returns the NodePool field that accepts the value of a Terway key unchanged. `key` must be
+/// lowercase.
 pub fn pool_field(key: &str) -> Option<&'static str> {
     let (_, _, field) = POOL_KEYS.iter().find(|(known, ..)| *known == key)?;
     *field

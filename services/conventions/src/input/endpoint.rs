@@ -1,8 +1,10 @@
-//! Where a server is called.
+//! Normalizes the URL of a server endpoint.
 
 use std::net::Ipv6Addr;
 
-/// An endpoint with the brackets that an IPv6 address needs before its port. The address in Kubernetes' variables for a Service has none.
+/// Trims an endpoint URL, and adds brackets around an IPv6 host that lacks them. This is needed for
+/// URLs built from Kubernetes' Service environment variables, which contain the address without
+/// brackets.
 pub fn endpoint(text: &str) -> String {
     let text = text.trim();
     let bracketed = || {

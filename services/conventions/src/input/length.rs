@@ -1,8 +1,9 @@
-//! Lengths of time as people write them: `500ms`, `30s`, `10min`, `1h 30m`, `1.5 hours`.
+//! Parses human-readable durations such as `500ms`, `30s`, `10min`, `1h 30m` and `1.5 hours`.
 
 use std::time::Duration;
 
-/// Names in lower case, and their length in ns. A month and a year are the calendar's mean.
+/// The lowercase names of each time unit, and its length in nanoseconds. Months and years use their
+/// average calendar length.
 const UNITS: [(&[&str], u64); 10] = [
     (&["ns", "nsec", "nanosecond"], 1),
     (&["us", "µs", "μs", "usec", "microsecond"], 1_000),
@@ -17,7 +18,8 @@ const UNITS: [(&[&str], u64); 10] = [
 ];
 const FORM: &str = "use a value such as 500ms, 30s, 5m, 2h or 1h 30m";
 
-/// Reads one; the error is a sentence that says what is wrong with it, and what is taken.
+/// Parses a duration such as `30s` or `1h 30m`. The error message explains what is wrong and gives
+/// examples of valid values.
 pub fn length_of_time(text: &str) -> Result<Duration, String> {
     let none = || format!("{text:?} is not a valid duration; {FORM}");
     let mut rest = text.trim();
@@ -51,14 +53,14 @@ pub fn length_of_time(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// What belongs to the beginning, and the rest.
+/// Splits `text` before the first character for which `belongs` returns false.
 fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     let end = text.find(|c| !belongs(c)).unwrap_or(text.len());
     text.split_at(end)
 }
 
 fn unit_length(unit: &str) -> Result<u64, String> {
-    // For some programs these are months, and for people mostly minutes.
+    // Reject "M" as ambiguous: some programs read it as months, but most users mean minutes.
     if unit == "M" {
         return Err("the unit M could mean months or minutes (minutes are m or min)".to_owned());
     }
@@ -72,7 +74,8 @@ fn unit_length(unit: &str) -> Result<u64, String> {
     Ok(*length)
 }
 
-/// "1.5" times a unit's length, exactly; none if it is no number, or too large.
+/// Multiplies a decimal number such as "1.5" by a unit's `length`, without floating-point rounding.
+/// Returns `None` if `number` is invalid or the result overflows.
 fn times(number: &str, length: u64) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let of_whole = whole.parse::<u128>().ok()?.checked_mul(length.into())?;

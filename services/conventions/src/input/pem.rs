@@ -1,24 +1,28 @@
-//! Certificates and keys from files.
+//! Reads certificates and keys from PEM files.
 
 use std::path::Path;
 
 use super::text::{bounded_file, text};
 
-/// Room for a CRL with more than 100,000 entries.
+/// The maximum size of a PEM file in MiB. This is enough for a CRL with more than 100,000 entries.
 const PEM_MIB_MAX: u64 = 16;
 
-/// How PEM files of each kind say what they hold.
+/// The marker text that identifies a certificate in a PEM file.
 pub const CERTIFICATE: &str = "BEGIN CERTIFICATE";
-/// "BEGIN EC PRIVATE KEY" and others.
+/// The marker text that identifies a private key in a PEM file. It matches "BEGIN EC PRIVATE KEY"
+/// as well as the other key types.
 pub const PRIVATE_KEY: &str = "PRIVATE KEY";
 
-/// A PEM file's bytes, if it holds `what`; else why not.
+/// Reads a PEM file and returns its bytes. Returns an error message if the file cannot be read or
+/// does not contain the marker text `what`.
 pub fn pem_file(path: &Path, what: &str) -> Result<Vec<u8>, String> {
     let bytes =
         bounded_file(path, PEM_MIB_MAX).map_err(|error| format!("cannot be read: {error}"))?;
-    // Beside the blocks may stand names in any encoding, which nobody reads.
+    // Keep the raw bytes if the file is not valid text. It may contain names in any encoding
+    // between the PEM blocks, and parsers ignore those.
     let bytes = text(bytes.clone()).map_or(bytes, String::into_bytes);
-    // The libraries take a file without any as one with none.
+    // Check for the marker here, because the PEM libraries return an empty list instead of an error
+    // if the file has no matching block.
     match String::from_utf8_lossy(&bytes).contains(what) {
         true => Ok(bytes),
         false => Err(format!(

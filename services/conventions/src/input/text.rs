@@ -1,17 +1,20 @@
-//! Text as editors save it: with or without a byte order mark, lines that end in LF or CRLF, UTF-8 or Windows' UTF-16.
+//! Reads text files regardless of how an editor saved them: with or without a byte order mark, with
+//! LF or CRLF line endings, and in UTF-8 or UTF-16.
 
 use std::io::{self, Read};
 use std::path::Path;
 
-/// Far more than anybody writes. A larger file is a wrong path, such as that of a log or a backup.
+/// The maximum size of a hand-written text file, in MiB. A larger file means that the user gave the
+/// wrong path, such as that of a log or a backup.
 const TEXT_MIB_MAX: u64 = 1;
 
-/// A file that people write, as clean text.
+/// Reads a hand-written text file, and normalizes its encoding and line endings.
 pub fn text_file(path: &Path) -> io::Result<String> {
     text(bounded_file(path, TEXT_MIB_MAX)?)
 }
 
-/// Reads no further than the limit, because a device or a pipe tells no size and may never end.
+/// Reads a file, and fails if it is larger than `mib_max` MiB. The limit is enforced while reading,
+/// because a device or a pipe reports no size and may never end.
 pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
     let (mut bytes, bytes_max) = (Vec::new(), mib_max << 20);
     let file = std::fs::File::open(path)?;
@@ -23,7 +26,8 @@ pub(super) fn bounded_file(path: &Path, mib_max: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The same of what was read already. What is no text is refused with the line.
+/// Decodes bytes as UTF-8 or UTF-16, removes any byte order mark, and converts line endings to LF.
+/// For invalid UTF-8, the error includes the line number.
 pub fn text(bytes: Vec<u8>) -> io::Result<String> {
     let text = match bytes.as_slice() {
         [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes)?,
@@ -35,11 +39,14 @@ pub fn text(bytes: Vec<u8>) -> io::Result<String> {
         })?,
     };
     let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
-    // A lone CR ended the lines of old Macs, and still does in some exports.
+    // Also convert a lone CR, which was the line ending on classic Mac OS and still appears in some
+    // exported files.
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// What to add to an error about this line, if it has a character that looks like none: it comes along from web pages.
+/// Returns a hint to append to an error message if `line` contains a non-breaking space or an
+/// invisible character. Such characters often come from text copied from a web page. Otherwise
+/// returns an empty string.
 pub fn unseen(line: &str) -> &'static str {
     let is_unseen = |c: char| {
         matches!(
@@ -55,7 +62,7 @@ pub fn unseen(line: &str) -> &'static str {
     }
 }
 
-/// What PowerShell's `>` and Notepad's "Unicode" write.
+/// Decodes UTF-16 text, which PowerShell's `>` and Notepad's "Unicode" option produce.
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     let (pairs, rest) = bytes.as_chunks::<2>();
     let units: Vec<u16> = pairs.iter().map(|pair| unit(*pair)).collect();

@@ -1,26 +1,32 @@
-//! The table of all reasons. After a change, run `BERTH_REGENERATE=1 cargo test -p berth-conventions` for the manual and the alerts.
+//! The table of all problems that Berth can report. After changing it, run `BERTH_REGENERATE=1
+//! cargo test -p berth-conventions` to regenerate the manual and the alerts.
 
 use super::{Definition, Severity};
 
-/// Each row has a reason, its severity on each kind of subject, its alert, its meaning and its remedy.
+/// Generates the `Reason` enum from a table of problems. Each row gives the problem's name, its
+/// severity for each kind of affected object, its alert, its meaning and its remedy.
 macro_rules! reasons {
     ($($topic:literal {
         $($name:ident($($kind:ident: $severity:ident),+) alert $alert:literal, $meaning:literal, $remedy:literal;)+
     })+) => {
-        /// Why something is a finding. Reasons sort in the table's order.
+        /// The type of a problem that `berthctl check` reports. Values sort in the order of the
+        /// table below.
         #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Reason {
             $($(#[doc = $meaning] $name,)+)+
-            /// A newer agent's. It is an error, because nobody here can tell that it is harmless.
+            /// A reason that this version does not recognize, reported by a newer agent. It counts
+            /// as an error, because we cannot be sure that it is harmless.
             Unknown(String),
         }
 
-        /// The manual's sections.
+        /// The title of each section of the manual's list of problems, with the reasons in that
+        /// section.
         #[cfg(test)]
         pub(super) const TOPICS: &[(&str, &[Reason])] = &[$(($topic, &[$(Reason::$name),+])),+];
 
         impl Reason {
-            /// Reads a name from another program's message.
+            /// Parses a reason name received from another program. An unrecognized name becomes
+            /// `Unknown`.
             pub fn named(name: &str) -> Self {
                 match name {
                     $($(stringify!($name) => Self::$name,)+)+
@@ -28,7 +34,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// As the API, events and metrics have it.
+            /// Returns the reason's name as it appears in the API, in events and in metrics.
             pub fn name(&self) -> &str {
                 match self {
                     $($(Self::$name => stringify!($name),)+)+
@@ -36,7 +42,7 @@ macro_rules! reasons {
                 }
             }
 
-            /// Returns the reason's row in the table.
+            /// Returns the severity, alert, meaning and remedy for this reason.
             pub fn definition(&self) -> Definition {
                 match self {
                     $($(Self::$name => Definition {

@@ -1,8 +1,11 @@
-//! Facts: reports about Kubernetes' pods and nodes. They live in the leader's memory, never in the log.
+//! Stores the reported state of Kubernetes pods and nodes, which Berth calls "facts". Facts are
+//! kept only in the leader's memory, and are never written to the Raft log.
 //!
-//! Knows nothing of who says it: the operator, a test and `berthctl facts report` are the same here.
+//! This crate knows nothing of who sends a report: it treats the operator, a test and
+//! `berthctl facts report` in the same way.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod annotations;
