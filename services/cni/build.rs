@@ -1,12 +1,16 @@
-//! Links the plugin statically, because it is copied onto nodes that have another C library, or none.
+//! Links the plugin statically, because it is copied onto nodes that have a different C library, or
+//! none.
 //!
-//! Cargo can set `crt-static` only for a whole build, and a build of its own would compile every dependency again. So the linker gets
-//! a folder in which each shared library that Rust asks for is a script that names the static ones.
+//! Cargo can set `crt-static` only for a whole build, and a separate build would compile every
+//! dependency again. So this script gives the linker a folder of linker scripts. Each script has
+//! the name of a shared library that Rust links to, and redirects the linker to the static
+//! archives.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
+/// Maps each shared library that Rust links to onto the static archives that replace it.
 const LIBRARIES: [(&str, &str); 7] = [
     ("c", "-l:libc.a -l:libgcc_eh.a -l:libgcc.a"),
     ("dl", "-l:libdl.a"),
@@ -37,7 +41,7 @@ fn main() -> io::Result<()> {
     }
     let resolver = folder.join("resolver.c");
     fs::copy(RESOLVER, &resolver)?;
-    // The linker is a C compiler, so it takes source too.
+    // Rust uses the C compiler as its linker, so the resolver can be passed as a source file.
     for argument in [
         &format!("-L{}", folder.display()),
         "-static-pie",
@@ -54,7 +58,8 @@ fn variable(name: &str) -> String {
     env::var(name).unwrap_or_default()
 }
 
-/// The compiler prints the bare name of a file that it cannot find.
+/// Returns true if the static glibc is installed. `cc -print-file-name` prints an absolute path for
+/// a file that it finds, and only the bare name otherwise.
 fn has_static_glibc() -> bool {
     let linker = env::var("RUSTC_LINKER").unwrap_or_else(|_| "cc".into());
     ["libc.a", "rcrt1.o"].iter().all(|file| {

@@ -1,4 +1,5 @@
-//! ADD: the attachment gets its addresses, the same ones however often it asks.
+//! Handles the CNI command ADD, which allocates addresses to a pod's interface. A repeated ADD
+//! returns the same addresses.
 
 use berth_client::Client;
 use berth_proto::v1::AllocateResponse;
@@ -8,8 +9,11 @@ use crate::error::{Code, Error};
 use crate::request::Request;
 use crate::{host_local, result};
 
-/// The success result. After a failure, known or unknown, the runtime sends a DEL, which takes back whatever was given;
-/// so nothing is undone here: between the two, another ADD of the same attachment may already use the address.
+/// Requests the pod's addresses, and returns the CNI result.
+///
+/// A failed ADD is not rolled back here, even if its outcome is unknown. The runtime follows up
+/// with a DEL, which releases any allocated address. Releasing earlier would be unsafe, because
+/// another ADD for the same interface may already use the address.
 pub async fn run(request: &Request, client: &Client) -> Result<Value, Error> {
     if let Some(error) = request.beyond_limits() {
         return Err(error);
@@ -42,7 +46,9 @@ fn result_of(request: &Request, response: AllocateResponse) -> Result<Value, Err
     )
 }
 
-/// Without its VLAN a trunk member's pod would start, and bypass its security groups or reach nobody.
+/// Fails if the pod was assigned a VLAN on a trunk ENI, but the agent did not set up its interface.
+/// Without the VLAN, the pod would start and then either bypass its security groups or have no
+/// connectivity.
 fn check_vlan(response: &AllocateResponse) -> Result<(), Error> {
     if response.vlan_id == 0 || response.link.is_some() {
         return Ok(());

@@ -1,29 +1,33 @@
-//! `CNI_ARGS`: who the sandbox is for, in whatever order the runtime writes it.
+//! Parses `CNI_ARGS`, the key-value pairs in which the runtime names the sandbox's pod. The keys
+//! may come in any order.
 
 use berth_proto::v1::PodIdentity;
 
 use crate::error::{Code, Error};
 
-/// (key, limit in bytes): what Berth keeps of a pod, as Kubernetes limits it.
+/// The maximum length in bytes of each pod field that Berth stores. The limits accept every value
+/// that Kubernetes allows.
 const LIMITS: [(&str, usize); 3] = [
     ("K8S_POD_NAMESPACE", 63),
     ("K8S_POD_NAME", 253),
     ("K8S_POD_UID", 64),
 ];
 
-/// What the runtime says beside the environment. Keys that mean nothing here are left alone, `IgnoreUnknown` or not.
+/// The parsed `CNI_ARGS`. Unknown keys are ignored, whether or not `IgnoreUnknown` is set.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Arguments {
-    /// All of it may be empty: podman knows no namespace, old runtimes no uid.
+    /// The pod's namespace, name and UID. Each may be empty: podman passes no namespace, and old
+    /// runtimes pass no UID.
     pub pod: PodIdentity,
-    /// `IP=`, deprecated; several are separated by commas.
+    /// The addresses requested with the deprecated key `IP`, which takes a comma-separated list.
     pub addresses: Vec<String>,
 }
 
 // === impl Arguments ===
 
 impl Arguments {
-    /// "K8S_POD_NAME=web-0;IP=10.0.3.7"; code 4 for a pair without `=` and for what is too long.
+    /// Parses text such as "K8S_POD_NAME=web-0;IP=10.0.3.7". Fails with CNI error code 4 if an
+    /// entry has no `=`, or if a value is too long.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut arguments = Self::default();
         for pair in text.split(';').filter(|pair| !pair.is_empty()) {

@@ -1,7 +1,10 @@
-//! Calls that belong to another pod network: those of pods that were not chosen, and of sandboxes from before the install.
+//! Forwards CNI calls to another pod network that runs on the same node. That network serves the
+//! pods that are not selected for Berth, and the sandboxes that were created before Berth was
+//! installed.
 //!
-//! The setting decides only an ADD. DEL and CHECK follow the sandbox's record, because the setting may have changed since.
-//! Nothing here needs the agent, so the other network's pods start and end without it.
+//! The `beside` setting decides only which network gets an ADD. DEL and CHECK go to the network
+//! recorded for the sandbox, because the setting may have changed since the ADD. This module does
+//! not need the agent, so the other network's pods can start and stop while the agent is down.
 
 mod cache;
 mod chain;
@@ -23,14 +26,19 @@ use crate::error::{Code, Error};
 use crate::{gc, result};
 use cache::Record;
 
-/// An uninstalled network often leaves its conflist and program behind, so only time tells it from one that restarts.
+/// How long a failing DEL is retried before we assume that the other network was uninstalled, and
+/// let the pod terminate. An uninstalled network often leaves its conflist and binary behind, so
+/// only the duration of the failure distinguishes it from a network that is restarting.
 const DEL_GRACE: Duration = Duration::from_secs(60);
-/// A retired plugin that waits for its daemon must end before the runtime gives the whole DEL up.
+/// The time limit for the DEL of each plugin of a network that no longer serves new pods. Such a
+/// plugin may wait forever for its daemon, and must be killed before the runtime's own timeout
+/// aborts the whole DEL.
 const DEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Outcome = Result<Option<Value>, Error>;
 
-/// Gives a call to the other network, to Berth (`own`), or to both. `own` gets the annotations that had to be looked up.
+/// Sends a CNI call to the other pod network, to Berth, or to both. The callback `own` handles the
+/// call with Berth. It receives the pod's annotations if this function had to look them up.
 pub fn route(
     environment: &Environment,
     input: &Value,
@@ -42,7 +50,8 @@ pub fn route(
     let setting = Some(&input["beside"]).filter(|setting| !setting.is_null());
     let setting = setting.map(Beside::parse).transpose();
     if matches!(environment.verb, Verb::Del | Verb::Check) {
-        // A mistake in the setting must not keep a pod from ending.
+        // Ignore an invalid `beside` setting here, because it must not prevent a pod from
+        // terminating.
         return follow_record(environment, input, setting.ok().flatten().as_ref(), || {
             own(None)
         });
@@ -73,27 +82,33 @@ pub fn route(
         }
         Verb::Gc => {
             version.must_have("GC", SpecVersion::V1_1_0)?;
-            // Neither network's failure keeps the other from collecting.
+            // Run GC on both networks, even if it fails on one of them.
             collect(input, &beside).and(own(None))
         }
         _ => own(None),
     }
 }
 
-/// The pod's annotations, if the choice needs them and the runtime passes none. A failure must not stop the other network's
-/// pods, so it leaves the pod unchosen, and the servers report it if it did ask.
+/// Fetches the pod's annotations, if they are needed to choose the pod's network and the runtime
+/// did not pass them.
+///
+/// Returns `None` if the lookup fails, because a failure must not block the other network's pods.
+/// The pod then gets the other network. If its annotations did ask for Berth, the servers report
+/// that as a problem.
 fn look_up(
     environment: &Environment,
     input: &Value,
     beside: &Beside,
     pod: &PodIdentity,
 ) -> Option<PodAnnotations> {
-    // The key's presence counts, since Go writes a pod without annotations as null.
+    // Check only that the key is present, because runtimes written in Go pass `null` for a pod
+    // without annotations.
     let are_passed = input["runtimeConfig"].get(POD_ANNOTATIONS).is_some();
     if are_passed || !beside.goes_by_annotations(&pod.namespace) {
         return None;
     }
-    // A repeated ADD stays with the network that the DEL will reach.
+    // If an earlier ADD already went to the other network, this one must go there too, because the
+    // DEL will follow that record.
     if Record::find(environment).is_some() {
         return None;
     }
@@ -107,6 +122,8 @@ fn look_up(
     found.ok()
 }
 
+/// Runs an ADD through the other network's plugins, and records the network and the result for the
+/// later DEL.
 fn add(environment: &Environment, input: &Value, beside: &Beside) -> Result<Value, Error> {
     if plugin::is_nested() {
         return Err(Error::config(
@@ -114,13 +131,16 @@ fn add(environment: &Environment, input: &Value, beside: &Beside) -> Result<Valu
         ));
     }
     let mut record = Record::new(environment, input, conf_dir::other_network(beside)?);
-    // The record comes first, so that the DEL after a failed or killed ADD reaches the same plugins.
+    // Write the record before running the plugins, so that the DEL after a failed or killed ADD
+    // reaches the same plugins.
     record.write()?;
     let result = record.chain.add(record.capability_args())?;
     record.write_result(&result)?;
     Ok(result)
 }
 
+/// Sends a DEL or CHECK to the network that is recorded for the sandbox. Calls Berth (`own`) if no
+/// other network is recorded.
 fn follow_record(
     environment: &Environment,
     input: &Value,
@@ -141,14 +161,18 @@ fn follow_record(
         return Ok(None);
     }
     delete(&mut record, beside)?;
-    // After a plain takeover, an import may have put the pod into the ledger too.
+    // Berth has replaced the other network completely, and this sandbox is older than that. Its
+    // address may have been imported into the ledger, so release it there too.
     if beside.is_none() && record.delegated_by().is_none() {
         return own();
     }
     Ok(None)
 }
 
-/// A failure goes to the runtime while a retry can still free the lease.
+/// Runs the DEL on the other network's plugins, and removes the sandbox's record.
+///
+/// A failure is returned to the runtime as long as a retry may still free the pod's address. If the
+/// network seems to be uninstalled, the failure is only logged.
 fn delete(record: &mut Record, beside: Option<&Beside>) -> Result<(), Error> {
     let file = conf_dir::file_of(record.chain.name(), beside);
     let is_serving = file.is_some() && beside.is_some_and(|beside| beside.serve != Serve::All);
@@ -174,7 +198,9 @@ fn delete(record: &mut Record, beside: Option<&Beside>) -> Result<(), Error> {
     Ok(())
 }
 
-/// The runtime lists only the attachments of Berth's network, so the other network's older ones are added.
+/// Forwards a GC to the other network. The runtime lists only the attachments that it created
+/// through Berth's network. The other network's older attachments are added to that list, so that
+/// they are not collected.
 fn collect(input: &Value, beside: &Beside) -> Outcome {
     let Ok(chain) = conf_dir::other_network(beside) else {
         return Ok(None);

@@ -1,4 +1,5 @@
-//! CHECK: the attachment still holds what the ADD gave it.
+//! Handles the CNI command CHECK, which verifies that an interface still has the addresses that the
+//! ADD allocated.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +13,9 @@ use crate::config::SpecVersion;
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// Silent on success; code 112 if the attachment holds another address than these. More may be there: other plugins add theirs.
+/// Checks the interface's allocation against `prevResult`, and prints nothing on success. Fails
+/// with code 112 if Berth has allocated no address, or one that `prevResult` does not list.
+/// `prevResult` may list more addresses, because other plugins add their own.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     request
         .config
@@ -44,7 +47,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     }
 }
 
-/// The server's word that the attachment is not there, or has others, in CHECK's own terms.
+/// Converts the server's "not found" or "parameters changed" refusal into CHECK's `NotHeld` error.
+/// Other errors are converted as usual.
 fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client::Error) -> Error {
     let held = match error.code() {
         RefusalCode::NotFound => "no address",
@@ -60,8 +64,8 @@ fn not_held(request: &Request, expected: &BTreeSet<IpAddr>, error: berth_client:
     Error::new(Code::NotHeld, message)
 }
 
-/// The addresses of our interface. Those of an interface with another name are another plugin's; an address that names
-/// no interface is ours.
+/// Returns the addresses that `prevResult` lists for `interface`. An address without an interface
+/// index is included. An address of any other interface belongs to another plugin.
 fn addresses_of(previous: &Value, interface: &str) -> Result<BTreeSet<IpAddr>, Error> {
     let wrong = |what: &str| {
         Error::config(format!(

@@ -1,7 +1,8 @@
-//! The network configuration on stdin: what CNI says of it, and what stands in our own `ipam` object.
+//! Parses the network configuration on stdin: the standard CNI keys, and Berth's own `ipam` object.
 //!
-//! Unknown keys are tolerated, as the conventions ask: other plugins and newer runtimes put theirs here. Inside `ipam`
-//! no key is ignored, because that would hide a mistake: see [`definition`].
+//! Unknown top-level keys are ignored, as the CNI conventions require, because other plugins and
+//! newer runtimes add their own. Unknown keys inside `ipam` are reported, because ignoring them
+//! would hide mistakes: see [`definition`].
 
 mod above;
 mod definition;
@@ -31,54 +32,62 @@ use crate::environment::is_plain_name;
 use crate::error::{Code, Error};
 use section::Section;
 
-/// A configuration with the result of a long chain of plugins has some kilobytes.
+/// The maximum size of the configuration on stdin. Even with the result of a long plugin chain, a
+/// real configuration has only a few kilobytes.
 const INPUT_BYTES_MAX: u64 = 1024 * 1024;
-/// What Berth keeps of a network's name.
+/// The maximum length of a network name that Berth can store.
 const NETWORK_BYTES_MAX: usize = 63;
-/// What somebody hears who tries the program with the file of the runtime's folder.
+/// The error message for a user who passes a whole conflist file to the plugin, instead of one
+/// plugin's entry.
 const WHOLE_LIST: &str = "the input has the key plugins, so it is a whole conflist; pass only one plugin's entry, with the list's \
     cniVersion and name added, as a container runtime does";
-/// This program's name in a configuration.
+/// The value of `type` that selects this plugin in a CNI configuration.
 pub const PLUGIN_TYPE: &str = "berth-cni";
 
-/// Where the node's agent is if nobody says otherwise.
+/// The default path of the agent's socket.
 pub const AGENT_SOCKET: &str = "/run/berth/agent.sock";
 
-/// One call's configuration.
+/// The parsed network configuration of one CNI call.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `cniVersion`: the answer has it too.
+    /// The CNI spec version from `cniVersion`. The result uses the same version.
     pub version: SpecVersion,
-    /// `name`: part of the attachment's key.
+    /// The network's name, from `name`. It is part of the key that identifies an attachment.
     pub network: String,
-    /// Our own object.
+    /// Berth's own settings, from the `ipam` object.
     pub ipam: Ipam,
-    /// Only of the main plugin.
+    /// The options for creating the pod's interface. Set only if berth-cni is the main plugin.
     pub link: Option<LinkOptions>,
-    /// Who asks for the address; none = it is not known here.
+    /// The main plugin that the address is for, such as `bridge` or `macvlan`. `None` if berth-cni
+    /// does not recognize that plugin.
     pub above: Option<Above>,
-    /// `runtimeConfig.ips`, else `args.cni.ips`; none if neither is there.
+    /// The specific addresses that the caller requests in `runtimeConfig.ips`, or else in
+    /// `args.cni.ips`. `None` if neither key is present.
     pub requested: Option<Requested>,
-    /// `runtimeConfig["io.kubernetes.cri.pod-annotations"]`, those of Berth; none = the runtime does not say.
+    /// The pod's annotations that are relevant to Berth, from
+    /// `runtimeConfig["io.kubernetes.cri.pod-annotations"]`. `None` if the runtime does not pass
+    /// annotations.
     pub annotations: Option<PodAnnotations>,
-    /// `prevResult`, as it came.
+    /// The unparsed value of `prevResult`.
     pub previous_result: Option<Value>,
-    /// `cni.dev/valid-attachments`, else `cni.dev/attachments`, as it came.
+    /// The unparsed list of attachments that a GC must keep, from `cni.dev/valid-attachments` or
+    /// else `cni.dev/attachments`.
     pub valid_attachments: Option<Value>,
-    /// The network's name is longer than what Berth takes, so no ADD can have named it: why, if so.
+    /// An error message if the network's name is longer than Berth allows. No ADD can have
+    /// succeeded with such a name.
     pub beyond_limits: Option<String>,
 }
 
-/// Addresses asked for, and the key that asks.
+/// The specific addresses that a caller requests, and the configuration key that lists them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requested {
-    /// "runtimeConfig.ips"
+    /// The key's path for error messages, such as "runtimeConfig.ips".
     pub key: &'static str,
-    /// "10.0.3.7" or "10.0.3.7/24", not yet looked at.
+    /// The addresses as written, such as "10.0.3.7" or "10.0.3.7/24". They are not validated yet.
     pub texts: Vec<String>,
 }
 
-/// All of the input, at most 1 MiB.
+/// Reads the whole input. Fails if it is larger than 1 MiB.
 pub fn read_input(input: impl Read) -> Result<Vec<u8>, Error> {
     let mut bytes = Vec::new();
     let read: io::Result<usize> = input.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes);
@@ -97,7 +106,7 @@ pub fn read_input(input: impl Read) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// The JSON object of the input.
+/// Parses the input as JSON. Fails unless it is a JSON object.
 pub fn decode(input: &[u8]) -> Result<Value, Error> {
     let refused = |error: &dyn std::fmt::Display| {
         let message = format!(
@@ -122,7 +131,8 @@ pub fn decode(input: &[u8]) -> Result<Value, Error> {
     }
 }
 
-/// The `cniVersion` that an answer echoes, whatever else is wrong with the input.
+/// Returns the `cniVersion` to put into the output, even if the rest of the input is invalid.
+/// Defaults to the newest supported version.
 pub fn version_to_echo(input: &Value) -> &str {
     let stated = input.get("cniVersion").and_then(Value::as_str);
     stated.unwrap_or(NEWEST)
@@ -131,7 +141,8 @@ pub fn version_to_echo(input: &Value) -> &str {
 // === impl Config ===
 
 impl Config {
-    /// Refuses with the code and the name of the first key at fault. The version is looked at first.
+    /// Parses and validates the configuration, starting with the CNI version. The error names the
+    /// first invalid key.
     pub fn read(input: &Value) -> Result<Self, Error> {
         let version = SpecVersion::read(input)?;
         let top = Section::new("", input)?;
@@ -170,7 +181,8 @@ impl Config {
         })
     }
 
-    /// Whether this program is the address plugin, and no key even looks as if it named a server.
+    /// Returns true if berth-cni is the IPAM plugin and the configuration names no server or
+    /// socket, not even under a misspelled or misplaced key.
     pub fn is_minimal(input: &Value) -> bool {
         let names_server = |object: &Value| {
             let keys = ["endpoints", "socket"];
@@ -180,13 +192,15 @@ impl Config {
         ipam["type"] == PLUGIN_TYPE && !names_server(ipam) && !names_server(input)
     }
 
-    /// Whether this program is called as the main plugin.
+    /// Returns true if berth-cni is called as the main plugin, rather than as another plugin's IPAM
+    /// plugin.
     pub fn is_main_plugin(input: &Value) -> bool {
         input.get("type").and_then(Value::as_str) == Some(PLUGIN_TYPE)
     }
 }
 
-/// Whether an agent has run since the node booted: its socket and its folder for DELs stay when it stops.
+/// Returns true if an agent has run since the node booted. The agent's socket and its folder for
+/// queued DELs both remain after the agent stops.
 pub fn has_agent(socket: &str) -> bool {
     std::path::Path::new(socket).exists() || crate::spool::is_there(socket)
 }
@@ -203,11 +217,15 @@ fn network_name(top: &Section<'_>) -> Result<String, Error> {
     }
 }
 
-/// `runtimeConfig` is what a runtime delivers for a declared capability; `args` are hints.
+/// Reads the specific addresses that the caller requests. `runtimeConfig.ips` takes precedence over
+/// `args.cni.ips`, because `runtimeConfig` serves a declared capability, while `args` are only
+/// hints.
 fn requested(top: &Section<'_>) -> Result<Option<Requested>, Error> {
     let runtime = top.section("runtimeConfig")?;
     if let Some(runtime) = &runtime {
-        // Beside another network, the conflist declares capabilities for that network's sake.
+        // When Berth runs beside another network, its conflist also declares capabilities that only
+        // the other network supports. So `mac` only causes a warning there, and `ipRanges` is not
+        // an error.
         let is_beside = top.value("beside").is_some();
         if is_beside && runtime.value("mac").is_some() {
             note(
@@ -238,10 +256,12 @@ fn requested(top: &Section<'_>) -> Result<Option<Requested>, Error> {
     Ok(texts.map(|texts| Requested { key, texts }))
 }
 
-/// containerd and CRI-O give them to plugins that declare this capability.
+/// The capability through which containerd and CRI-O pass a pod's annotations to a plugin.
 pub const POD_ANNOTATIONS: &str = "io.kubernetes.cri.pod-annotations";
 
-/// The annotations that Berth reads; none = the runtime does not say. A value that is no text was written by nobody.
+/// Returns the pod's annotations that are relevant to Berth, or `None` if the runtime passed no
+/// annotations. Values that are not strings are skipped, because no real annotation has such a
+/// value.
 pub fn annotations(input: &Value) -> Option<PodAnnotations> {
     let said = input["runtimeConfig"][POD_ANNOTATIONS].as_object()?;
     let own = said.iter().filter(|(key, _)| is_read(key));
@@ -250,10 +270,12 @@ pub fn annotations(input: &Value) -> Option<PodAnnotations> {
     Some(PodAnnotations { own })
 }
 
-/// Two names: libcni also gives the one that an earlier text of the specification had.
+/// The two keys under which a GC lists the attachments to keep. libcni also sends the second one,
+/// which comes from an earlier text of the CNI specification.
 pub const VALID_ATTACHMENTS: [&str; 2] = ["cni.dev/valid-attachments", "cni.dev/attachments"];
 
-/// The list of a GC. libcni writes an empty one as `null`.
+/// Returns the list of attachments that a GC must keep. `null` counts as an empty list, because
+/// libcni encodes an empty list that way.
 pub fn valid_attachments(input: &Value) -> Option<Value> {
     let top = Section::new("", input).ok()?;
     let keys = VALID_ATTACHMENTS;

@@ -1,12 +1,15 @@
-//! `berth-cni`: the CNI plugin. Environment and JSON in, one call to Berth, JSON out.
+//! `berth-cni`, the CNI plugin. It reads a CNI call from the environment and stdin, forwards the
+//! call to the node's agent or to the Berth servers, and prints the result or the error as JSON on
+//! stdout. Messages for people go to stderr.
 //!
-//! Knows nothing of addresses, interfaces or who leads: it says what the runtime said, and gives
-//! back what it is told. It must start in a millisecond, so there is one thread, and one call.
-//! The pods of another network go to that network's plugins instead: see [`beside`].
-//! The modules stand in the order in which a request meets them. The result or the error goes to stdout as JSON,
-//! words for people go to stderr.
+//! The plugin knows nothing of how addresses are chosen, how interfaces are created, or which
+//! server is the leader. It must start within a millisecond, so it uses one thread and makes one
+//! request. If Berth runs beside another pod network, calls for that network's pods go to that
+//! network's plugins instead: see [`beside`].
+//!
+//! The modules are listed in the order in which a request passes through them.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output pipe is closed. See berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod environment;
@@ -57,7 +60,8 @@ use crate::request::Request;
 fn main() -> ExitCode {
     let started = Started::now();
     let environment = Environment::of_process();
-    // A person who tries the program in a terminal gets an answer, not a program that waits for input.
+    // If the CNI variables are invalid and stdin is a terminal, a person is probably running the
+    // plugin by hand. Skip reading stdin, so that the error appears at once.
     let input = if environment.is_err() && io::stdin().is_terminal() {
         Ok(Vec::new())
     } else {
@@ -70,7 +74,8 @@ fn main() -> ExitCode {
     let outcome = environment.and_then(|environment| match environment.verb {
         Verb::Version => Ok(Some(version::run(&cni_version))),
         _ if decoded.as_ref().is_ok_and(loopback::is_asked) => loopback::run(&environment, input),
-        // What cannot be read says nothing, and its sandbox is gone all the same.
+        // A DEL must also work with an invalid configuration, because the sandbox is gone anyway.
+        // So it does not use the strict `Config::read`.
         Verb::Del => beside::route(&environment, input, |_| {
             release(environment.clone(), &decoded, started)
         }),
@@ -83,7 +88,11 @@ fn main() -> ExitCode {
     finish(outcome, &cni_version)
 }
 
-/// DEL needs the sandbox's id and somebody to ask.
+/// Handles a DEL, even if the configuration is invalid. A DEL needs only the sandbox's ID and the
+/// address of an agent or a server.
+///
+/// Succeeds without a request if the call would go to an agent that has not run since the node
+/// booted, because there is then nothing to release.
 fn release(
     environment: Environment,
     decoded: &Result<Value, Error>,
@@ -113,8 +122,12 @@ fn release(
     }
 }
 
-/// A link needs an agent to have run since the boot. An unusual socket may be misspelt, so its absence counts only beside another
-/// network, whose pods' repeated DELs arrive here.
+/// Returns true if the agent may have created an interface for the pod, which requires that it has
+/// run since the node booted.
+///
+/// A missing socket proves that the agent has not run only if the socket has the default path,
+/// because a custom path may be misspelled. The exception is when Berth runs beside another
+/// network: repeated DELs for that network's pods arrive here, and must succeed without an agent.
 fn may_have_link(config: &Config, input: &Value) -> bool {
     match &config.ipam.server {
         Server::Socket(socket) if socket == config::AGENT_SOCKET || input["beside"].is_object() => {
@@ -124,7 +137,8 @@ fn may_have_link(config: &Config, input: &Value) -> bool {
     }
 }
 
-/// The verbs that need the configuration.
+/// Builds the request from the environment and the configuration, and runs it on a single-threaded
+/// async runtime.
 fn answer(
     environment: Environment,
     config: Config,
@@ -151,7 +165,8 @@ async fn ask(request: &Request) -> Result<Option<Value>, Error> {
     }
 }
 
-/// The one edge: JSON on stdout, a sentence on stderr, 0 or 1 as exit status.
+/// Prints the result or the error as JSON on stdout, and returns the exit status: 0 for success, 1
+/// for failure. An error is also logged to stderr.
 fn finish(outcome: Result<Option<Value>, Error>, cni_version: &str) -> ExitCode {
     let (json, status) = match outcome {
         Ok(json) => (json, ExitCode::SUCCESS),
@@ -167,7 +182,8 @@ fn finish(outcome: Result<Option<Value>, Error>, cni_version: &str) -> ExitCode 
     match writeln!(stdout, "{json}").and_then(|()| stdout.flush()) {
         Ok(()) => status,
         Err(error) => {
-            // The caller is gone: it will, or its successor will, send a DEL.
+            // The runtime has stopped reading. Nothing needs to be undone here, because the runtime
+            // sends a DEL for the sandbox, if necessary after its restart.
             note(&format!(
                 "berth-cni: cannot write the result to stdout: {error}; the caller has probably timed out or exited, so see the container runtime's log"
             ));

@@ -1,7 +1,8 @@
-//! libcni's cache, which says which network served a sandbox.
+//! Reads and writes libcni's cache files, which record which network served each sandbox.
 //!
-//! A delegated ADD leaves the record that the runtime would have left without Berth. So such a sandbox ends like one from before
-//! the install, and the runtime finds its result after Berth's uninstall.
+//! When Berth delegates an ADD to another network, it writes the record that the runtime would have
+//! written without Berth. Such a sandbox is therefore deleted in the same way as one that is older
+//! than Berth. The runtime can also find the ADD's result after Berth is uninstalled.
 
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -18,19 +19,23 @@ use super::chain::Chain;
 use crate::environment::Environment;
 use crate::error::{Code, Error};
 
-/// Berth's two keys, which libcni ignores.
+/// The key under which a record names the Berth network that delegated the ADD. libcni ignores this
+/// key.
 const DELEGATED_BY: &str = "berthNetwork";
+/// The key under which a record stores the Unix time of its first failed DEL. libcni ignores this
+/// key.
 const FAILING_SINCE: &str = "berthDelFailedAtSeconds";
 
-/// One attachment of another network.
+/// A libcni cache record, which describes one sandbox's attachment to another pod network.
 pub struct Record {
-    /// The network as it was at the ADD.
+    /// The network's configuration at the time of the ADD.
     pub chain: Chain,
     file: PathBuf,
     json: Value,
 }
 
-/// The recorded attachments of a network, except those that Berth's network `own` has delegated.
+/// Returns the attachments of `network` that are recorded in libcni's cache. Omits those that were
+/// delegated by the Berth network named `own`.
 pub fn attachments(network: &str, own: Option<&str>) -> Vec<ValidAttachment> {
     let attachment = |json: Value| {
         Some(ValidAttachment {
@@ -61,7 +66,8 @@ fn read_json(file: &Path) -> Option<Value> {
     serde_json::from_slice(&fs::read(file).ok()?).ok()
 }
 
-/// A file's name is the network's name with this ending.
+/// Returns the suffix of the attachment's cache file name. The full name is the network's name
+/// followed by this suffix.
 fn ending(environment: &Environment) -> String {
     format!("-{}-{}", environment.container_id, environment.interface)
 }
@@ -69,10 +75,12 @@ fn ending(environment: &Environment) -> String {
 // === impl Record ===
 
 impl Record {
-    /// The record of a delegated call, not yet written.
+    /// Creates the record for a call that Berth delegates to another network. Does not write it to
+    /// disk.
     pub fn new(environment: &Environment, input: &Value, chain: Chain) -> Self {
         let name = chain.name();
-        // The runtime would overwrite a file under the name of Berth's network.
+        // If both networks have the same name, use a different file name. Otherwise the runtime
+        // would overwrite this record with the one for Berth's network.
         let apart = if input["name"] == name { ".beside" } else { "" };
         let file = folder().join(format!("{name}{apart}{}", ending(environment)));
         let pairs = environment.arguments.split(';');
@@ -85,14 +93,15 @@ impl Record {
             "config": BASE64_STANDARD.encode(chain.to_json().to_string()),
             "cniArgs": Vec::from_iter(pairs.filter_map(|pair| pair.split_once('='))),
             "capabilityArgs": input["runtimeConfig"],
-            // libcni reads a result from every record.
+            // Write an empty result for now, because libcni expects a result in every record.
             "result": {"cniVersion": chain.to_json()["cniVersion"]},
             DELEGATED_BY: input["name"],
         });
         Self { chain, file, json }
     }
 
-    /// The record of this very interface, if another network served it.
+    /// Finds the record for this container and interface. Returns `None` unless a network other
+    /// than Berth served the interface.
     pub fn find(environment: &Environment) -> Option<Self> {
         let ending = ending(environment);
         files(|name| name.ends_with(&ending))
@@ -109,18 +118,21 @@ impl Record {
         Some(Self { chain, file, json })
     }
 
-    /// The agent adopts Terway's pods with their links, so those are Berth's to end.
+    /// Returns true if the sandbox belongs to another network. Terway's sandboxes count as Berth's,
+    /// because the agent adopts their interfaces and so must also handle their DELs.
     fn is_foreign(&self) -> bool {
         let is_own = self.chain.leads_to_berth() || self.chain.name().starts_with("terway");
         self.delegated_by().is_some() || !is_own
     }
 
-    /// Whether its file exists but is unreadable, as after a power cut.
+    /// Returns true if the record's file exists but cannot be parsed, as can happen after a power
+    /// cut.
     pub fn is_damaged(&self) -> bool {
         self.file.exists() && Self::read(self.file.clone()).is_none()
     }
 
-    /// The name of Berth's network; none = the runtime wrote the record.
+    /// Returns the name of the Berth network that delegated the ADD, or `None` if the runtime wrote
+    /// the record itself.
     pub fn delegated_by(&self) -> Option<&str> {
         self.json[DELEGATED_BY].as_str()
     }
@@ -129,7 +141,7 @@ impl Record {
         &self.json["capabilityArgs"]
     }
 
-    /// The ADD's result; null if the ADD did not finish.
+    /// Returns the result of the ADD, or JSON `null` if the ADD did not finish.
     pub fn result(&self) -> &Value {
         let result = &self.json["result"];
         let has_content = result.as_object().is_some_and(|keys| keys.len() > 1);
@@ -141,7 +153,8 @@ impl Record {
         self.write()
     }
 
-    /// The time since the first failed DEL, which this call records; none = it cannot be recorded.
+    /// Returns the time since the first failed DEL. If this is the first failure, stores the
+    /// current time in the record. Returns `None` if the record cannot be written.
     pub fn failing_for(&mut self) -> Option<Duration> {
         let now = UNIX_EPOCH.elapsed().ok()?.as_secs();
         let since = self.json[FAILING_SINCE].as_u64().unwrap_or(now);
@@ -160,7 +173,8 @@ impl Record {
         })
     }
 
-    /// The file is neither emptied nor renamed, because ext4 would then write it to the disk at once.
+    /// Overwrites the record's file in place. Truncating the file first, or renaming a new file
+    /// over it, would make ext4 flush it to disk immediately.
     fn overwrite(&self) -> io::Result<()> {
         fs::DirBuilder::new()
             .recursive(true)
@@ -175,7 +189,7 @@ impl Record {
     }
 
     pub fn remove(&self) {
-        // A record that stays only makes a repeated DEL run the plugins again.
+        // Ignore a failure. A leftover record only makes a repeated DEL run the plugins again.
         let _ = fs::remove_file(&self.file);
     }
 }

@@ -1,4 +1,4 @@
-//! Another network's list of plugins, run as libcni runs it (CNI spec 1.1 §3).
+//! Runs another network's chain of CNI plugins in the same way as libcni (CNI spec 1.1 §3).
 
 use std::time::Duration;
 
@@ -10,18 +10,19 @@ use crate::config::{Config, SpecVersion};
 use crate::environment::is_plain_name;
 use crate::error::{Code, Error};
 
-/// A network's configuration, always in the form of a conflist.
+/// A CNI network's configuration, normalized to a conflist.
 pub struct Chain {
-    /// The conflist's keys beside `plugins`.
+    /// All top-level keys of the conflist except `plugins`.
     head: Value,
-    /// The plugins' configurations, the main one first.
+    /// The configuration of each plugin, starting with the main plugin.
     pub plugins: Vec<Value>,
 }
 
 // === impl Chain ===
 
 impl Chain {
-    /// Takes a conflist, or a single plugin's configuration; none = it is neither.
+    /// Parses a conflist or a single plugin's configuration. Returns `None` if the bytes are
+    /// neither.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut head: Value = serde_json::from_slice(bytes).ok()?;
         let plugins = match head.as_object_mut()?.remove("plugins") {
@@ -55,12 +56,14 @@ impl Chain {
         self.plugins.first().map_or("", plugin::type_of)
     }
 
-    /// Whether running it may call Berth. Multus can name its network in the Kubernetes API, so it always counts.
+    /// Returns true if running this chain may call Berth again. Multus always counts, because its
+    /// delegate network can be defined in the Kubernetes API, where we cannot see it.
     pub fn leads_to_berth(&self) -> bool {
         self.main_type().starts_with("multus") || self.plugins.iter().any(names_berth)
     }
 
-    /// Whether a switch of the conflist is on. libcni also takes the word as a string.
+    /// Returns true if a boolean option of the conflist is enabled. Like libcni, this also accepts
+    /// the string "true".
     pub fn is_set(&self, key: &str) -> bool {
         let value = &self.head[key];
         *value == true
@@ -69,7 +72,8 @@ impl Chain {
                 .is_some_and(|word| word.eq_ignore_ascii_case("true"))
     }
 
-    /// The last plugin's result, in the chain's own version.
+    /// Runs ADD on each plugin in order, and returns the last plugin's result in the chain's own
+    /// CNI version.
     pub fn add(&self, capability_args: &Value) -> Result<Value, Error> {
         let mut result = Value::Null;
         for config in &self.plugins {
@@ -93,7 +97,9 @@ impl Chain {
         Ok(result)
     }
 
-    /// Unlike libcni, this goes on after a failure: a dead plugin must not keep the others' host ports and leases.
+    /// Runs DEL on each plugin in reverse order. Unlike libcni, this continues after a failure, so
+    /// that one broken plugin does not prevent the others from releasing their host ports and
+    /// addresses.
     pub fn delete(
         &self,
         capability_args: &Value,
@@ -124,7 +130,8 @@ impl Chain {
         Ok(())
     }
 
-    /// Sends GC to each plugin. The keys list the valid attachments.
+    /// Runs GC on each plugin. `keys` holds the JSON keys that list the valid attachments, and is
+    /// added to each plugin's input.
     pub fn collect(&self, keys: &Value) -> Result<(), Error> {
         let mut outcome = Ok(());
         if self.speaks(SpecVersion::V1_1_0) && !self.is_set("disableGC") {
@@ -149,7 +156,8 @@ impl Chain {
         SpecVersion::read(&self.head).is_ok_and(|version| version >= since)
     }
 
-    /// One plugin's stdin: its configuration, the arguments of the capabilities that it declares, and the verb's `keys`.
+    /// Builds the JSON for one plugin's stdin. It contains the plugin's configuration, the runtime
+    /// arguments for the capabilities that the plugin declares, and the command-specific `keys`.
     fn input(&self, config: &Value, capability_args: &Value, keys: &Value) -> Value {
         let mut input = config.clone();
         input["name"] = self.name().into();

@@ -1,4 +1,4 @@
-//! The runtime's folder of network configurations.
+//! Finds the other pod network's configuration in the runtime's CNI configuration folder.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,15 +13,17 @@ use super::plugin;
 use crate::config::PLUGIN_TYPE;
 use crate::error::{Code, Error};
 
-/// These plugins filter or route a pod's packets, so no pod may start without them.
+/// Plugins that are never skipped, even if their binary is missing. They filter or route a pod's
+/// packets, so a pod must not start without them.
 const INDISPENSABLE: [&str; 5] = ["cilium-cni", "firewall", "sbr", "tuning", "vrf"];
 
-/// The network that the runtime would take without Berth.
+/// Returns the network that the runtime would use if Berth were not installed.
 pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
     let folder = folder(Some(beside));
     let mut own: Option<Chain> = None;
     for file in configurations(folder) {
-        // Skipping a half-written file would put the pod into some third network.
+        // Fail on an invalid file instead of skipping it. The file may be half-written, and
+        // skipping it would put the pod into the wrong network.
         let mut chain = read(&file).ok_or_else(|| {
             Error::config(format!(
                 "{} is no valid CNI configuration; correct or remove it",
@@ -31,7 +33,8 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
         if chain.main_type() == PLUGIN_TYPE {
             own.get_or_insert(chain);
         } else if !chain.leads_to_berth() && chain.main_type() != "loopback" {
-            // A mesh adds its plugin to both lists, and the runtime runs the one in Berth's.
+            // Drop the plugins that Berth's conflist also has. A service mesh adds its plugin to
+            // both conflists, and the runtime already runs the one in Berth's.
             let chained = own.map(|own| own.plugins).unwrap_or_default();
             chain
                 .plugins
@@ -48,8 +51,12 @@ pub fn other_network(beside: &Beside) -> Result<Chain, Error> {
     Err(Error::new(Code::TryAgainLater, message))
 }
 
-/// A mesh's uninstall removes its program, but cleans only the first conflist, which is Berth's by then.
-/// The main plugin stays, and so does one with capabilities, because pods ask for those.
+/// Removes chained plugins whose binary no longer exists. Uninstalling a service mesh deletes its
+/// binary but edits only the first conflist, which is Berth's, so a stale entry remains in the
+/// other network's.
+///
+/// The main plugin and the `INDISPENSABLE` ones are always kept. So are plugins with capabilities,
+/// because pods may request those features.
 fn drop_uninstalled(chain: &mut Chain, file: &Path) {
     let main = chain.main_type().to_owned();
     chain.plugins.retain(|config| {
@@ -66,7 +73,8 @@ fn drop_uninstalled(chain: &mut Chain, file: &Path) {
     });
 }
 
-/// The file that still configures another network of this name.
+/// Returns the file that configures the non-Berth network with this name, or `None` if no such file
+/// exists any more.
 pub fn file_of(network: &str, beside: Option<&Beside>) -> Option<PathBuf> {
     let mut files = configurations(folder(beside)).into_iter();
     files.find(|file| {
@@ -79,7 +87,8 @@ fn folder(beside: Option<&Beside>) -> &Path {
     Path::new(named.filter(|path| !path.is_empty()).unwrap_or(CONF_DIR))
 }
 
-/// libcni appends to a conflist the plugins in the folder that has the network's name.
+/// Reads a network's configuration file. Like libcni, this extends a conflist with the `.conf`
+/// files in the subfolder that has the network's name.
 fn read(file: &Path) -> Option<Chain> {
     let mut chain = Chain::parse(&fs::read(file).ok()?)?;
     if file.extension()? == "conflist" && !chain.is_set("loadOnlyInlinedPlugins") {

@@ -1,4 +1,5 @@
-//! Asks `berth-operator node` for a pod's annotations, which Multus and some runtimes do not pass.
+//! Fetches a pod's annotations from the `berth-operator node` process on this node. This is needed
+//! because Multus and some runtimes do not pass annotations to CNI plugins.
 
 use std::io::{self, Read, Write};
 use std::net::Shutdown;
@@ -15,12 +16,14 @@ use serde_json::Value;
 
 use crate::config::{Config, Server};
 
-/// The socket is beside the agent's, and speaks as `PodLookup` in network_policy.proto says.
+/// The file name of the lookup socket, which is in the same folder as the agent's socket.
+/// `PodLookup` in network_policy.proto describes the protocol.
 const SOCKET: &str = "annotations.sock";
-/// The limit is short, because the other network's pods wait for the answer too.
+/// The timeout for looking up a pod's annotations. It is short because the lookup also delays pods
+/// that do not use Berth.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
-/// The annotations that Berth reads, or why they are unknown.
+/// Returns the pod's annotations that are relevant to Berth, or the reason why the lookup failed.
 pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, String> {
     let config = Config::read(input).map_err(|error| error.message)?;
     let Server::Socket(agent) = config.ipam.server else {
@@ -32,7 +35,7 @@ pub fn annotations(input: &Value, pod: PodIdentity) -> Result<PodAnnotations, St
         name: pod.name,
         uid: pod.uid,
     };
-    // The call has its own thread, because a socket's timeouts do not cover the connect.
+    // Run the request on a separate thread, because socket timeouts do not apply to `connect`.
     let (sender, receiver) = mpsc::channel();
     thread::Builder::new()
         .spawn(move || drop(sender.send(exchange(&socket, &question))))

@@ -1,4 +1,5 @@
-//! One call of another plugin's program. The program inherits the environment, and with it the verb, the sandbox and `CNI_ARGS`.
+//! Executes another CNI plugin's binary. The binary inherits our environment, which carries the CNI
+//! command, the sandbox and `CNI_ARGS`.
 
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -12,12 +13,14 @@ use serde_json::Value;
 
 use crate::error::{Code, Error};
 
-/// This variable ends a circle through an unknown plugin that calls berth-cni in turn.
+/// An environment variable that is set for every plugin that we execute. It prevents endless
+/// recursion if such a plugin calls berth-cni again.
 const NESTED: &str = "BERTH_CNI_NESTED";
-/// A program cannot start while its installer writes it; libcni waits as long.
+/// How long to retry a plugin binary that cannot be executed because its installer is still writing
+/// it. libcni waits equally long.
 const BUSY_SECONDS: usize = 5;
 
-/// Whether another berth-cni is among this program's callers.
+/// Returns true if this process was started, directly or indirectly, by another berth-cni.
 pub fn is_nested() -> bool {
     env::var_os(NESTED).is_some()
 }
@@ -26,7 +29,7 @@ pub fn type_of(config: &Value) -> &str {
     config["type"].as_str().unwrap_or_default()
 }
 
-/// The plugin's program in `CNI_PATH`.
+/// Returns the path of the plugin's binary, searching the folders in `CNI_PATH`.
 pub fn find(input: &Value) -> Result<PathBuf, Error> {
     let name = type_of(input);
     let folders = env::var_os("CNI_PATH").unwrap_or_default();
@@ -36,7 +39,8 @@ pub fn find(input: &Value) -> Result<PathBuf, Error> {
     })
 }
 
-/// The plugin's stdout, or its error with its own code and details.
+/// Runs a plugin with `input` on its stdin, and returns its stdout. If the plugin fails, the error
+/// keeps the plugin's own code and details.
 pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
     let output = spawn(&find(input)?)
         .and_then(|child| talk(child, input.to_string(), timeout))
@@ -46,7 +50,7 @@ pub fn run(input: &Value, timeout: Option<Duration>) -> Result<Vec<u8>, Error> {
                 &format!("{error}; check that network's installation"),
             )
         })?;
-    // The plugin's log is no reason to fail.
+    // Pass the plugin's log on to the runtime. A failure to write it does not fail the call.
     let _ = io::stderr().write_all(&output.stderr);
     if output.status.success() {
         return Ok(output.stdout);
@@ -88,11 +92,14 @@ fn spawn(program: &Path) -> io::Result<Child> {
     command.spawn()
 }
 
+/// Writes `input` to the child's stdin and collects its output. Kills the child if it exceeds the
+/// timeout.
 fn talk(mut child: Child, input: String, timeout: Option<Duration>) -> io::Result<Output> {
     let pid = Pid::from_child(&child);
     let wait = move || {
         if let Some(mut stdin) = child.stdin.take() {
-            // A plugin that ends without reading says why in its output.
+            // Ignore a write error. If the plugin exited without reading its input, its output
+            // explains why.
             let _ = stdin.write_all(input.as_bytes());
         }
         child.wait_with_output()

@@ -1,4 +1,5 @@
-//! The plugin that asks for the address, by its own configuration: which subnets its pods can be of. Berth chooses by that, and refuses nothing.
+//! Derives from the main plugin's configuration which subnets would work for its pods. The servers
+//! use this only as a hint when they choose a subnet, and never to refuse a request.
 
 use std::net::IpAddr;
 
@@ -8,21 +9,24 @@ use serde_json::Value;
 
 use super::section::Section;
 
-/// What `bridge` makes if it is told no name.
+/// The bridge name that the `bridge` plugin uses by default.
 const BRIDGE: &str = "cni0";
 
+/// Describes how the main plugin, which calls berth-cni for an address, connects its pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Above {
     routes_subnets: bool,
     is_gateway: bool,
-    /// The node's interface on the pods' link.
+    /// The name of the host interface that the pods are attached to, such as the bridge or the
+    /// macvlan master.
     link: Option<String>,
 }
 
 // === impl Above ===
 
 impl Above {
-    /// None = a plugin that is not known here.
+    /// Reads the main plugin's settings from the top level of the configuration. Returns `None` for
+    /// an unrecognized plugin type.
     pub fn read(top: &Section<'_>) -> Option<Self> {
         let text = |key| top.value(key).and_then(Value::as_str).map(str::to_owned);
         let is = |key| top.value(key) == Some(&Value::Bool(true));
@@ -34,7 +38,7 @@ impl Above {
             })
         };
         match text("type")?.as_str() {
-            // Each pod has a route of its own.
+            // These plugins add a route for each pod, so they work with any subnet.
             "ptp" | super::PLUGIN_TYPE => Some(Self {
                 routes_subnets: true,
                 is_gateway: false,
@@ -50,7 +54,8 @@ impl Above {
         }
     }
 
-    /// With the addresses that its link has now; none if it is not made yet.
+    /// Converts to the protobuf message, and adds the current addresses of the host interface. The
+    /// address list is empty if that interface does not exist yet.
     pub fn to_wire(&self) -> MainPlugin {
         let own = |found: InterfaceAddress| {
             let is_own = self.link.as_ref() == Some(&found.interface_name);

@@ -1,6 +1,9 @@
-//! The keys of Whereabouts and `host-local` in our `ipam` object. Each is honoured, or listed with what to write instead.
+//! Parses the Whereabouts and `host-local` keys in the `ipam` object. Each such key is either
+//! supported, or reported with advice on what to write instead.
 //!
-//! Nothing is refused here. Earlier releases ignored these keys, and only the servers know whether the network has pods already.
+//! This module never fails a call itself, but passes the errors on to the servers. Earlier releases
+//! ignored these keys, and only the servers can check whether the network already has pods that
+//! depend on that.
 
 mod dns;
 mod subnets;
@@ -12,6 +15,8 @@ use super::section::Section;
 use super::{ipam, spelling};
 use crate::error::Error;
 
+/// The supported Whereabouts and `host-local` keys, in addition to those that describe a single
+/// range.
 const HONOURED: [&str; 7] = [
     "ipRanges",
     "ranges",
@@ -22,7 +27,8 @@ const HONOURED: [&str; 7] = [
     "peer_annotations",
 ];
 
-/// The keys that have no meaning in Berth, with what to do.
+/// The Whereabouts and `host-local` keys that Berth does not support, with the advice to show for
+/// each.
 const REFUSED: [(&[&str], &str); 6] = [
     (
         &["dataDir"],
@@ -64,19 +70,20 @@ const REFUSED: [(&[&str], &str); 6] = [
     ),
 ];
 
-/// What these keys say.
+/// The settings read from the Whereabouts and `host-local` keys in `ipam`.
 #[derive(Clone, Debug, Default)]
 pub struct Definition {
-    /// For the servers; none = there is nothing to tell them.
+    /// The part that is sent to the servers with an ADD. `None` if there is nothing to send.
     pub wire: Option<NetworkDefinition>,
-    /// For the result.
+    /// The DNS settings to put into the ADD's result.
     pub dns: Option<Value>,
 }
 
 // === impl Definition ===
 
 impl Definition {
-    /// `is_minimal`: the object names no server.
+    /// Reads the Whereabouts and `host-local` keys from the `ipam` object. `is_minimal` is true if
+    /// that object names no server or socket.
     pub fn read(section: &Section<'_>, is_minimal: bool) -> Self {
         let mut wire = NetworkDefinition {
             is_minimal,
@@ -98,7 +105,8 @@ impl Definition {
     }
 }
 
-/// The value; or the default, with the error among `refused`.
+/// Returns the parsed value. On an error, appends the message to `refused` and returns the default
+/// value.
 fn noted<T: Default>(read: Result<T, Error>, refused: &mut Vec<String>) -> T {
     read.unwrap_or_else(|error| {
         refused.push(error.message);

@@ -1,4 +1,5 @@
-//! Our own object: where the servers are, which node this is, how long to wait.
+//! Parses Berth's `ipam` object, which sets the servers' endpoints, the node's name, the deadline
+//! and similar options.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use super::section::Section;
 use super::spelling;
 use crate::error::Error;
 
-/// Every key that means something here.
+/// Berth's own keys in the `ipam` object.
 pub const KEYS: [&str; 10] = [
     "type",
     "endpoints",
@@ -24,63 +25,71 @@ pub const KEYS: [&str; 10] = [
 ];
 const TLS_KEYS: [&str; 3] = ["ca", "cert", "key"];
 
-/// Shown when the object is missing.
+/// An example `ipam` object for error messages.
 pub const EXAMPLE: &str = r#"{"type": "berth-cni", "endpoints": ["http://127.0.0.1:7400"]}"#;
 
-/// Below it nothing could be finished; no runtime waits longer than two minutes.
+/// The allowed range of `deadline_ms`. A call could not reliably finish in under a second, and no
+/// runtime waits longer than two minutes.
 pub(super) const DEADLINE_MS: std::ops::RangeInclusive<u64> = 1_000..=120_000;
-/// Long enough for an election, short enough that the kubelet's retry comes soon.
+/// The default deadline of a CNI call. It is long enough for a leader election, and short enough
+/// that the kubelet retries soon after a failure.
 pub(super) const DEADLINE_DEFAULT_MS: u64 = 30_000;
-/// A cluster has three or five replicas.
+/// The maximum number of server endpoints. This is generous, because a cluster has three or five
+/// servers.
 const ENDPOINTS_MAX: usize = 16;
-/// Berth's limit of a node's name: that of a DNS name.
+/// The maximum length of a node's name, which is that of a DNS name.
 const NODE_BYTES_MAX: usize = 253;
-/// Berth's limit of a cluster's or a vSwitch's name.
+/// The maximum length of the name of a cluster or a vSwitch.
 pub(super) const NAME_BYTES_MAX: usize = 63;
-/// One Kubernetes cluster needs no name.
+/// The cluster name to use if none is configured. A name is needed only if Berth serves several
+/// Kubernetes clusters.
 const CLUSTER_DEFAULT: &str = "default";
 
-/// `ipam`, checked.
+/// The validated `ipam` object of the CNI configuration.
 #[derive(Clone, Debug)]
 pub struct Ipam {
-    /// `endpoints` or `socket`.
+    /// Where to send requests, from the key `endpoints` or `socket`.
     pub server: Server,
-    /// `node`; the host's name in lower case, as the kubelet has it, if it is left out.
+    /// The node's name, from the key `node`. Defaults to the hostname in lower case, as in the
+    /// kubelet.
     pub node: String,
-    /// `vswitch`; empty = the server picks one.
+    /// The vSwitch to allocate from. If empty, the server chooses one.
     pub vswitch: String,
-    /// `deadline_ms`, counted from the start of this program.
+    /// The time limit for the whole call, from the key `deadline_ms`. It counts from the start of
+    /// this process.
     pub deadline: Duration,
-    /// `cluster`
+    /// The name of the Kubernetes cluster that the node belongs to.
     pub cluster: String,
-    /// `routes`, handed to the main plugin.
+    /// The routes to add to the pod, which are passed on to the main plugin.
     pub routes: Vec<Route>,
-    /// `status_fails_when_full`: whether STATUS fails for nothing but that no address is left. By default it does not: a
-    /// kubelet would call the whole node not ready, with all the pods that run well on it.
+    /// Whether STATUS fails when the only problem is that no address is left. Off by default,
+    /// because the kubelet would then mark the whole node as not ready, although its running pods
+    /// are healthy.
     pub status_fails_when_full: bool,
-    /// All other keys.
+    /// The settings from all other keys, which are those of Whereabouts and `host-local`.
     pub definition: Definition,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Server {
-    /// The replicas: "http://host:port", or "https://…" with certificates.
+    /// Requests go directly to the Berth servers.
     Endpoints {
-        /// At least one.
+        /// The servers' URLs, such as "http://host:port" or "https://host:port". Never empty.
         endpoints: Vec<String>,
-        /// For https.
+        /// The certificates, which are required for https endpoints.
         tls: Option<Tls>,
     },
-    /// The node's agent: `socket`, or `endpoints` with one that begins with "unix://".
+    /// Requests go to the node's agent at this socket path. Set by the key `socket`, or by a single
+    /// endpoint that starts with "unix://".
     Socket(String),
 }
 
-/// PEM files.
+/// The paths of the PEM files for mutual TLS with the servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// Who signs the servers' certificates.
+    /// The certificate of the CA that signs the servers' certificates.
     pub ca: PathBuf,
-    /// This node's certificate.
+    /// This node's client certificate.
     pub cert: PathBuf,
     pub key: PathBuf,
 }
@@ -88,7 +97,7 @@ pub struct Tls {
 // === impl Ipam ===
 
 impl Ipam {
-    /// Refuses with the key at fault.
+    /// Parses and validates the `ipam` object. The error names the invalid key.
     pub fn read(section: &Section<'_>, is_main: bool) -> Result<Self, Error> {
         spelling::check(section, &KEYS)?;
         let names_server = section.value("endpoints").or(section.value("socket"));
@@ -108,7 +117,8 @@ impl Ipam {
     }
 }
 
-/// The node's installer writes the cluster's name beside this program, so that no network definition has to repeat it.
+/// Reads the cluster's name from the file that the installer writes next to this binary. The file
+/// saves users from repeating the name in every network definition.
 fn installed_cluster() -> Option<String> {
     let file = std::env::current_exe().ok()?.with_extension("cluster");
     let name = std::fs::read_to_string(file).ok()?;
@@ -229,16 +239,16 @@ pub(super) fn name(
 }
 
 pub(super) fn node(section: &Section<'_>) -> Result<String, Error> {
-    // As Kubernetes calls it.
+    // Normalize the name as Kubernetes does: lower case, and no trailing dot.
     let said = name(section, "node", &host(), NODE_BYTES_MAX)?;
     Ok(said.trim_end_matches('.').to_lowercase())
 }
 
-/// This machine's name, as the kubelet has it.
+/// Returns this machine's hostname in lower case, which is the kubelet's default node name.
 pub(super) fn host() -> String {
     let host = rustix::system::uname();
     let host = host.nodename().to_string_lossy();
-    // A host's full name may end in a dot.
+    // A fully qualified hostname may end in a dot.
     host.trim().trim_end_matches('.').to_lowercase()
 }
 

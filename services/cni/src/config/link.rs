@@ -1,4 +1,5 @@
-//! The keys of `berth-cni` as the main plugin.
+//! Parses the configuration keys that apply when `berth-cni` is the main plugin and creates the
+//! pod's interface.
 
 use berth_address::parse;
 use berth_proto::v1::{LinkOptions, PortMapping};
@@ -29,8 +30,9 @@ const MODES: [&str; 6] = [
 ];
 const PROTOCOLS: [&str; 3] = ["tcp", "udp", "sctp"];
 const STACKS: [&str; 3] = ["ipv4", "ipv6", "dual"];
-/// What a veth can have.
+/// The range of MTUs that a veth device supports.
 const MTU: std::ops::RangeInclusive<u64> = 68..=65_535;
+/// The maximum length of a network interface's name on Linux.
 const LINK_NAME_BYTES_MAX: usize = 15;
 
 pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
@@ -66,7 +68,8 @@ pub fn read(top: &Section<'_>, ipam: &Ipam) -> Result<LinkOptions, Error> {
     })
 }
 
-/// Runtimes pass them to a plugin that has the capability `portMappings`.
+/// Parses the pod's host ports from `runtimeConfig.portMappings`. Runtimes pass them to plugins
+/// that declare the capability `portMappings`.
 fn port_mappings(top: &Section<'_>) -> Result<Vec<PortMapping>, Error> {
     let runtime = top.section("runtimeConfig")?;
     let Some(listed) = runtime
@@ -87,7 +90,8 @@ fn port_mappings(top: &Section<'_>) -> Result<Vec<PortMapping>, Error> {
 }
 
 fn port_mapping(entry: &Value) -> Option<PortMapping> {
-    // containerd writes "HostPort" and CRI-O "hostPort"; plugins in Go take both.
+    // Match keys case-insensitively, as plugins written in Go do. containerd writes "HostPort", and
+    // CRI-O writes "hostPort".
     let value = |key: &str| {
         let mut all = entry.as_object()?.iter();
         all.find_map(|(name, value)| {

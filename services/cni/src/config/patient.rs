@@ -1,5 +1,6 @@
-//! The configuration of a DEL, read as far as it can be. Since the ADD it may have been changed, misspelt or lost, and the sandbox is gone all the
-//! same: what counts is whom to ask.
+//! Parses the configuration of a DEL leniently. The configuration may have been changed or broken
+//! since the ADD, but the sandbox's addresses must still be released. The only essential setting is
+//! the agent or the servers to contact.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -17,8 +18,9 @@ use crate::error::Error;
 // === impl Config ===
 
 impl Config {
-    /// As [`Config::read`]; where that refuses, without all that is not understood: the servers then find the sandbox by its id. Refuses only
-    /// where nobody can be asked.
+    /// Parses the configuration like [`Config::read`], but falls back to the usable parts if it is
+    /// invalid. The servers then find the sandbox by its ID. Fails only if no agent or server to
+    /// contact can be found.
     pub fn read_patiently(input: &Value) -> Result<Self, Error> {
         Self::read(input).or_else(|error| {
             let config =
@@ -69,7 +71,7 @@ impl Config {
     }
 }
 
-/// What stands under this key, or under one that looks like it misspelt.
+/// Returns the value of the key `known`, or else of a key that looks like a misspelling of it.
 pub(super) fn find<'a>(object: &'a Value, known: &str) -> Option<&'a Value> {
     let object = object.as_object()?;
     let similar = || object.iter().find(|(key, _)| looks_like(key, known));
@@ -78,7 +80,8 @@ pub(super) fn find<'a>(object: &'a Value, known: &str) -> Option<&'a Value> {
         .or_else(|| similar().map(|(_, value)| value))
 }
 
-/// Whom an object names, in whatever form.
+/// Extracts the agent's socket or the servers' endpoints from a JSON object. Accepts misspelled
+/// keys, and both strings and lists as values.
 fn server(object: &Value) -> Option<Server> {
     let texts: Vec<&str> = ["socket", "endpoints"]
         .iter()
@@ -89,7 +92,7 @@ fn server(object: &Value) -> Option<Server> {
         })
         .map(str::trim)
         .collect();
-    // The agent knows the servers.
+    // Prefer a socket path to server endpoints, because the agent has its own list of servers.
     let socket = texts.iter().find_map(|text| {
         let path = text.strip_prefix("unix:").unwrap_or(text);
         path.starts_with('/')
@@ -106,7 +109,8 @@ fn server(object: &Value) -> Option<Server> {
     (!endpoints.is_empty()).then_some(Server::Endpoints { endpoints, tls })
 }
 
-/// An endpoint as a URL. One without a scheme, such as "127.0.0.1:7400", is accepted too.
+/// Normalizes an endpoint to a URL, and adds the scheme if it is missing, as in "127.0.0.1:7400".
+/// Returns `None` if the text is not a usable endpoint.
 fn endpoint(text: &str, has_tls: bool) -> Option<String> {
     match text.split_once("://") {
         Some(("http", rest)) => Some(format!("http://{rest}")),

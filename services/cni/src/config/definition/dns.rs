@@ -1,4 +1,5 @@
-//! The result's `dns`: from `ipam.dns` as in Whereabouts, or from the file `ipam.resolvConf` as in `host-local`.
+//! Builds the `dns` field of the CNI result. It comes from `ipam.dns` as in Whereabouts, or from
+//! the file named by `ipam.resolvConf` as in `host-local`.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::error::Error;
 
 const LISTS: [&str; 3] = ["nameservers", "search", "options"];
 
-/// None = neither key is there.
+/// Returns the DNS settings, or `None` if neither `dns` nor `resolvConf` is set.
 pub fn read(ipam: &Section<'_>) -> Result<Option<Value>, Error> {
     let file = ipam.text("resolvConf")?.filter(|path| !path.is_empty());
     match (ipam.section("dns")?, file) {

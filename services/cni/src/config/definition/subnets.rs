@@ -1,4 +1,5 @@
-//! A network's subnets, and the parts of them that it may use, as Whereabouts and `host-local` write them.
+//! Parses a network's subnets and their usable address ranges, in the syntax of Whereabouts and
+//! `host-local`.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,8 @@ use serde_json::Value;
 use crate::config::section::Section;
 use crate::error::Error;
 
-/// The keys of one range: in `ipam` itself, or in an entry of `ipRanges` or `ranges`.
+/// The keys that describe one address range. They can appear directly in `ipam`, or in an entry of
+/// `ipRanges` or `ranges`.
 pub const KEYS: [&str; 8] = [
     "range",
     "subnet",
@@ -21,20 +23,24 @@ pub const KEYS: [&str; 8] = [
     "exclude",
     "gateway",
 ];
-/// Of one subnet; they travel with every ADD.
+/// The maximum number of address ranges in one subnet. It is limited because the ranges are sent
+/// with every ADD.
 const RANGES_MAX: usize = 256;
 
 struct Subnet {
-    /// The key that names it.
+    /// The path of the configuration key that defines this subnet, for error messages.
     key: String,
     cidr: IpNet,
     gateway: Option<IpAddr>,
     ranges: Vec<AddressRange>,
-    /// Not by Whereabouts' key: its pods may have addresses there, which must be imported first.
+    /// Whether the servers may create the subnet automatically. False if it is defined with
+    /// Whereabouts' key `range`, because existing Whereabouts pods may have addresses that must be
+    /// imported first.
     may_create: bool,
 }
 
-/// At most one of each family, IPv4 first.
+/// Returns the subnets that `ipam` defines, IPv4 first. Fails if there is more than one subnet per
+/// IP family.
 pub fn read(ipam: &Section<'_>) -> Result<Vec<DefinedSubnet>, Error> {
     let mut subnets = Vec::from_iter(one(ipam)?);
     let is_named_above = !subnets.is_empty();
@@ -60,7 +66,7 @@ pub fn read(ipam: &Section<'_>) -> Result<Vec<DefinedSubnet>, Error> {
     }
 }
 
-/// The entries of a list, each with its path.
+/// Returns the entries of a JSON list, each with its key path for error messages.
 fn items<'a>(path: &str, list: Option<&'a Value>) -> Result<Vec<(String, &'a Value)>, Error> {
     match list {
         None => Ok(Vec::new()),
@@ -72,7 +78,8 @@ fn items<'a>(path: &str, list: Option<&'a Value>) -> Result<Vec<(String, &'a Val
     }
 }
 
-/// `host-local` takes one address from any range of a set.
+/// Merges a `host-local` range set into one subnet, because `host-local` assigns one address from
+/// any range of a set. Fails if the ranges have different subnets or gateways.
 fn range_set(path: &str, set: &Value) -> Result<Option<Subnet>, Error> {
     let mut whole: Option<Subnet> = None;
     for (path, entry) in items(path, Some(set))? {
@@ -106,7 +113,9 @@ fn listed(path: &str, entry: &Value) -> Result<Subnet, Error> {
     one(&section)?.ok_or_else(missing)
 }
 
-/// Whereabouts has its gateway beside `ipRanges`. Limits there would do nothing.
+/// Applies a top-level `ipam.gateway` to the listed subnet that contains it, because Whereabouts
+/// sets the gateway next to `ipRanges`. Fails on any other top-level range key, which would have no
+/// effect.
 fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), Error> {
     let gateway = address(ipam, &["gateway"])?;
     let is_left =
@@ -127,13 +136,14 @@ fn apply_shared_keys(ipam: &Section<'_>, subnets: &mut [Subnet]) -> Result<(), E
     Ok(())
 }
 
-/// None = the object names no subnet.
+/// Parses the subnet and range keys of one JSON object. Returns `None` if the object has neither
+/// `range` nor `subnet`.
 fn one(section: &Section<'_>) -> Result<Option<Subnet>, Error> {
     let Some((key, text)) = text(section, &["range", "subnet"])? else {
         return Ok(None);
     };
     let wrong = |error| Error::config(format!("{key}: {error}"));
-    // Whereabouts also takes FIRST-LAST/PREFIX.
+    // Whereabouts also accepts the form FIRST-LAST/PREFIX.
     let (first, network) = match text.split_once('-') {
         Some((first, last)) => (Some(parse::address(first).map_err(wrong)?), last),
         None => (None, text.as_str()),
@@ -167,7 +177,7 @@ fn excluded(section: &Section<'_>) -> Result<Vec<AddressRange>, Error> {
     let mut all = Vec::new();
     for text in section.texts("exclude")?.unwrap_or_default() {
         match parse::network(&text) {
-            // Whereabouts ignores host bits.
+            // Exclude the CIDR's whole network even if it has host bits set, as Whereabouts does.
             Ok(cidr) => all.push(AddressRange {
                 first: cidr.network(),
                 last: cidr.broadcast(),
@@ -180,7 +190,8 @@ fn excluded(section: &Section<'_>) -> Result<Vec<AddressRange>, Error> {
     Ok(merge(all))
 }
 
-/// The value under one of these spellings, with its path.
+/// Returns the path and the value of whichever of the alternative `keys` is set. Fails if more than
+/// one is set.
 fn text(section: &Section<'_>, keys: &[&str]) -> Result<Option<(String, String)>, Error> {
     let mut found: Option<(String, String)> = None;
     for key in keys {
