@@ -1,7 +1,9 @@
-//! Admits or refuses ADDs, DELs and commands, and waits for their answers.
+//! Admits or refuses ADDs, DELs and administrators' commands, forwards the admitted ones, and waits
+//! for their results.
 //!
-//! A call is refused before anything starts if this replica does not lead, the deadline is too short, the disk or the history
-//! cannot keep up, or too many calls are in flight.
+//! A call is refused before any work starts if this replica is not the leader, the deadline is too
+//! short, the disk is nearly full, too many changes are waiting to be written to the history, or
+//! too many calls are in flight.
 
 mod clearance;
 mod defined_vswitch;
@@ -42,6 +44,8 @@ use berthd_replica::request::{
 use limits::{Admitted, Effort};
 use std::sync::Arc;
 
+/// The entry point for ADDs, DELs and commands on the leader. It checks the load limits, and frees
+/// a requested address for the caller where that is safe.
 pub struct AdmissionGate {
     pub(crate) reads: Reads,
     pub(crate) dispatcher: Dispatcher,
@@ -56,7 +60,8 @@ pub struct AdmissionGate {
 }
 
 impl AdmissionGate {
-    /// ADD. Answered before the caller's deadline.
+    /// Handles a CNI ADD by allocating addresses for one interface of a pod. Returns before the
+    /// caller's deadline.
     pub fn allocate(
         &self,
         request: impl Into<Arc<Allocate>>,
@@ -64,7 +69,8 @@ impl AdmissionGate {
         self.allocate_shared(request.into())
     }
 
-    /// A request has half a kilobyte, which every future and message on its way would copy.
+    /// Implements `allocate`. The request is passed in an `Arc` because it is about 500 bytes
+    /// large, and every future and message along the way would otherwise copy it.
     async fn allocate_shared(&self, mut request: Arc<Allocate>) -> Result<Allocated, Failure> {
         let _admitted = self.admit(Effort::Allocate, request.deadline_ms)?;
         self.check_move(&request).await?;
@@ -75,7 +81,8 @@ impl AdmissionGate {
             self.sessions.note_plugin(&request.key, plugin.is_gateway);
         }
         let allocated = match &request.definition {
-            // Rare, and so large that every ADD's future would pay for its copies.
+            // The network's CNI configuration defines its own subnets or ranges. This case is rare
+            // and its future is large, so box it to keep the future of every other ADD small.
             Some(definition) => Box::pin(self.allocate_and_store_ranges(&request, definition))
                 .await
                 .map(|one| one.with_links_of(&request)),
@@ -83,7 +90,9 @@ impl AdmissionGate {
                 Box::pin(self.allocate_requested(&request)).await
             }
             None => match self.allocate_once(Arc::clone(&request)).await {
-                // The pod's annotation, or an IPAMClaim's status, has asked for this address; or its claim must be created first.
+                // The first attempt needs more preparation: either the address requested by the
+                // pod's annotation or an IPAMClaim's status is taken, or the pod's claim must be
+                // created first.
                 Err(failure) if failure.taken().is_some() || failure.needed_claim().is_some() => {
                     Box::pin(self.allocate_requested(&request)).await
                 }
@@ -123,7 +132,9 @@ impl AdmissionGate {
             })
     }
 
-    /// Binds all these interfaces of one pod, or none. It answers in their order, before the shortest deadline.
+    /// Allocates addresses for several interfaces of one pod atomically: either all succeed or none
+    /// does. Returns the results in the order of the requests, before the shortest of their
+    /// deadlines.
     pub async fn allocate_all(
         &self,
         mut requests: Vec<Allocate>,
@@ -136,7 +147,8 @@ impl AdmissionGate {
         }
         let deadlines = requests.iter().map(|request| request.deadline_ms);
         let deadline_ms = deadlines.min().unwrap_or_default();
-        // Each of them is as much work as if it came alone.
+        // Count each request against the in-flight limit, because each is as much work as a
+        // separate ADD.
         let admitted = requests
             .iter()
             .map(|_| self.admit(Effort::Allocate, deadline_ms));
@@ -163,7 +175,8 @@ impl AdmissionGate {
             .collect())
     }
 
-    /// DEL. It succeeds for an unknown attachment too.
+    /// Handles a CNI DEL by releasing the attachment's addresses. Also succeeds if the attachment
+    /// is unknown.
     pub async fn release(&self, request: Release) -> Result<Released, Failure> {
         let _admitted = self.admit(Effort::Release, request.deadline_ms)?;
         let is_search = request.named.key().is_none();
@@ -180,7 +193,8 @@ impl AdmissionGate {
         Ok(answer)
     }
 
-    /// GC: ends the node's attachments in one network that the request does not list.
+    /// Handles a CNI GC by releasing the node's attachments in one network, except for those that
+    /// the request lists.
     pub async fn collect(&self, request: Collect) -> Result<Collected, Failure> {
         let _admitted = self.admit(Effort::Release, request.deadline_ms)?;
         let sent = self
@@ -196,7 +210,9 @@ impl AdmissionGate {
         Ok(answer)
     }
 
-    /// "Nothing to release" is not in the log, so a deposed leader could say it from an outdated ledger.
+    /// Checks with a quorum that this replica is still the leader. A "nothing to release" reply
+    /// does not go through the raft log, so without this check a deposed leader could give that
+    /// reply based on an outdated ledger.
     async fn confirm_leadership(&self) -> Result<(), Failure> {
         self.reads.read(|_| ()).await
     }
@@ -207,16 +223,21 @@ impl AdmissionGate {
             .admit(effort, deadline_ms, &self.disk, &self.progress)
     }
 
-    /// An administrator's command, answered after its commit. For CreateClaim without addresses the gate chooses them.
+    /// Proposes an administrator's command, and returns the result once it is committed. If a
+    /// `CreateClaim` names no addresses, the leader chooses them.
     pub async fn propose(&self, proposal: Proposal) -> Result<Answer, Failure> {
         let effort = match &proposal.command {
-            // The cluster must be able to change its members on a full disk.
+            // Admit membership changes at the same priority as DELs, so that they still work when
+            // the disk is full.
             Command::RegisterMember(_) | Command::RemoveMember(_) => Effort::Release,
-            // Without its session a node's static addresses may fall silent.
+            // Also admit new sessions on a full disk, because a node without a session may have to
+            // stop using its static addresses.
             Command::OpenSession(_) => Effort::Release,
-            // What lives on a node has to be known, and what is not needed there to be free.
+            // Also admit commands about addresses that are lent to agents. The ledger must record
+            // the pods that already use such addresses, and get back the unused ones.
             Command::Lend(_) | Command::BindLent(_) => Effort::Release,
-            // A stolen certificate cannot wait for disk space.
+            // Also admit certificate changes, because revoking a stolen certificate cannot wait for
+            // free disk space.
             Command::SetRevoked(_) | Command::SetNodeCertificate(_) => Effort::Release,
             _ => Effort::Allocate,
         };

@@ -1,4 +1,6 @@
-//! Runs the audit on the leader: collects the reports, compares on another thread, and proposes the result.
+//! Runs the audit on the leader. The audit compares the addresses that nodes and Kubernetes report
+//! as in use with the ledger. This module collects the reports, runs the comparison on a blocking
+//! thread, and proposes the resulting commands.
 
 mod first_contact;
 
@@ -20,29 +22,35 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
+/// The interval between two rounds of the audit.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
-/// An agent gives a renewal five seconds.
+/// How long a session renewal with an urgent scan waits for an audit round. It must stay well below
+/// the agent's renewal timeout of five seconds.
 const URGENT_WITHIN: Duration = Duration::from_secs(2);
-/// Whoever makes names up gets no more memory.
+/// The maximum number of stored `host-local` lease lists (one per node and network). It keeps a
+/// client from exhausting memory by inventing names.
 const LEASE_LISTS_MAX: usize = 20_000;
 
-/// What an agent has found on its node.
+/// The addresses that an agent has found in use on its node.
 #[derive(Clone, Debug, Default)]
 pub struct Scan {
-    /// In any order.
+    /// The addresses found, in no particular order.
     pub sightings: Vec<Sighting>,
-    /// Why there may be more; empty = these are all.
+    /// The reason why the scan may have missed addresses. Empty if the scan is complete.
     pub incomplete: String,
-    /// An ADD waits for the comparison.
+    /// True if an ADD on the node is waiting until this scan has been compared with the ledger.
     pub is_urgent: bool,
 }
 
+/// Runs the audit, which finds addresses that are in use without the ledger's knowledge and keeps
+/// them from being assigned.
 pub struct Auditor {
     reads: Reads,
     dispatcher: Dispatcher,
     session_ttl_ms: u64,
 
-    /// Locked for a whole round, until its commands are applied.
+    /// The audit's state for the current raft term. It stays locked for a whole audit round, until
+    /// the round's commands are applied.
     term: Arc<tokio::sync::Mutex<Term>>,
     shared: Mutex<Shared>,
 }
@@ -53,31 +61,35 @@ pub(crate) struct Term {
     audit: Audit,
 }
 
-/// What ADDs and renewals touch without waiting for a round.
+/// The part of the audit's state that ADDs and session renewals can access without waiting for a
+/// running round.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub is_running: bool,
-    /// The term that the rest is of.
+    /// The raft term that the following fields belong to. They are reset when a new term begins.
     term: u64,
-    /// The networks that have had a round since the subnets last changed.
+    /// The networks for which an audit round has run since the subnets last changed.
     pub compared: HashSet<NetworkName>,
-    /// For the next round, with the time of their arrival.
+    /// The latest scan from each node, with its arrival time. The next audit round consumes them.
     scans: BTreeMap<NodeName, (Scan, u64)>,
     leases: BTreeMap<(NodeName, NetworkName), Vec<IpAddr>>,
     changed_leases: BTreeSet<(NodeName, NetworkName)>,
-    /// See [`berthd_facts::audit::Verdict::lent`].
+    /// Addresses that are lent to an agent although the audit has found an unknown user for them.
+    /// Copied from [`berthd_facts::audit::Verdict::lent`].
     lent: BTreeSet<IpAddr>,
 }
 
 impl Shared {
-    /// Whether `host-local`'s files have been reported since the last round began.
+    /// Returns true if a node has reported a changed, non-empty list of `host-local` leases since
+    /// the last audit round began.
     pub(crate) fn has_new_leases(&self) -> bool {
         let changed = self.changed_leases.iter();
         let mut lists = changed.filter_map(|place| self.leases.get(place));
         lists.any(|addresses| !addresses.is_empty())
     }
 
-    /// Whether one of these lent addresses has an unknown user.
+    /// Returns true if any of `addresses` is lent to an agent but must not be assigned, because the
+    /// audit has found an unknown user for it.
     pub(crate) fn bars(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.lent.contains(address))
     }
@@ -94,7 +106,8 @@ impl Auditor {
         }
     }
 
-    /// Audits whenever this replica leads, until the process ends.
+    /// Returns a future that never ends, and runs an audit round every second while this replica is
+    /// the leader.
     pub fn run(self: Arc<Self>) -> impl Future<Output = ()> {
         self.state().is_running = true;
         async move {
@@ -106,14 +119,15 @@ impl Auditor {
         }
     }
 
-    /// Takes an agent's scan. An urgent one has been compared when this returns.
+    /// Stores an agent's scan for the next audit round. For an urgent scan, runs a round
+    /// immediately and waits up to `URGENT_WITHIN` for it.
     pub async fn report_scan(self: &Arc<Self>, node: NodeName, scan: Scan) {
         let is_urgent = scan.is_urgent && self.state().is_running;
         self.state()
             .scans
             .insert(node, (scan, self.reads.facts().now_ms()));
         if is_urgent {
-            // After that time the next round does it.
+            // Ignore a timeout: the next periodic round then compares the scan.
             drop(
                 timeout(URGENT_WITHIN, async {
                     self.run_round(self.lock().await).await
@@ -123,7 +137,9 @@ impl Auditor {
         }
     }
 
-    /// After a restore: withholds the addresses on a node that its agent has no record of, until its first scan.
+    /// Keeps addresses from being assigned after a restore from backup, if they are in use on a
+    /// node but its agent has no record of them. They stay blocked until the agent sends its first
+    /// regular scan.
     pub(crate) async fn withhold_unrecorded(
         self: &Arc<Self>,
         node: NodeName,
@@ -145,7 +161,8 @@ impl Auditor {
         self.report_scan(node, scan).await;
     }
 
-    /// Takes what `host-local`'s files name on a node without an agent. If that has changed, the ADD waits for a round.
+    /// Records the addresses in the `host-local` plugin's lease files, as sent with an ADD from a
+    /// node without an agent. If the list has changed, the ADD will wait for an audit round.
     pub fn report_leases(&self, request: &Allocate, addresses: Vec<IpAddr>) {
         let place = (request.node.clone(), request.key.network.clone());
         let mut shared = self.state();
@@ -160,7 +177,8 @@ impl Auditor {
         shared.leases.insert(place, addresses);
     }
 
-    /// What the audit has found, and what it cannot compare. Blocks.
+    /// Returns the problems that the audit has found, and the gaps where it lacks the data to
+    /// compare. Blocks the thread while a round is running.
     pub fn findings(&self, ledger: &Ledger) -> (Vec<Finding>, Vec<Gap>) {
         let term = self.term.blocking_lock();
         match term.number == self.reads.role().term {
@@ -172,7 +190,9 @@ impl Auditor {
         }
     }
 
-    /// `berthctl import host-local` requests the addresses that its node's pods use. Frees those that are withheld, and keeps them for it.
+    /// Frees the requested addresses that the audit has blocked, and reserves them for this
+    /// request. Used for `berthctl import host-local`, which requests exactly the addresses that
+    /// the node's pods already use.
     pub async fn free_for_import(&self, request: &Allocate) -> Vec<TakenBack> {
         let end = Instant::now() + Duration::from_millis(request.deadline_ms);
         let mut kept = Vec::new();
@@ -184,7 +204,8 @@ impl Auditor {
         kept
     }
 
-    /// Frees an address that is withheld only on the word of the pod that now asks for it.
+    /// Frees an address that the audit has blocked only because the requesting pod itself was
+    /// reported to use it, and reserves it for this request.
     pub(crate) async fn free_for_pod(
         &self,
         address: IpAddr,
@@ -204,7 +225,8 @@ impl Auditor {
         self.take_withheld(address, end, allows).await
     }
 
-    /// Frees a withheld address if the audit `allows` it, and keeps it for the caller.
+    /// Frees an address that the audit has blocked, and reserves it for the caller. Returns `None`
+    /// if the address is not blocked, is in a cloud vSwitch, or `allows` returns false.
     pub(crate) async fn take_withheld(
         &self,
         address: IpAddr,
@@ -230,7 +252,9 @@ impl Auditor {
         }
     }
 
-    /// Withholds what an agent returns for that reason. As a warm address it could be bound before the next round.
+    /// Blocks those addresses returned by an agent for which the audit has found an unknown user.
+    /// They would otherwise become ordinary warm addresses, which a pod could get before the next
+    /// audit round.
     pub(crate) async fn withhold_returned(
         &self,
         node: NodeId,
@@ -257,7 +281,7 @@ impl Auditor {
 
     pub(crate) fn state(&self) -> MutexGuard<'_, Shared> {
         let term = self.reads.role().term;
-        // Its parts are replaced whole.
+        // A poisoned lock is safe to use, because each field is replaced as a whole.
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if shared.term < term {
             *shared = Shared {
@@ -280,14 +304,16 @@ impl Auditor {
                     audit: Audit::default(),
                 },
             );
-            // A large one takes long to drop.
+            // Drop the previous term's audit on a blocking thread, because freeing a large one
+            // takes a long time.
             spawn_blocking(move || drop(former));
             term.audit.set_session_ttl(self.session_ttl_ms);
         }
         term
     }
 
-    /// Returns the lock if the round's commands are applied.
+    /// Runs one audit round and proposes its commands. Returns the lock if all commands were
+    /// applied, or `None` if the round failed or this replica is not the leader.
     pub(crate) async fn run_round(
         self: &Arc<Self>,
         mut term: OwnedMutexGuard<Term>,
@@ -305,13 +331,15 @@ impl Auditor {
         if term.audit.is_idle() {
             return Some(term);
         }
-        // Frozen after the reports were taken, so it has every bind that they show.
+        // Take the ledger snapshot after loading the reports, so that it contains every allocation
+        // that they show.
         let ledger = self
             .reads
             .read_stale(|ledger, _| ledger.clone())
             .await
             .ok()?;
-        // The audit forgets a node that is not registered, so that node's next list must count as new.
+        // Drop the lease lists of unregistered nodes. The audit forgets such nodes, so their next
+        // list must be treated as new.
         self.state()
             .leases
             .retain(|(node, _), _| ledger.node_named(node).is_some());

@@ -1,4 +1,4 @@
-//! The parts of a replica that its API calls.
+//! Bundles the parts of a server replica that the API calls.
 
 use crate::admission::AdmissionGate;
 use crate::auditor::Auditor;
@@ -14,7 +14,9 @@ use crate::terway::TerwayReports;
 use std::fmt;
 use std::sync::Arc;
 
-/// Every replica has one. On a follower, whatever needs the leader fails with the leader's endpoint. Clones share the parts.
+/// The parts of a replica that the API calls. Clones share the same parts. Followers have a
+/// `Backend` too, but calls that need the leader fail there with an error that names the leader's
+/// endpoint.
 #[derive(Clone)]
 pub struct Backend {
     pub reads: Reads,
@@ -27,7 +29,7 @@ pub struct Backend {
     pub egress: Arc<EgressController>,
     pub disk: Disk,
     pub stale_backups: crate::StaleBackups,
-    /// The ADDs that this replica has refused.
+    /// Counts the ADDs that this replica has refused.
     pub refusals: Refusals,
     pub terway: TerwayReports,
 }

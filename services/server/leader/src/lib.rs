@@ -1,8 +1,11 @@
-//! What the API calls: admission, node registration, sessions and reads. The [`engine`] assembles them with raft and the actors.
+//! The server logic behind the API: admission of requests, node registration, agent sessions and
+//! reads of the ledger. The [`engine`] module assembles these parts with raft and the allocator's
+//! actors.
 //!
-//! Knows nothing of gRPC or listeners.
+//! This crate knows nothing of gRPC or listeners.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
+// berth_conventions::output instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod auditor;

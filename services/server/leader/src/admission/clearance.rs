@@ -1,6 +1,9 @@
-//! Clears the way for a command that names addresses: lent ones come back, and warm ones and its own cooling ones are reclaimed.
+//! Frees the specific addresses that a command asks for, before the command is proposed. Addresses
+//! lent to an agent are recalled. Warm (pre-allocated) addresses are reclaimed, and so are
+//! addresses that the requester itself released and that are still in their cooling period.
 //!
-//! The command is first tried on a copy of the ledger, so one that is refused anyway takes nothing from any node.
+//! The command is first tried on a copy of the ledger, so that a command that would be refused
+//! anyway takes no address from any node.
 
 use super::{AdmissionGate, Requester, return_of};
 use berth_domain::Ledger;
@@ -17,17 +20,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What a command waits for before its addresses can be reclaimed.
+/// The conditions that a command must wait for before the addresses it asks for can be reclaimed.
 #[derive(Debug, Default)]
 pub struct Clearance {
-    /// Addresses that agents must return.
+    /// The addresses that are lent to agents, which must return them first.
     lent: Vec<IpAddr>,
-    /// How long the last sandbox of a cooling address may still have its link.
+    /// How long to wait until the sandboxes that last used the addresses can no longer have their
+    /// network interfaces.
     settle_ms: u64,
 }
 
 impl Clearance {
-    /// Frees an address in a copy of the ledger, if it may be taken back. Returns the command that does so in the real one.
+    /// Frees `address` in a copy of the ledger if it can be reclaimed, and records any wait that
+    /// this requires. Returns the `Reclaim` command that frees it in the real ledger, or `None` if
+    /// it cannot be reclaimed.
     pub fn clear(
         &mut self,
         copy: &mut Ledger,
@@ -53,7 +59,8 @@ impl Clearance {
             node,
             addresses: vec![address],
         };
-        // This is refused for a warm address on an ENI, which a claim takes where it is.
+        // Try the reclaim on the copy. The ledger refuses it for a warm (pre-allocated) address on
+        // an ENI, because a claim takes such an address over on that ENI.
         let answer = try_on(
             copy,
             step_of(cause, Command::Reclaim(reclaim.clone())),
@@ -64,7 +71,9 @@ impl Clearance {
 }
 
 impl AdmissionGate {
-    /// Waits for the old links to go. Fails until the agents have returned what they were lent, so the caller asks again.
+    /// Recalls the addresses that are lent to agents, and then waits until the previous sandboxes'
+    /// interfaces are gone. Fails as long as an agent has not returned its address, so that the
+    /// caller retries.
     pub async fn await_clearance(&self, clearance: Clearance) -> Result<(), Failure> {
         self.recall_addresses(clearance.lent).await?;
         let wait_ms = clearance.settle_ms + super::own_address::ROUNDING_MS;
@@ -72,7 +81,8 @@ impl AdmissionGate {
         Ok(())
     }
 
-    /// Proposes any command, after clearing the addresses that it names.
+    /// Proposes a command. If the command asks for specific addresses that can be reclaimed, frees
+    /// them first.
     pub(super) async fn propose_cleared(
         &self,
         proposal: Proposal,
@@ -106,7 +116,8 @@ impl AdmissionGate {
             reclaims.push(step);
         }
         let cleared = copy.revision();
-        // Without a new revision it is refused, or the repeat of an earlier request.
+        // If the command creates no new revision in the copy, it is either refused or a retry of an
+        // earlier request. Return that result without reclaiming anything.
         if let Some(answer) =
             try_on(&mut copy, proposal.clone(), 0).filter(|answer| answer.revision == cleared)
         {
@@ -119,7 +130,9 @@ impl AdmissionGate {
             .await
     }
 
-    /// The notes that free those addresses which are withheld on detached ENIs for a lost claim. Whoever names one makes that claim again.
+    /// Returns the commands that free those `addresses` which sit on a detached ENI and are blocked
+    /// because their claim was lost with the servers' data. A command that asks for such an address
+    /// is re-creating the lost claim.
     async fn unknown_among(&self, ledger: &Ledger, addresses: &[IpAddr]) -> Vec<NoteForeign> {
         if !addresses.iter().any(|at| may_be_unknown(ledger, *at)) {
             return Vec::new();
@@ -140,7 +153,9 @@ impl AdmissionGate {
         addresses.iter().filter_map(free).collect()
     }
 
-    /// A copy of the ledger, if one of these addresses is warm, cools, or may be withheld for a lost claim.
+    /// Returns a copy of the ledger if any of the addresses may have to be reclaimed first: it is
+    /// warm (pre-allocated), in its cooling period, or possibly blocked because its claim was lost.
+    /// Returns `None` otherwise.
     async fn copy_if_in_the_way(
         &self,
         addresses: Vec<IpAddr>,
@@ -166,7 +181,8 @@ fn may_be_unknown(ledger: &Ledger, address: IpAddr) -> bool {
     ledger.last_loss().is_some() && ledger.address_state(address) == Some(AddressState::Foreign)
 }
 
-/// The addresses that a command asks for.
+/// Returns the specific addresses that a command asks for. The slice is empty for most kinds of
+/// command.
 pub(super) fn named(command: &Command) -> &[IpAddr] {
     match command {
         Command::CreateClaim(create) | Command::CreateClaimForAdd(create) => &create.addresses,
@@ -191,7 +207,8 @@ fn requester(ledger: &Ledger, command: &Command) -> Option<Requester> {
     })
 }
 
-/// A command on behalf of a request, without its id.
+/// Wraps `command` in a proposal with the same principal and trace ID as `cause`, but without its
+/// request ID.
 fn step_of(cause: &Proposal, command: Command) -> Proposal {
     request::proposal(&cause.principal, cause.trace_id, None, command)
 }

@@ -1,4 +1,5 @@
-//! Creates the vSwitch for a definition's subnet, and grows it when the definition does.
+//! Creates a vSwitch for the subnet in a network's CNI configuration (its `Definition`), and
+//! enlarges the vSwitch when that subnet grows.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -13,12 +14,16 @@ use berthd_replica::request::{Allocate, Allocated, proposal};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Whoever makes names up gets no more vSwitches.
+/// No vSwitch is created automatically once this many exist, so that a client cannot create
+/// unlimited vSwitches by inventing network names.
 const VSWITCHES_MAX: usize = 4_096;
-/// As `berthctl vswitch create` has it.
+/// The cooling period of an automatically created vSwitch: the time before a released address is
+/// reused. It equals the default of `berthctl vswitch create`.
 const COOLING_MS: u64 = 30_000;
 
 impl AdmissionGate {
+    /// Creates or enlarges the vSwitch for the subnet in the network's CNI configuration, if
+    /// necessary.
     pub(super) async fn provide_vswitch(
         &self,
         request: &Allocate,
@@ -43,7 +48,7 @@ impl AdmissionGate {
         match (self.propose_for(request, verb, command).await?.result, tag) {
             (Ok(_), Some(tag)) => self.propose_for(request, verb, tag).await.map(drop),
             (Ok(_), None) => Ok(()),
-            // Another pod was quicker.
+            // A concurrent ADD has already created the vSwitch.
             (Err(Refusal::AlreadyExists { .. } | Refusal::Overlap { .. }), Some(_)) => Ok(()),
             (Err(refusal), _) => Err(invalid(format!(
                 "the vSwitch for the network's subnet cannot be {verb}: {refusal}"
@@ -52,7 +57,9 @@ impl AdmissionGate {
         }
     }
 
-    /// Keeps a definition's own gateway from other networks and claims. If that fails, `berthctl check` warns and the next ADD tries again.
+    /// Reserves the gateway address from a network's CNI configuration, so that other networks and
+    /// claims cannot get it. If that fails, `berthctl check` shows a warning and the next ADD tries
+    /// again.
     pub(super) async fn reserve_gateways(
         &self,
         request: &Allocate,
@@ -120,7 +127,9 @@ fn managed(name: &VSwitchName) -> Option<Command> {
     }))
 }
 
-/// None = it is large enough by now, or is not the definition's to change.
+/// Returns the command that enlarges the vSwitch to the subnets in the CNI configuration. Returns
+/// `None` if the vSwitch is already large enough, or if this configuration is not allowed to resize
+/// it.
 fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
     let wider = |its: Subnet| {
         let mut own = definition.subnets.iter().map(|one| one.subnet.cidr);
@@ -129,7 +138,8 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
             .unwrap_or(its.cidr);
         Subnet { cidr, ..its }
     };
-    // Running pods still take the old ends for their network and broadcast addresses.
+    // Keep the old network and broadcast addresses excluded, because running pods still treat them
+    // as such.
     let ends = row.subnets().flat_map(|its| its.excluded_by_rule(row.kind));
     (definition.may_grow(row) && !definition.is_within(row)).then(|| SetVSwitch {
         name: row.name.clone(),
@@ -143,7 +153,9 @@ fn grown(row: &VSwitch, definition: &Definition) -> Option<SetVSwitch> {
     })
 }
 
-/// It has no zone, so every node reaches it, and no other network falls back to it.
+/// Returns the command that creates a vSwitch for the subnets in a CNI configuration, or `None` if
+/// it has no subnets. The vSwitch has no zone, so every node can use it, and no other network uses
+/// it as a fallback.
 fn new_vswitch(
     ledger: &Ledger,
     network: &NetworkName,

@@ -1,5 +1,6 @@
-//! Serves the ADDs of networks that have a definition: creates their vSwitches, and helps when their ranges are full. Remembers the
-//! definitions, so that `mismatches` can compare them with the pods.
+//! Handles ADDs for networks whose CNI configuration defines subnets or ranges (a `Definition`).
+//! Creates their vSwitches, and tries to free addresses when their ranges are full. Also caches the
+//! definitions, so that the `mismatches` diagnostic can compare them with the running pods.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -16,22 +17,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Whoever makes names up gets no more memory.
+/// The maximum number of cached network definitions. It keeps a client from exhausting memory by
+/// inventing network names.
 const DEFINITIONS_MAX: usize = 4_096;
-/// Other pods may take the warm addresses that come back for this one.
+/// How often an ADD is retried after an attempt to fix its failure. Several retries may be needed,
+/// because other pods can take the warm (pre-allocated) addresses that were freed for this one.
 const REMEDIES_MAX: usize = 4;
 
-/// Definitions in two namespaces may have one name.
+/// The key of a cached network definition. It includes the namespace, because networks in two
+/// namespaces can have the same name.
 pub type Place = (ClusterName, NetworkName, Namespace);
 
-/// The definition of each network's last successful ADD.
+/// Maps each network to the IPAM settings (subnets and ranges) sent with its last successful ADD.
 #[derive(Debug, Default)]
 pub struct Definitions(Mutex<BTreeMap<Place, Arc<Definition>>>);
 
 enum Remedy {
     None,
     TryAgain,
-    /// The network has outgrown its ranges while a release ignored them.
+    /// Retry without the configured ranges. The network already has pods outside them, from a Berth
+    /// version that ignored the ranges.
     DropLimits,
 }
 
@@ -68,7 +73,8 @@ impl Definitions {
 }
 
 impl AdmissionGate {
-    /// The definitions that this replica has served.
+    /// Returns the IPAM settings (subnets and ranges) of each network for which this replica has
+    /// handled an ADD.
     pub fn definitions(&self) -> BTreeMap<Place, Arc<Definition>> {
         self.definitions.known().clone()
     }
@@ -148,19 +154,24 @@ impl AdmissionGate {
         }
         self.recall_addresses(warm.clone()).await?;
         for address in warm {
-            // Free again, it goes to the next ADD: nodes stock never-used addresses first.
+            // Free the warm address, so that the retried ADD can get it. Nodes will not
+            // pre-allocate it again right away, because they prefer addresses that were never used.
             drop(self.take_back(address, end).await);
         }
         Ok(Remedy::TryAgain)
     }
 
-    /// Whereabouts lets networks with different `network_name`s use the same addresses, and Berth cannot.
+    /// Returns an error message if this network overlaps another one that has running pods and a
+    /// different `network_name`. The Whereabouts IPAM plugin gives such networks separate address
+    /// spaces, but Berth assigns each address only once.
     async fn other_address_space(
         &self,
         request: &Allocate,
         definition: &Definition,
     ) -> Result<Option<String>, Failure> {
-        // A namesake in another namespace is a rival only at first. Later it may be this definition, before an edit.
+        // A network of the same name in another namespace counts as a conflict only on this
+        // network's first ADD. Later, that cache entry may just be an older version of the same
+        // configuration.
         let is_new = !self.definitions.known().contains_key(&place(request));
         let is_rival = |(place, other): &(&Place, &Arc<Definition>)| {
             (is_new || place.1 != request.key.network)
@@ -189,7 +200,9 @@ impl AdmissionGate {
         )))
     }
 
-    /// A gateway that the vSwitch does not exclude may have been assigned before the definition named it.
+    /// Returns an error message if a pod or claim already has the gateway address from the CNI
+    /// configuration. That can happen if the vSwitch does not exclude the address, and it was
+    /// assigned before the configuration named it as the gateway.
     async fn gateway_in_use(
         &self,
         request: &Allocate,
@@ -209,7 +222,8 @@ impl AdmissionGate {
         )))
     }
 
-    /// A look at many rows, beside the thread that serves.
+    /// Runs a query that reads many rows on a blocking thread, using a snapshot of the ledger, so
+    /// that it does not delay other requests.
     async fn scan<R: Send + 'static>(
         &self,
         look: impl FnOnce(&Ledger) -> R + Send + 'static,
@@ -222,7 +236,8 @@ impl AdmissionGate {
     }
 }
 
-/// Whether dynamic pods of the network got addresses outside its ranges while those were ignored.
+/// Returns true if the network has pods with dynamic addresses outside its configured ranges,
+/// assigned by a Berth version that ignored those ranges.
 fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Definition) -> bool {
     let is_outside = |row: &Arc<Allocation>| {
         (&row.key.cluster, &row.key.network) == (cluster, network)
@@ -235,7 +250,8 @@ fn has_outgrown(ledger: &Ledger, (cluster, network, _): &Place, definition: &Def
         && ledger.allocations_unordered().any(is_outside)
 }
 
-/// Of each family, an address in the ranges that a node keeps warm; one that is not lent, if there is any.
+/// Returns up to one address per IP family that lies in the network's ranges and that some node has
+/// pre-allocated (warm). Prefers addresses that are not lent to an agent.
 fn warm_addresses(ledger: &Ledger, definition: &Definition) -> Vec<IpAddr> {
     let vswitch = definition.vswitch(ledger.vswitches());
     let vswitch = vswitch

@@ -1,11 +1,15 @@
-//! Says why a pod cannot have the address that it asks for. The kubelet copies that into an event, so it names no other tenant.
+//! Explains why a pod cannot get the address that it requests. The kubelet copies this message into
+//! an event in the pod's namespace, so the message must not name pods or claims of other
+//! namespaces.
 
 use berth_domain::Ledger;
 use berth_domain::outcome::Refusal;
 use berthd_replica::request::Allocate;
 use std::net::IpAddr;
 
-/// None = it is free. A request without a namespace is not a tenant's, and is told everything.
+/// Returns the refusal that describes who uses `address`, or `None` if it is free. A user in
+/// another namespace is not named, unless the request has no namespace and therefore does not come
+/// from a tenant.
 pub fn in_use(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Refusal> {
     let mut refusal = ledger.in_use(address)?;
     let pod = ledger.holder(address);

@@ -1,4 +1,4 @@
-//! Refuses calls before any work starts.
+//! Load limits that refuse a call before any work starts.
 
 use crate::disk::Disk;
 use berthd_replica::failure::Failure;
@@ -6,31 +6,38 @@ use berthd_replica::history::BEHIND_MAX;
 use berthd_replica::history::Progress;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A caller that waits less cannot be answered: half of it is kept for the way back.
+/// The shortest deadline accepted for an ADD. Half of the deadline is set aside for returning the
+/// reply, so a shorter one leaves too little time for the work.
 pub(crate) const DEADLINE_MS_MIN: u64 = 1_000;
-/// Requests under way at once: a second's worth at full speed. DELs have as much again, so that ADDs never block them.
+/// The maximum number of requests in flight at which ADDs are still admitted: about one second of
+/// work at full speed. DELs are admitted up to twice this number, so that ADDs can never block
+/// them.
 pub(crate) const REQUESTS_MAX: usize = 16_384;
-/// When a caller that found too much under way should come again.
+/// How long a caller should wait before it retries a request that was refused because the server
+/// was busy.
 const RETRY_AFTER_MS: u64 = 200;
 
-/// What a request costs.
+/// Classifies a request by whether it uses up or frees resources. This decides which limits apply
+/// to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
-    /// It takes room, on the disk too.
+    /// The request uses up resources, including disk space, so all limits apply.
     Allocate,
-    /// It gives room back: served while it can be.
+    /// The request frees resources or is urgent. It is admitted even when the disk is nearly full,
+    /// and has a higher in-flight limit.
     Release,
 }
 
-/// Counts the calls in flight.
+/// Counts the calls in flight, and refuses new ones when the server is overloaded.
 #[derive(Debug)]
 pub struct Limiter {
     in_flight: AtomicUsize,
-    /// ADDs at once; DELs have as much again.
+    /// The number of calls in flight at which ADDs are refused. DELs are refused at twice this
+    /// number.
     max: usize,
 }
 
-/// Counts as in flight until it is dropped.
+/// A guard for an admitted call. The call counts as in flight until the guard is dropped.
 #[derive(Debug)]
 pub struct Admitted<'a>(&'a AtomicUsize);
 

@@ -1,6 +1,9 @@
-//! Creates the claim that an ADD needs first: for a slot that its policy has ended, or for a named address on a node with ENIs.
+//! Creates a claim that must exist before an ADD can succeed. This is needed when the release
+//! policy has deleted the claim of a slot (one numbered claim of a claim template), and when a pod
+//! on a node with ENIs requests a specific address.
 //!
-//! The node's actor cannot choose its addresses, because it knows no other node's.
+//! The node's actor cannot choose the claim's addresses itself, because it does not know those of
+//! other nodes.
 
 use super::{AdmissionGate, Requester};
 use berth_domain::Ledger;
@@ -16,7 +19,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 impl AdmissionGate {
-    /// Succeeds if the ADD is worth another try, also when somebody else was faster.
+    /// Creates the claim that an ADD needs. Returns `Ok` if the ADD should be retried, which
+    /// includes the case that a concurrent request has created the claim first.
     pub(super) async fn create_missing(
         &self,
         claim: &CreateClaim,
@@ -52,7 +56,8 @@ impl AdmissionGate {
         let proposal = request::proposal(&add.principal, add.trace_id, None, command);
         match self.propose_cleared(proposal, timeout_ms).await?.result {
             Ok(_) => Ok(()),
-            // The caller tries to take it back, or names its holder as far as this tenant may know.
+            // The requested address is taken. Report `Taken`, so that the caller either reclaims
+            // the address or builds an error that names no other tenant.
             Err(Refusal::AddressInUse { address, .. }) if claim.addresses.contains(&address) => {
                 Err(Refusal::Taken { address }.into())
             }
@@ -66,7 +71,8 @@ impl AdmissionGate {
         }
     }
 
-    /// None = the template is gone.
+    /// Returns the command that re-creates the claim for slot `number` of a claim template, or
+    /// `None` if the template no longer exists.
     async fn for_slot(&self, slot: &ClaimName, number: u32) -> Result<Option<Command>, Failure> {
         let name = slot.template();
         let look = move |ledger: &Ledger| ledger.claim_template(&name?).cloned();
@@ -84,7 +90,8 @@ impl AdmissionGate {
     }
 }
 
-/// Adds an address of the family that the pod leaves open.
+/// Completes a claim on a dual-stack vSwitch by adding a free address of the IP family for which
+/// the pod requested none.
 fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim, Refusal> {
     let Some(vswitch) = ledger.vswitch(claim.vswitch) else {
         return Ok(claim);
@@ -106,7 +113,9 @@ fn with_other_family(ledger: &Ledger, claim: CreateClaim) -> Result<CreateClaim,
     Ok(CreateClaim { addresses, ..claim })
 }
 
-/// Prefers the address at the slot's place in the list, which it most likely had before.
+/// Chooses free addresses from the template's list for slot `number`, and returns the command that
+/// creates its claim. Prefers the address at the slot's position in the list, which the slot most
+/// likely had before.
 fn choose(
     ledger: &Ledger,
     template: &ClaimTemplate,
@@ -138,7 +147,8 @@ fn choose(
     }))
 }
 
-/// The pod's event shows this, so it names no other tenant.
+/// Returns the error for a slot whose claim template has no free address left. The message appears
+/// in the pod's events, so it must not name other tenants.
 fn exhausted(slot: &ClaimIdentity) -> Failure {
     Failure::Refused(Refusal::Invalid {
         field: "claim",

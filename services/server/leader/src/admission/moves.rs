@@ -1,5 +1,6 @@
-//! Refuses new sandboxes on a drained node that waits to move into another pool. A DaemonSet replaces its pod at once, so the node
-//! would never be empty otherwise. A node that has not been drained serves pods as before.
+//! Refuses new sandboxes on a drained node that is waiting to move into another pool. A node can
+//! only move once it is empty, which would otherwise never happen, because a DaemonSet replaces its
+//! pod immediately. A node that has not been drained accepts pods as usual.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -12,24 +13,27 @@ use berthd_replica::request::Allocate;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// An event's message has at most 1,024 bytes.
+/// The maximum number of pods named in one message, because a Kubernetes event's message is limited
+/// to 1,024 bytes.
 const NAMED_MAX: usize = 8;
 
-/// The relabelled nodes, as the leader last saw them.
+/// The nodes whose Kubernetes labels now name a different zone or pool than the ledger, as of the
+/// leader's last check.
 #[derive(Default)]
 pub(crate) struct Moves(RwLock<BTreeMap<NodeName, Move>>);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Move {
-    /// The node gets a new id when it moves.
+    /// The node's current ID. It gets a new one when it moves.
     pub node: NodeId,
-    /// What differs, as a clause.
+    /// Describes how the node's labels differ from its registration, as a clause for use in
+    /// messages.
     pub change: String,
-    /// Why it could not join as its Node says now.
+    /// Why the node could not be registered again with its current labels, or `None` if it could.
     pub obstacle: Option<String>,
-    /// It moves once it is empty.
+    /// True if the node will move as soon as it has no pods.
     pub is_pending: bool,
-    /// It is empty, too.
+    /// True if the node is waiting to move and is already empty, so that it can move now.
     pub is_due: bool,
 }
 
@@ -49,7 +53,8 @@ impl Moves {
 // === impl AdmissionGate ===
 
 impl AdmissionGate {
-    /// Whether these are only pods that `kubectl drain` leaves: those of DaemonSets, and static ones. Deleted pods do not count.
+    /// Returns true if the list has only pods that `kubectl drain` leaves on a node: DaemonSet pods
+    /// and static pods. Pods that Kubernetes has already deleted are ignored.
     pub(crate) fn is_drained(&self, pods: &[Arc<Allocation>]) -> bool {
         let stays = |owner: &str| owner.starts_with("DaemonSet/") || owner.starts_with("Node/");
         pods.iter().all(|row| {
@@ -63,7 +68,7 @@ impl AdmissionGate {
 
     pub(super) async fn check_move(&self, request: &Allocate) -> Result<(), Failure> {
         match self.moves.get(&request.node).filter(|one| one.is_pending) {
-            // Rare, so it stays out of every other ADD's future.
+            // Box this rare case, so that it does not enlarge the future of every other ADD.
             Some(pending) => Box::pin(self.refuse_if_drained(request, pending.node)).await,
             None => Ok(()),
         }
@@ -92,7 +97,8 @@ impl AdmissionGate {
         } else if pods.iter().all(is_neighbour) {
             format!("once you have deleted these pods: {}", pod_names(&pods))
         } else {
-            // The pod's namespace reads this in an event.
+            // Do not name pods of other namespaces, because this message appears in an event in the
+            // pod's namespace.
             "once its other pods are deleted; `berthctl check` names them".to_owned()
         };
         let failure = Failure::Refused(Refusal::InUse {
@@ -109,7 +115,7 @@ impl AdmissionGate {
     }
 }
 
-/// "shop/db-0, shop/web-1 and 3 more".
+/// Formats the pods' names for a message, such as "shop/db-0, shop/web-1 and 3 more".
 pub(crate) fn pod_names(pods: &[Arc<Allocation>]) -> String {
     let name = |row: &Arc<Allocation>| match row.pod.name.as_str() {
         "" => format!("container {}", row.key.container),

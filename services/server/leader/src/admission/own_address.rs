@@ -1,7 +1,9 @@
-//! Gives a re-created pod, claim or template the address that it asks for again, without cooling.
+//! Lets a re-created pod, claim or claim template get its previous address back without waiting for
+//! the cooling period (the delay before a released address is reused).
 //!
-//! Cooling keeps one pod's traffic from reaching another, so the pod itself need not wait for it. It only waits for proof that its old
-//! sandbox is gone, like the next holder of a claim. No row names the last holder of a cooling address; the history does.
+//! Cooling keeps traffic meant for one pod from reaching another, so the same pod need not wait for
+//! it. The pod only waits for proof that its old sandbox is gone, as the next pod of a claim does.
+//! The ledger does not store who last used a cooling address, so that is looked up in the history.
 
 use super::AdmissionGate;
 use crate::dispatch::TakenBack;
@@ -25,18 +27,19 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Ledger time is rounded down to milliseconds.
+/// A margin added to waits that are computed from ledger time, because ledger time is rounded down
+/// to whole milliseconds.
 pub(super) const ROUNDING_MS: u64 = 2;
-/// How many of a pod's newest events are searched for the end of its claim.
+/// How many of a pod's most recent history events are searched for the deletion of its claim.
 const POD_EVENTS_MAX: usize = 16;
 
-/// The claim or template that asks for addresses.
+/// The claim or claim template on whose behalf specific addresses are requested.
 pub enum Requester {
     Claim(ClaimName),
     Template(Arc<ClaimTemplate>),
 }
 
-/// Who had a cooling address last: a sandbox, a claim, or both.
+/// The last user of a released address: a sandbox, a claim, or both.
 struct LastHolder {
     sandbox: Option<Arc<Allocation>>,
     claim: Option<Arc<Claim>>,
@@ -52,7 +55,8 @@ impl Requester {
                         && row.pod.namespace == name.namespace
                         && name.pod() == Some(&row.pod.name)
                 });
-                // The pod that named the address in an annotation will use this key.
+                // A claim that was created for an address in a pod's annotation may be replaced by
+                // a named claim in the same namespace, which the pod will use from now on.
                 let is_its_heir = claim.is_some_and(|last| {
                     matches!(&last.identity, ClaimIdentity::Key(key) if key.address().is_some())
                         && matches!(name.identity, ClaimIdentity::Key(_))
@@ -67,7 +71,8 @@ impl Requester {
 }
 
 impl AdmissionGate {
-    /// The cooling addresses in these ranges that the requester had last, and so may have again.
+    /// Returns the addresses in `ranges` that are in their cooling period and were last used by
+    /// `requester`. The requester may have these again without waiting for that period to end.
     pub async fn own_cooling(
         &self,
         requester: &Requester,
@@ -101,7 +106,9 @@ impl AdmissionGate {
         Ok(own)
     }
 
-    /// None = another pod had it last, its sandbox may still live, or there is no time to wait.
+    /// Reclaims a recently released address for the pod that last used it, skipping the rest of the
+    /// cooling period. Returns `None` if another pod used it last, if the old sandbox may still be
+    /// running, or if the necessary wait would go past `end`.
     pub(super) async fn take_own(
         &self,
         address: IpAddr,
@@ -134,7 +141,8 @@ impl AdmissionGate {
             .await
     }
 
-    /// Sends the DEL that was lost, if the request proves that the address' holder is gone.
+    /// Releases `address` from an older sandbox of the requesting pod, if the request proves that
+    /// this sandbox is gone. This makes up for a DEL that was lost.
     async fn end_superseded(&self, address: IpAddr, request: &Allocate) {
         let asked = request.clone();
         let holder = self
@@ -163,7 +171,9 @@ impl AdmissionGate {
         }
     }
 
-    /// Whose end made the address cool. None also if its sandbox may still live: then only the whole cooling protects the next holder.
+    /// Looks up in the history which sandbox or claim last released `address`. Returns `None` if
+    /// that is unknown, or if the sandbox may still be running. In that case only the full cooling
+    /// period protects the next user of the address.
     async fn last_holder(&self, address: IpAddr, revision: Revision) -> Option<LastHolder> {
         let end = self
             .newest(Subject::Address(address), 1, revision)
@@ -175,7 +185,8 @@ impl AdmissionGate {
                 .filter(|row| row.addresses.contains(&address)),
             _ => None,
         });
-        // A claim may have ended just before its terminating pod.
+        // If the sandbox had no claim, also search the pod's earlier events. Its claim may have
+        // been deleted while the pod was still terminating.
         let mut earlier = Vec::new();
         if let Some(row) = sandbox.as_ref().filter(|row| row.claim.is_none()) {
             let pod = Subject::Pod {
@@ -197,7 +208,8 @@ impl AdmissionGate {
             }),
             _ => None,
         });
-        // A full exclusive node shortens the cooling to the time that the old link may stay.
+        // Detect a shortened cooling period. A full node with one ENI per pod shortens the period
+        // to the time that the old interface may still exist, so none of it can be skipped.
         let is_short = end.changes.iter().any(|change| {
             matches!(change, Change::Address { after: Some(AddressState::Cooling { until_ms, eni: Some(_), .. }), .. }
                 if *until_ms <= end.ledger_time_ms + SETTLE_MS)
@@ -233,7 +245,8 @@ impl AdmissionGate {
         )
     }
 
-    /// Whether this pod had the address last, or a claim that it would make again.
+    /// Returns true if the address was last used by the requesting pod, or by a claim that this
+    /// request would create again.
     fn is_own(&self, request: &Allocate, last: &LastHolder) -> bool {
         let is_its_claim = |name: &ClaimName| {
             let said = request.annotations.as_ref().and_then(|all| {
@@ -263,7 +276,9 @@ impl AdmissionGate {
                 .is_some_and(|row| is_its_claim(&row.name))
     }
 
-    /// A Deployment re-creates its pod under another name.
+    /// Returns true if the request comes from the pod that had the allocation `last`, or from its
+    /// replacement. A replacement has the same name, except in a Deployment, where it only has the
+    /// same owner.
     fn is_same_pod(&self, request: &Allocate, last: &Allocation) -> bool {
         let (cluster, pod) = (&request.key.cluster, &request.pod);
         let is_near = *cluster == last.key.cluster && pod.namespace == last.pod.namespace;
@@ -277,7 +292,8 @@ impl AdmissionGate {
     }
 }
 
-/// The address' holder, if it is an older sandbox of the very pod that asks, on the same node and interface.
+/// Returns the allocation that has `address` if it belongs to an older sandbox of the requesting
+/// pod, on the same node and interface, and has no claim.
 fn superseded(ledger: &Ledger, address: IpAddr, request: &Allocate) -> Option<Arc<Allocation>> {
     let holder = ledger
         .holder(address)

@@ -1,4 +1,5 @@
-//! Stores the ranges of networks in their vSwitches, so that every server can count them, also after a restart.
+//! Stores the address ranges from networks' CNI configurations in their vSwitches. This lets every
+//! server count the usage of those ranges, even after a restart.
 
 use super::AdmissionGate;
 use crate::dispatch::PROPOSE_TIMEOUT_MS;
@@ -16,17 +17,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Two definitions of one name that replace each other's ranges must not write with every ADD.
+/// The minimum time before the same ranges are stored again. Without it, two networks of the same
+/// name that overwrite each other's ranges would cause a write on every ADD.
 const REWRITE_AFTER: Duration = Duration::from_secs(60);
 
 type Writer = (VSwitchId, NetworkName, Namespace, NodeName);
 
-/// The ranges that were stored lately.
+/// The ranges that were recently stored for each vSwitch, network, namespace and node, with the
+/// time of the write.
 #[derive(Debug, Default)]
 pub struct RecentRanges(Mutex<BTreeMap<Writer, (Vec<AddressRange>, Instant)>>);
 
 impl RecentRanges {
-    /// False if this writer has just stored the same.
+    /// Records that `writer` is about to store these ranges. Returns false if it stored the same
+    /// ranges within `REWRITE_AFTER`.
     fn insert(&self, writer: Writer, ranges: &[AddressRange]) -> bool {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|_, (_, at)| at.elapsed() < REWRITE_AFTER);
@@ -39,7 +43,9 @@ impl RecentRanges {
 }
 
 impl AdmissionGate {
-    /// The ADD of a network with a definition. Its answer never depends on whether the ranges could be stored.
+    /// Handles an ADD for a network whose CNI configuration defines subnets or ranges, and then
+    /// stores those ranges in the vSwitch. A failure to store them does not affect the ADD's
+    /// result.
     pub(super) async fn allocate_and_store_ranges(
         &self,
         request: &Allocate,
@@ -95,7 +101,8 @@ impl AdmissionGate {
     }
 }
 
-/// What the vSwitch should say of this network; none = it does.
+/// Returns the ranges that the vSwitch should store for this network, or `None` if the stored
+/// ranges are already up to date.
 fn news(request: &Allocate, definition: &Definition, row: &VSwitch) -> Option<NetworkRanges> {
     let narrows = |ranges: &[AddressRange]| {
         let spans = row.subnets().map(|subnet| subnet.span());

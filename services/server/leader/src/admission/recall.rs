@@ -1,4 +1,5 @@
-//! Asks an agent to return lent addresses that block an administrator's change. Only the agent knows that no pod uses them.
+//! Asks agents to return lent addresses that block an administrator's change. An agent may assign a
+//! lent address without asking the leader, so only the agent can confirm that no pod uses it.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -9,11 +10,14 @@ use berthd_allocator::sessions::Lent as Of;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// An agent renews its session every fifteen seconds.
+/// The end of the error message for a pending recall. Agents learn of a recall when they renew
+/// their session, which they do every 15 seconds.
 const HINT: &str = "agents return these unused addresses within 15 s, so try again then";
 
 impl AdmissionGate {
-    /// Before a node without pods is removed: fails until its agent has returned the lent addresses. For a silent agent the ledger decides.
+    /// Prepares the removal of a node that has no pods, by asking its agent to return all addresses
+    /// lent to it. Fails until the agent has done so. If the agent has no open session, this
+    /// succeeds and leaves the decision to the ledger.
     pub async fn recall_from_node(&self, node: NodeId) -> Result<(), Failure> {
         let look = move |ledger: &Ledger| {
             let name = ledger.node(node)?.name.clone();
@@ -28,7 +32,9 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// Before a vSwitch loses addresses: if only lent ones are in the way, fails until the agents have returned them.
+    /// Prepares the removal of addresses from a vSwitch; `goes` selects these addresses. If some
+    /// are lent to agents and none belongs to a pod or claim, asks the agents to return them, and
+    /// fails until they have.
     pub async fn recall_from_vswitch(
         &self,
         vswitch: VSwitchId,
@@ -49,7 +55,9 @@ impl AdmissionGate {
         self.recall(found)
     }
 
-    /// Fails until agents have returned those of these named addresses that they were lent. For a silent agent the ledger decides.
+    /// Asks agents to return those `addresses` that are lent to them, and fails until they have.
+    /// Addresses whose agent has no open session are skipped, which leaves the decision to the
+    /// ledger.
     pub async fn recall_addresses(&self, mut addresses: Vec<IpAddr>) -> Result<(), Failure> {
         let look = move |ledger: &Ledger| {
             addresses.retain(|at| return_of(ledger, *at).is_some());
@@ -83,7 +91,8 @@ impl AdmissionGate {
     }
 }
 
-/// The command by which an agent would return this address. None = it is not lent, or its agent cannot be asked.
+/// Builds the command with which an agent would return this lent address. Returns `None` if the
+/// address is not lent, or if its agent has no open session.
 pub fn return_of(ledger: &Ledger, address: IpAddr) -> Option<Command> {
     let AddressState::Lent { node, since, .. } = ledger.address_state(address)? else {
         return None;

@@ -1,7 +1,10 @@
-//! Recognises the retry of an administrator's request, even if the server chose its addresses or the first try deleted its row.
+//! Recognises retries of an administrator's request, even if the server chose the addresses or the
+//! first attempt deleted the object.
 //!
-//! The ledger knows a repeat by its request id and the digest of its command. A claim's addresses are chosen anew for each
-//! try, so a repeat has to ask with those of the first; a deletion's repeat does not find what the first has ended.
+//! The ledger recognises a retry by its request ID and the digest of its command. Two cases need
+//! extra handling. A claim's addresses are chosen anew on each attempt, so a retry must reuse those
+//! of the first attempt. And the retry of a deletion no longer finds the object that the first
+//! attempt deleted.
 
 use super::AdmissionGate;
 use berth_domain::command::{Command, Proposal};
@@ -10,7 +13,9 @@ use berth_domain::outcome::{Answer, Outcome, Refusal};
 use berthd_replica::failure::Failure;
 
 impl AdmissionGate {
-    /// Proposes a command. If a claim's creation is a retry that its first try has overtaken, proposes it again with that try's addresses.
+    /// Proposes a command that may be a retry. If a retried `CreateClaim` is refused because its
+    /// first attempt was committed in the meantime, proposes it again with the addresses of that
+    /// attempt.
     pub(super) async fn propose_repeatable(
         &self,
         proposal: Proposal,
@@ -31,7 +36,8 @@ impl AdmissionGate {
         }
     }
 
-    /// A claim's creation that leaves the addresses to us gets those of its first try, if there was one.
+    /// If the proposal is a retry of a `CreateClaim` that lets the server choose the addresses,
+    /// fills in the addresses that the first attempt got. Returns any other proposal unchanged.
     async fn with_addresses(&self, mut proposal: Proposal) -> Result<Proposal, Failure> {
         let Command::CreateClaim(create) = &mut proposal.command else {
             return Ok(proposal);
@@ -43,7 +49,8 @@ impl AdmissionGate {
         {
             let first = addresses.first().copied();
             create.addresses = addresses;
-            // It may have been in another vSwitch than the one that looks best by now.
+            // Also reuse the vSwitch of the first attempt, which may differ from the one that would
+            // be chosen now.
             let of_first = self.reads.read(move |ledger| {
                 let mut rows = ledger.vswitches();
                 rows.find(|row| first.is_some_and(|first| row.contains(first)))
@@ -54,7 +61,8 @@ impl AdmissionGate {
         Ok(proposal)
     }
 
-    /// The outcome of an earlier request with this id, and the current revision.
+    /// Returns the outcome of an earlier request with this ID, together with the current revision.
+    /// Returns `None` if the ledger has no record of such a request.
     pub async fn answered_before(
         &self,
         principal: &Principal,

@@ -1,4 +1,5 @@
-//! Frees warm addresses on ENIs, and detached ENIs' spare primary addresses, when they are all that stands in a command's way.
+//! Frees unused addresses on ENIs when nothing else blocks a command. These are warm
+//! (pre-allocated) addresses, and the unused primary addresses of detached ENIs.
 
 use super::{AdmissionGate, clearance};
 use berth_domain::Ledger;
@@ -16,7 +17,8 @@ const RETURNING: &str =
     "an ENI, as a warm address; Berth is returning it to the cloud, so try again in a minute";
 
 impl AdmissionGate {
-    /// Lets the router free such addresses, and says so in the refusal.
+    /// If the command was refused only because of unused addresses on ENIs, asks the router to free
+    /// them. Also changes the refusal's message to tell the user to retry in a minute.
     pub(super) async fn vacate_addresses(
         &self,
         command: &Command,
@@ -44,7 +46,8 @@ impl AdmissionGate {
     }
 }
 
-/// The addresses that the command claims, or takes out of its vSwitch.
+/// Returns the address ranges that the command needs to be free: those it claims, reserves or
+/// removes from a vSwitch.
 fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
     Some(match command {
         Command::SetVSwitch(set) => {
@@ -76,7 +79,9 @@ fn wanted(ledger: &Ledger, command: &Command) -> Option<Vec<AddressRange>> {
     })
 }
 
-/// Says who has the spare addresses in these ranges. None if others are in the way too: a command that is refused anyway must move nothing.
+/// Describes, for an error message, the ENI that has unused addresses in these ranges. Returns
+/// `None` if there is none, or if an address in the ranges is really in use. The command would then
+/// be refused anyway, so nothing should be freed for it.
 fn spare_holder(ledger: &Ledger, ranges: &[AddressRange]) -> Option<&'static str> {
     let is_wanted = |at: IpAddr| ranges.iter().any(|range| range.contains(at));
     let mut holder = None;

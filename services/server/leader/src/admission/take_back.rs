@@ -1,6 +1,8 @@
-//! Takes a warm address back from its node when a caller requests that very address.
+//! Takes a warm (pre-allocated) address back from its node when a caller requests exactly that
+//! address.
 //!
-//! Without an agent on the node the servers' word is enough: only they bind there.
+//! On a node without an agent this needs no confirmation from the node, because only the servers
+//! assign addresses there.
 
 use super::{AdmissionGate, clearance, in_use};
 use crate::dispatch::TakenBack;
@@ -15,11 +17,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Addresses taken back for one request: one of each family, and once more each if somebody was quicker.
+/// The maximum number of addresses reclaimed for one request: one per IP family, plus one retry
+/// each in case another request takes the address first.
 const TAKEN_BACK_MAX: usize = 4;
 
 impl AdmissionGate {
-    /// Calls `ask` with the remaining time, and repeats it after taking back a requested address.
+    /// Runs an allocation by calling `ask` with the remaining time in milliseconds. If it fails
+    /// because a requested address is taken or a claim is missing, reclaims the address or creates
+    /// the claim, and tries again.
     pub(super) async fn taking_back<T, F>(
         &self,
         requests: &[Allocate],
@@ -45,7 +50,9 @@ impl AdmissionGate {
                     }
                 }
             }
-            // The node's actor chooses again by itself, unless the request or the pod's annotation has named the address.
+            // Check whether the ADD failed because an address is taken. This only happens for an
+            // address named by the request or the pod's annotation; otherwise the node's actor
+            // picks another address itself.
             let address = answer.as_ref().err().and_then(Failure::taken);
             let Some((address, request)) = address.zip(requests.first()) else {
                 return answer;
@@ -69,7 +76,8 @@ impl AdmissionGate {
         }
     }
 
-    /// An administrator's command; a claim or an import that names addresses gets them like an ADD.
+    /// Proposes an administrator's command. If it asks for specific addresses, as a new claim or an
+    /// import can, reclaims them where possible, as is done for an ADD.
     pub(super) async fn propose_requested(
         &self,
         proposal: Proposal,
@@ -94,7 +102,8 @@ impl AdmissionGate {
                 _ => return Ok(answer),
             };
             let taken = match &proposal.command {
-                // A node may have stocked or lent it meanwhile.
+                // A node has pre-allocated the address since it was checked. Try again, which
+                // reclaims it.
                 _ if state == Phase::Idle.name() => continue,
                 Command::CreateClaim(claim) if self.auditor.state().is_running => {
                     self.auditor
@@ -112,7 +121,8 @@ impl AdmissionGate {
         }
     }
 
-    /// None = it is not a warm one, or was bound meanwhile.
+    /// Reclaims a warm (pre-allocated) address from its node. Returns `None` if the address is not
+    /// warm, or if a pod got it in the meantime.
     pub(super) async fn take_back(&self, address: IpAddr, end: Instant) -> Option<TakenBack> {
         let warm = move |ledger: &Ledger| match ledger.address_state(address) {
             Some(AddressState::Idle { node, .. }) => {
@@ -125,7 +135,7 @@ impl AdmissionGate {
         self.dispatcher.reclaim(address, vswitch, node, end).await
     }
 
-    /// Why a specific address was not to be had.
+    /// Returns the error that explains why the request could not get `address`.
     async fn who_has(&self, address: IpAddr, request: &Allocate) -> Failure {
         let request = request.clone();
         match self

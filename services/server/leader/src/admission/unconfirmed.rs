@@ -1,4 +1,5 @@
-//! Delays the reuse of an address that an administrator releases while its node's agent still keeps it open.
+//! Delays the reuse of an address that an administrator releases by force, as long as the node's
+//! agent still lets the old pod use it.
 
 use super::AdmissionGate;
 use berth_domain::Ledger;
@@ -10,8 +11,9 @@ use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
 impl AdmissionGate {
-    /// Before an administrator releases fenced addresses: keeps them from other pods until their agents have closed them,
-    /// or their fences have expired.
+    /// Prepares a command that releases static addresses by force. Keeps the addresses from other
+    /// pods until their agents confirm that they are blocked, or until the agents' fencing timers
+    /// expire. Returns the generations of the affected allocations.
     pub(super) async fn hold_unconfirmed(
         &self,
         command: &Command,
@@ -40,7 +42,8 @@ impl AdmissionGate {
             .collect())
     }
 
-    /// Undoes [`Self::hold_unconfirmed`] after the ledger has refused the command.
+    /// Undoes [`Self::hold_unconfirmed`] after the ledger has refused the command, so that the
+    /// addresses are no longer kept from other pods.
     pub(super) fn release_unconfirmed(&self, held: &[Generation]) {
         for generation in held {
             self.sessions.clear_unconfirmed(*generation);
@@ -48,7 +51,8 @@ impl AdmissionGate {
     }
 }
 
-/// The static binds that the command ends, and that an open session fences.
+/// Returns the session and generation of each static allocation that the command ends and that is
+/// protected by the fencing of an open agent session.
 fn fenced(ledger: &Ledger, command: &Command) -> Vec<(SessionEpoch, Generation)> {
     let ended: Vec<&Arc<Allocation>> = match command {
         Command::Release(release) => ledger.allocation(&release.key).into_iter().collect(),

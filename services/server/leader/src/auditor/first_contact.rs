@@ -1,5 +1,6 @@
-//! No address of a subnet goes out before the audit has compared it. So each network's first ADD, in a term and after a change of the
-//! subnets, waits for a round. It waits for a limited time: without a witness, ADDs go on.
+//! Makes sure that the audit has checked a subnet for addresses in use before any of its addresses
+//! is assigned. For this, each network's first ADD in a raft term, or after a change of the
+//! subnets, waits for an audit round. The wait is limited, so ADDs continue if no reports arrive.
 
 use super::Auditor;
 use super::Term;
@@ -12,29 +13,36 @@ use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-/// For the operator's first list.
+/// The longest time that an ADD waits for the operator's first full report of the Kubernetes state.
 const FACTS_WITHIN: Duration = Duration::from_secs(5);
+/// How often to check whether the operator's first report has arrived.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Agents look for new containers each second, and report them at once.
+/// How long to wait for agents to report the addresses of new containers. Agents check for new
+/// containers every second, and report them immediately.
 const REPORTED_WITHIN: Duration = Duration::from_millis(1_500);
-/// Whoever makes names up gets no more memory.
+/// The maximum number of networks remembered as already audited. It keeps a client from exhausting
+/// memory by inventing network names.
 const NETWORKS_MAX: usize = 4_096;
 
 impl Auditor {
-    /// The audit's only cost for an ordinary ADD.
+    /// Returns true if the ADD must call `wait_for_round` first: either its network has not been
+    /// audited yet, or the agent offers an address that has an unknown user. This check is all that
+    /// the audit adds to an ordinary ADD.
     pub(crate) fn delays(&self, request: &Allocate) -> bool {
         let shared = self.state();
         shared.is_running
             && (!shared.compared.contains(&request.key.network) || shared.bars(&request.offered))
     }
 
-    /// Waits for the network's first round, and drops an offer that has an unknown user.
+    /// Waits for the first audit round of the request's network, for at most half of the request's
+    /// deadline. Then discards the addresses that the agent offered, if one of them has an unknown
+    /// user.
     pub(crate) async fn wait_for_round(self: &Arc<Self>, request: &mut Allocate) {
         let (began, wait_max) = (
             Instant::now(),
             Duration::from_millis(request.deadline_ms / 2),
         );
-        // In a task of its own, so that the round ends even if this ADD goes on without it.
+        // Run the round in its own task, so that it finishes even if this ADD stops waiting for it.
         let round = tokio::spawn(
             self.clone()
                 .first_round(request.key.network.clone(), FACTS_WITHIN.min(wait_max / 2)),
@@ -57,7 +65,8 @@ impl Auditor {
         let Ok(Some(is_new_cluster)) = look.await else {
             return;
         };
-        // A cluster with pods was compared under a former leader, and an election must not hold its ADDs up.
+        // Wait for the operator's report only if no address is allocated yet. A cluster with pods
+        // was already audited by a previous leader, and an election must not delay its ADDs.
         if is_new_cluster && !is_compared() {
             self.wait_for_facts(facts_within).await;
         }
@@ -75,7 +84,8 @@ impl Auditor {
         }
     }
 
-    /// Holds ADDs back if the command may make more addresses available. Run a round with the lock once it is applied.
+    /// Pauses ADDs if the command may make more addresses available, and returns the audit's lock
+    /// in that case. After the command is applied, the caller must pass the lock to `run_round`.
     pub(crate) async fn pause_for_new_addresses(
         &self,
         command: &Command,
@@ -91,7 +101,8 @@ impl Auditor {
         if !adds_addresses || !self.state().is_running {
             return None;
         }
-        // Just after an election, the operator's list is still on its way.
+        // Wait for the operator's report of the Kubernetes state, which may not have arrived yet
+        // just after an election.
         if matches!(command, Command::CreateVSwitch(_) | Command::Import(_)) {
             self.wait_for_facts(REPORTED_WITHIN).await;
         }
@@ -100,7 +111,9 @@ impl Auditor {
         Some(term)
     }
 
-    /// Before an ADD creates its subnet. Another IPAM may have served the network until just now, and the leader cannot call the agents.
+    /// Gives the other nodes' agents and the operator time to report addresses in use, before an
+    /// ADD creates a vSwitch for its subnet. Another IPAM plugin may have served this network until
+    /// just now, and the leader cannot query the agents itself.
     pub(crate) async fn wait_for_other_nodes(&self, request: &Allocate) {
         if !self.state().is_running {
             return;
