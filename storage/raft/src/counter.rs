@@ -1,15 +1,18 @@
-//! The smallest machine worth replicating, for tests: it adds up numbers and refuses none.
+//! A minimal state machine for tests. It adds up the numbers in the log entries, and accepts every
+//! number.
 
 use crate::state_machine::{CHUNK_BYTES_MAX, Error, StateMachine};
 
-/// Sums 64-bit numbers, remembering how many there were and a running hash of their order.
+/// A state machine that sums 64-bit numbers. It also counts the numbers, and keeps a running hash
+/// that depends on their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counter {
-    /// How many were added.
+    /// How many numbers have been added.
     pub count: u64,
     /// The sum of all numbers so far.
     pub sum: u64,
-    /// Depends on every number and on their order.
+    /// A running hash of all numbers added. It changes if the same numbers are added in a different
+    /// order.
     pub order: u64,
 }
 
@@ -20,7 +23,7 @@ struct Unknown(&'static str);
 // === impl Counter ===
 
 impl StateMachine for Counter {
-    /// The number added.
+    /// Applying an entry returns the number that was added.
     type Effect = u64;
     type Image = Counter;
 
@@ -44,7 +47,7 @@ impl StateMachine for Counter {
     }
 
     fn encode(image: Counter) -> Box<dyn Iterator<Item = Vec<u8>> + Send> {
-        // Three chunks, so that transfers have something to lose.
+        // Use three chunks, so that tests can interrupt a snapshot transfer partway through.
         let numbers = [image.count, image.sum, image.order];
         const { assert!(CHUNK_BYTES_MAX > 8) };
         Box::new(

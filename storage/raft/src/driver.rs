@@ -1,6 +1,7 @@
-//! Does a replica's IO: one raft thread, one log thread, one thread per snapshot while it is made or fetched.
+//! Runs a replica and does its IO. There is one raft thread, one thread that writes the log, and a
+//! temporary thread for each snapshot that is being encoded or fetched.
 //!
-//! The only place of this crate with clocks and threads.
+//! This is the only part of the crate that uses clocks and threads.
 
 pub mod event;
 pub mod handle;
@@ -30,46 +31,51 @@ use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 use std::thread::{Builder, JoinHandle};
 
-/// Everything a running replica is made of.
+/// The components that [`run`] needs to start a replica.
 pub struct Parts<M: StateMachine, S: LogStore> {
-    /// Settings.
+    /// The replica's settings, such as its member id and its timeouts.
     pub options: Options,
-    /// Which life this is.
+    /// Whether the replica creates a new cluster, joins an existing one, or restarts from its
+    /// stored data.
     pub start: Start,
-    /// Its disk.
+    /// The storage for the raft log and the snapshots.
     pub store: S,
-    /// Its machine, in the initial state; restored from the newest snapshot before anything runs.
+    /// The state machine, in its initial state. It is restored from the newest snapshot before the
+    /// threads start.
     pub machine: M,
-    /// Where its messages go.
+    /// Sends raft messages to the other members.
     pub transport: Box<dyn Transport>,
-    /// Where other members' snapshots come from.
+    /// Downloads snapshots from the other members.
     pub source: Box<dyn SnapshotSource>,
-    /// Who hears what happened.
+    /// The callback that receives the replica's events, such as applied entries and role changes.
     pub sink: Sink<M>,
 }
 
-/// A replica's threads and its store; join them after `Handle::shutdown`.
+/// The threads and the store of a running replica. After `Handle::shutdown`, call [`Running::join`]
+/// to wait until the threads have ended and the store is closed.
 #[derive(Debug)]
 pub struct Running {
     thread: JoinHandle<()>,
     store: closing::Closed,
 }
 
-/// Why a replica did not run.
+/// The reason why a replica could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store, the options or the life named do not fit.
+    /// The store could not be loaded, or it does not match the options or the requested start mode.
     #[error("cannot load this server's data")]
     Start(#[from] start::Error),
-    /// The system refused a thread.
+    /// The operating system could not create a thread.
     #[error("cannot start a thread")]
     Thread(#[source] io::Error),
 }
 
-/// What may wait for the raft thread; above it callers hear `Full`, which is back-pressure.
+/// The most commands that may wait in the raft thread's inbox. When the inbox is full, callers get
+/// the error `Full`, which provides back-pressure.
 const INBOX_MAX: usize = 4096;
 
-/// Opens the store, restores and replays on the caller's thread, then starts the raft thread and the log thread.
+/// Starts a replica. First loads the store, restores the newest snapshot and replays the log on the
+/// calling thread. Then starts the raft thread and the log thread.
 pub fn run<M: StateMachine, S: LogStore>(
     parts: Parts<M, S>,
 ) -> Result<(Handle<M>, Running), Error> {
@@ -116,7 +122,8 @@ pub fn run<M: StateMachine, S: LogStore>(
     Ok((Handle::new(sender, INBOX_MAX, shared), running))
 }
 
-/// Tells the embedder of an entry that was just replayed. Changes of the membership follow with the first turn.
+/// Passes the effect of a just-replayed entry to the event callback. Other outputs, such as
+/// membership changes, stay queued until the raft thread first processes its outputs.
 fn pass_on<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
     match outputs.pop() {
         Some(Output::Applied {
@@ -135,9 +142,11 @@ fn pass_on<M: StateMachine>(outputs: &mut Vec<Output<M>>, sink: &mut Sink<M>) {
 // === impl Running ===
 
 impl Running {
-    /// Waits until the raft thread and the log thread have ended and the store is closed: from then on nothing of this
-    /// replica writes to its directory. A snapshot's thread may still wait for its source, but has no store any more.
-    /// An error means that a thread panicked.
+    /// Waits until the raft thread and the log thread have ended and the store is closed. After
+    /// that, this replica no longer writes to its directory. A snapshot thread may still be waiting
+    /// for a download, but it can no longer access the store.
+    ///
+    /// Returns an error if the raft thread panicked.
     pub fn join(self) -> Result<(), Box<dyn std::any::Any + Send>> {
         self.thread.join()?;
         self.store.wait();

@@ -1,8 +1,9 @@
-//! Drives raft-rs over any [`StateMachine`](state_machine::StateMachine).
+//! Replicates any [`StateMachine`](state_machine::StateMachine) with the raft-rs library.
 //!
-//! Knows nothing of addresses, gRPC, sled, actors or clocks: the replica is a sans-IO state machine
-//! (inputs in, outputs out), and one driver loop does the IO for it. `tests/sim` drives the same replica.
-//! Read `OVERVIEW.md` beside this crate first.
+//! This crate knows nothing of addresses, gRPC, sled or actors. The replica itself does no IO and
+//! reads no clock: it takes inputs and returns outputs. The `driver` module does the IO for it in
+//! production, and `tests/sim` drives the same replica in simulation. Read this crate's
+//! `OVERVIEW.md` first.
 
 pub mod log_store;
 pub mod state_machine;

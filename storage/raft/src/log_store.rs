@@ -1,143 +1,166 @@
-//! What one replica keeps on its disk: log, hard state, membership, snapshots.
+//! The interface to a replica's persistent storage, which holds the raft log, the hard state, the
+//! membership and the snapshots.
 //!
-//! Three implementations: sled (`berth-store`), memory (here, for tests), and the simulated disk (`tests/sim`).
+//! There are three implementations: one on sled in `berth-store`, one in memory in this crate for
+//! tests, and the simulated disk in `tests/sim`.
 
 use bytes::Bytes;
 use std::error::Error as StdError;
 
-/// The disk failed, is full, or holds what it should not. Never retried: the process stops.
+/// A storage error: the disk failed, is full, or holds invalid data. The operation is never
+/// retried, and the process stops.
 #[derive(Debug, thiserror::Error)]
 #[error("{doing} failed")]
 pub struct Error {
-    /// What was being done: "append to the log".
+    /// The operation that failed, for example "append to the log".
     pub doing: &'static str,
     #[source]
     pub source: Box<dyn StdError + Send + Sync>,
 }
 
-/// Raft's own promises (raft paper, figure 2: persistent state).
+/// The state that raft must keep across restarts. See "persistent state" in figure 2 of the Raft
+/// paper.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
-    /// Current term.
+    /// The latest term that this member has seen.
     pub term: u64,
-    /// Voted for in this term; 0 = nobody.
+    /// The member that this replica voted for in the current term, or 0 if it has not voted.
     pub vote: u64,
-    /// Known committed; never above the last index on the same disk.
+    /// The highest log index known to be committed. It never exceeds the last index stored on the
+    /// same disk.
     pub commit: u64,
 }
 
-/// Who takes part, as of an index (raft-rs ConfState).
+/// The cluster's voters and learners at some log index. This corresponds to `ConfState` in raft-rs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Vote and count.
+    /// The members that vote in elections and count towards a quorum.
     pub voters: Vec<u64>,
-    /// Receive only.
+    /// The members that receive the log but do not vote.
     pub learners: Vec<u64>,
-    /// Joint consensus: the outgoing configuration.
+    /// The voters of the old configuration during a joint-consensus change. Empty at other times.
     pub voters_outgoing: Vec<u64>,
-    /// Learners once the joint configuration is left.
+    /// The outgoing voters that become learners when the joint-consensus change ends.
     pub learners_next: Vec<u64>,
-    /// Leaves the joint configuration by itself.
+    /// True if raft ends the joint-consensus change automatically.
     pub auto_leave: bool,
 }
 
-/// One log entry.
+/// An entry of the raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its index, gap-free.
+    /// The entry's position in the log. Indexes are consecutive.
     pub index: u64,
-    /// The term that made it.
+    /// The term in which a leader created the entry.
     pub term: u64,
-    /// Which kind, as raft-rs numbers it: 0 normal, 1 and 2 membership changes.
+    /// The entry type, numbered as in raft-rs: 0 is a normal entry, and 1 and 2 are membership
+    /// changes.
     pub kind: u8,
     pub data: Bytes,
-    /// raft-rs's own context of membership changes.
+    /// The `context` field of the raft-rs entry. It identifies the request behind a membership
+    /// change.
     pub context: Bytes,
 }
 
-/// What a stored snapshot covers.
+/// Describes a stored snapshot: the part of the log that it covers, its number of chunks and its
+/// checksum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SnapshotMeta {
-    /// Everything up to and with this index.
+    /// The index of the last log entry that the snapshot covers.
     pub index: u64,
-    /// That entry's term.
+    /// The term of the last log entry that the snapshot covers.
     pub term: u64,
-    /// Who took part at that index.
+    /// The cluster's voters and learners as of the snapshot's index.
     pub membership: Membership,
     pub chunks: u32,
-    /// CRC-32C over all chunk bytes in order.
+    /// The CRC-32C checksum of all chunks, concatenated in order.
     pub crc: u32,
 }
 
-/// Everything a replica needs to start again.
+/// The stored state that a replica loads when it starts.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
-    /// Zero if never written.
+    /// Raft's term, vote and commit index. All are zero if they were never written.
     pub hard_state: HardState,
-    /// As of `snapshot` or of the newest applied membership change, whichever is later.
+    /// The membership as of `snapshot` or of the last applied membership change, whichever is
+    /// later.
     pub membership: Membership,
     /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
-    /// The log's floor: entries up to here were compacted. Zero/zero if nothing was.
+    /// The index of the last entry that compaction removed from the log, or 0 if the log was never
+    /// compacted.
     pub truncated_index: u64,
-    /// That entry's term.
+    /// The term of the entry at `truncated_index`, or 0 if the log was never compacted.
     pub truncated_term: u64,
-    /// `truncated_index + 1 ..`, gap-free.
+    /// The log entries, with consecutive indexes starting at `truncated_index + 1`.
     pub entries: Vec<Entry>,
 }
 
 // === impl Loaded ===
 
 impl Loaded {
-    /// True for a store that never was part of a cluster. A vote alone does not count: whoever has one has a snapshot.
+    /// Returns true if this store has never been part of a cluster. The hard state need not be
+    /// checked, because a replica only votes once it has a snapshot.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.entries.is_empty() && self.truncated_index == 0
     }
 }
 
-/// One atomic batch: all of it is on the disk after `write`, or, after a crash, none of it.
+/// A set of changes to the store that is written atomically. After a crash, either all of the batch
+/// is on disk or none of it is.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// Entries to put; a conflicting suffix from `entries[0].index` on is removed first.
+    /// The log entries to append. Any stored entries at or after `entries[0].index` are removed
+    /// first.
     pub entries: Vec<Entry>,
-    /// Raft's promises, if they changed.
+    /// Raft's term, vote and commit index, if they need to be written.
     pub hard_state: Option<HardState>,
-    /// The membership, if an applied change made a new one.
+    /// The new membership, if a membership change was applied.
     pub membership: Option<Membership>,
-    /// Makes this staged snapshot the newest: pointer, membership and hard state move together,
-    /// and with `reset_log` the whole log is replaced by the snapshot's end.
+    /// Installs a snapshot whose chunks were written earlier with `stage_chunk`, making it the
+    /// newest one. This happens atomically with the batch's membership and hard state. If
+    /// `reset_log` is set, the log is also emptied and continues after the snapshot's index.
     pub snapshot: Option<InstallSnapshot>,
-    /// Removes entries up to and with this index (index, term); bounded work per batch.
+    /// Removes the log entries up to and including the given `(index, term)`. The amount removed
+    /// per batch is limited.
     pub compact_to: Option<(u64, u64)>,
-    /// Whether the caller needs it durable on return. False only for a moved commit index.
+    /// True if the batch must be durable when `write` returns. It is false only when losing the
+    /// batch is harmless, such as when only the commit index advanced.
     pub must_sync: bool,
 }
 
-/// See [`Batch::snapshot`].
+/// A request to make a snapshot the store's newest one. Its chunks must have been written already.
 #[derive(Clone, Debug)]
 pub struct InstallSnapshot {
-    /// The staged one.
+    /// The snapshot to install. Its chunks were written earlier with `stage_chunk`.
     pub meta: SnapshotMeta,
-    /// True when it came from the leader: the log up to its index is void.
+    /// True if the snapshot came from the leader. The existing log is then discarded.
     pub reset_log: bool,
 }
 
-/// A replica's disk.
+/// A replica's persistent storage for the raft log, the hard state and the snapshots.
 pub trait LogStore: Send + 'static {
-    /// Reads everything, checking every checksum and the log's continuity.
+    /// Loads the stored state. Verifies every checksum, and that the log has no gaps.
     fn load(&mut self) -> Result<Loaded, Error>;
 
-    /// Writes one batch; durable on return if `must_sync`. The same thread calls it, in order.
+    /// Writes one batch atomically. If `must_sync` is set, the batch is durable when this returns.
+    /// Batches are written one at a time, in order.
     fn write(&mut self, batch: &Batch) -> Result<(), Error>;
 
-    /// Stages chunk `number` of the snapshot that ends at `index`; durable only by the `write` that installs it. It stays
-    /// until a snapshot at or above `index` is installed, or the store is closed: a fetch that was cut off goes on.
+    /// Writes chunk `number` of the snapshot at `index`, without installing the snapshot. The chunk
+    /// is only guaranteed to be durable after the `write` that installs the snapshot.
+    ///
+    /// The store must keep the chunk until a snapshot at or above `index` is installed or the store
+    /// is closed, so that an interrupted download can resume.
     fn stage_chunk(&mut self, index: u64, number: u32, chunk: &[u8]) -> Result<(), Error>;
 
-    /// One chunk of the installed snapshot that ends at `index`; an error if it is not there any more.
+    /// Reads chunk `number` of the installed snapshot at `index`. Returns an error if a newer
+    /// snapshot has replaced it.
     fn read_chunk(&self, index: u64, number: u32) -> Result<Bytes, Error>;
 
-    /// One short step of upkeep, which changes nothing that can be read. Called once a second, and soon again after `true`.
+    /// Does one short step of background maintenance, which must not change any readable data.
+    /// Returns true if there is more to do. The driver calls this once a second, and again almost
+    /// at once after `true`.
     fn tidy(&mut self) -> Result<bool, Error> {
         Ok(false)
     }

@@ -1,4 +1,5 @@
-//! A log store in memory: for tests, and for the simulator's disk, which adds crashes to it.
+//! An in-memory log store. Tests use it directly, and the simulation builds a disk that can crash
+//! on top of it.
 
 use crate::log_store::{
     Batch, Entry, Error, HardState, Loaded, LogStore, Membership, SnapshotMeta,
@@ -7,13 +8,14 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Keeps everything and loses nothing; clones share their content, so a replica can be started again on it.
+/// An in-memory log store that never loses a write. Clones share the same content, so a test can
+/// restart a replica on a clone.
 #[derive(Clone, Default)]
 pub struct Memory {
     content: Arc<Mutex<Content>>,
 }
 
-/// What a disk holds. Every batch is applied whole.
+/// The content of an in-memory log store.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
     /// Raft's term, vote and commit index.
@@ -21,12 +23,13 @@ pub struct Content {
     membership: Membership,
     /// The newest snapshot.
     pub snapshot: Option<SnapshotMeta>,
-    /// The log begins behind this index.
+    /// The index of the last entry that compaction removed. The log starts at the next index.
     pub truncated_index: u64,
     truncated_term: u64,
     /// The entries of the log.
     pub entries: Vec<Entry>,
-    /// Installed and staged ones, by snapshot index and chunk number.
+    /// The chunks of the installed snapshot and of snapshots not yet installed, keyed by snapshot
+    /// index and chunk number.
     pub chunks: BTreeMap<(u64, u32), Bytes>,
 }
 
@@ -45,12 +48,13 @@ enum Broken {
 // === impl Content ===
 
 impl Content {
-    /// The log ends here.
+    /// Returns the index of the last log entry.
     pub fn last_index(&self) -> u64 {
         self.truncated_index + self.entries.len() as u64
     }
 
-    /// Makes a batch part of it; a batch that does not fit may leave a part of itself behind.
+    /// Applies a batch to the content. If the batch is invalid, returns an error, and part of the
+    /// batch may already have been applied.
     pub fn apply(&mut self, batch: &Batch) -> Result<(), Error> {
         let failed = |doing, broken: Broken| {
             Err(Error {
@@ -124,7 +128,7 @@ impl Content {
         Ok(())
     }
 
-    /// As a store loads it.
+    /// Returns the content in the form that [`LogStore::load`] returns.
     pub fn loaded(&self) -> Loaded {
         Loaded {
             hard_state: self.hard_state,
@@ -136,7 +140,8 @@ impl Content {
         }
     }
 
-    /// A chunk of the newest snapshot.
+    /// Returns a chunk of the installed snapshot. Fails if the installed snapshot is not at
+    /// `index`, or has no such chunk.
     pub fn chunk(&self, index: u64, number: u32) -> Result<Bytes, Error> {
         let is_installed = self
             .snapshot
@@ -153,7 +158,7 @@ impl Content {
 // === impl Memory ===
 
 impl Memory {
-    /// An empty store.
+    /// Creates an empty store.
     pub fn new() -> Self {
         Self::default()
     }

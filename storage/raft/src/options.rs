@@ -1,126 +1,157 @@
-//! What an embedder chooses, with a default for everything that has a sensible one.
+//! The settings and size limits of a replica. Every setting that can have a sensible default has
+//! one.
 
 use std::time::Duration;
 
-/// One member's settings.
+/// The settings of one raft member.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// This member's id; never 0, never used again after the member is removed or its disk is lost.
+    /// This member's id. It must not be 0, and must never be reused after the member is removed or
+    /// its disk is lost.
     pub member: u64,
-    /// Unique for this process start (a random uuid): read contexts and change ids are made of it.
+    /// A random UUID that is unique to this start of the process. It is part of the ids of reads
+    /// and membership changes, so that those never repeat after a restart.
     pub boot: [u8; 16],
-    /// Decides the election timeouts; random in production, the test's seed in simulation.
+    /// The seed from which election timeouts are derived. It is random in production, and comes
+    /// from the test's seed in simulation.
     pub seed: u64,
-    /// How long one tick is. Only the driver knows; the replica counts ticks.
+    /// The duration of one raft tick. Only the driver uses it; the replica just counts ticks.
     pub tick: Duration,
-    /// Ticks without a leader before an election; the real timeout is between this and twice this.
+    /// The minimum number of ticks without contact from a leader before this member starts an
+    /// election. The actual timeout lies between this value and twice this value.
     pub election_ticks: usize,
-    /// Ticks between two heartbeats of a leader; below `election_ticks`.
+    /// The number of ticks between a leader's heartbeats. Must be less than `election_ticks`.
     pub heartbeat_ticks: usize,
-    /// A snapshot is taken once this many entries were applied since the last one.
+    /// The number of entries applied since the last snapshot that triggers a new snapshot.
     pub snapshot_every_entries: u64,
-    /// How many entries stay in the log behind the newest snapshot, for members that are a little late.
+    /// How many entries before the newest snapshot are kept in the log, so that a member that lags
+    /// slightly can catch up without a snapshot.
     pub keep_entries: u64,
-    /// A snapshot is also taken once the entries applied since the last one take this many bytes: a restart replays the
-    /// whole log behind it. Up to three eighths more, depending on the member.
+    /// The size of the entries applied since the last snapshot that triggers a new snapshot. This
+    /// bounds the amount of log that a restart must replay. The actual threshold is up to three
+    /// eighths higher, depending on the member.
     pub snapshot_every_bytes: u64,
-    /// Of the entries that stay behind the newest snapshot, how many bytes at most. So many bytes of applied entries stay
-    /// in memory, too.
+    /// The most bytes of entries that are kept in the log from before the newest snapshot. The same
+    /// limit applies to the applied entries that are cached in memory.
     pub keep_bytes: u64,
-    /// A learner may be promoted when it lacks at most this many entries.
+    /// A learner may be promoted to voter only if it is at most this many entries behind the
+    /// leader.
     pub promote_lag_entries: u64,
-    /// After this many ticks without a sign of life a member's snapshot transfer counts as failed.
+    /// The leader treats a snapshot transfer as failed if the receiving member reads no chunk for
+    /// this many ticks.
     pub snapshot_patience_ticks: u64,
-    /// A deliberate defect, to prove that a check would find it.
+    /// A deliberate bug to enable, so that a test can prove that its checks detect the bug.
     #[cfg(feature = "testkit")]
     pub mutant: Option<Mutant>,
 }
 
-/// Known ways to build this wrong; each is caught by a named check.
+/// Deliberate bugs that tests can enable in a replica. Each one must be detected by a specific test
+/// or check.
 #[cfg(feature = "testkit")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// Follower acknowledgements and votes leave before they are durable.
+    /// A follower sends acknowledgements and votes before they are durable on its disk.
     SendBeforePersist,
-    /// The vote is not written.
+    /// The replica does not write its vote to disk.
     ForgetVote,
-    /// Nothing is synced, though it is said to be.
+    /// Writes are reported as durable although they were never synced.
     SkipSync,
-    /// Where a new leader's entries differ, the old ones stay on the disk.
+    /// When a new leader's entries conflict with stored entries, the old entries stay on the disk.
     KeepSuffix,
-    /// A restart applies again what its snapshot has already, as far as the log still has it.
+    /// After a restart, the replica applies entries again that its snapshot already contains, if
+    /// they are still in the log.
     ApplyTwice,
-    /// A lone voter's messages as a leader leave before its term and vote are durable.
+    /// A sole voter sends messages as the leader before its term and vote are durable.
     LeadBeforePersist,
-    /// A repeated read uses the context of the attempt before it.
+    /// A retried read reuses the read context (raft's request id) of the previous attempt.
     ReuseReadContext,
-    /// A read is answered although its index is not applied yet.
+    /// A read is answered before the state machine has applied the log up to the read's index.
     ReadBeforeApplied,
-    /// A leader answers reads from its own state, without asking a quorum.
+    /// A leader answers reads from its own state, without confirming its leadership with a quorum.
     ReadWithoutQuorum,
-    /// A snapshot that never arrived is not reported to raft.
+    /// The leader does not report a failed snapshot transfer to raft.
     OmitSnapshotReport,
-    /// A snapshot takes the place of one that a member is fetching.
+    /// A new snapshot replaces the old one while a member is still downloading the old one.
     ReplaceFetchedSnapshot,
-    /// A leader that was removed goes on leading.
+    /// A leader keeps leading after it has been removed from the cluster.
     KeepLeadingWhenRemoved,
-    /// A membership change counts as made as soon as raft has taken it.
+    /// A membership change is reported as complete as soon as raft accepts the proposal, before it
+    /// is applied.
     CompleteChangeOnPropose,
-    /// Messages are taken from any store that uses a member's id.
+    /// Messages that carry a member's id are accepted even if they come from a different data
+    /// directory than the registered one.
     TrustAnyStore,
-    /// A restarted replica claims to have applied everything on its disk.
+    /// A restarted replica skips the replay of its log, and treats all committed entries as already
+    /// applied.
     ForgetReplay,
-    /// V5: election timeouts come from the library's own random generator.
+    /// Election timeouts come from the random generator of raft-rs instead of the seed, so runs are
+    /// not reproducible.
     UnseededElections,
-    /// After a pause the leader goes on as if nothing had happened.
+    /// After the process has stalled, the leader keeps serving without confirming that it is still
+    /// the leader.
     ServeAfterPause,
-    /// Both: it answers reads from its own state, also after a pause.
+    /// Enables both `ReadWithoutQuorum` and `ServeAfterPause`: the leader answers reads from its
+    /// own state, even after the process has stalled.
     ReadAloneAfterPause,
-    /// The stored commit index is believed although a lazy write left it behind the snapshot.
+    /// On startup, the stored commit index is used unchanged, even if it is below the snapshot's
+    /// index because its write was deferred.
     TrustCommit,
-    /// Batches carry raft's newest hard state, whose commit index may mean entries that are not written yet.
+    /// Each batch carries raft's current hard state, whose commit index may refer to entries that
+    /// are not written yet.
     HardStateAhead,
-    /// An election may begin while a leader's snapshot is on its way to the disk; raft-rs panics then.
+    /// The replica may start an election while a snapshot from the leader is still being written.
+    /// This makes raft-rs panic.
     CampaignWhileInstalling,
-    /// A lone voter may begin an election although its log is not durable yet; raft-rs panics then.
+    /// A sole voter may start an election before its log is durable. This makes raft-rs panic.
     CampaignUnsynced,
-    /// No defect of this crate: raft-rs forgets to leave a joint configuration, which the supervisor must notice.
+    /// Simulates raft-rs failing to leave a joint configuration by itself. This is not a bug in
+    /// this crate: `supervise_joint` must detect the situation and finish the change.
     RaftForgetsJoint,
-    /// raft-rs forgets to leave a joint configuration, and so does this crate.
+    /// Neither raft-rs nor this crate's fallback ever leaves a joint configuration.
     JointNeverLeft,
-    /// A leader counts what its own disk has as committed, whoever else has it.
+    /// A leader treats entries as committed once they are on its own disk, without waiting for a
+    /// quorum.
     CommitAlone,
-    /// A member that lacks what it once acknowledged goes on all the same.
+    /// A member keeps running although its disk has lost entries that it once acknowledged.
     IgnoreRollback,
-    /// A read that raft-rs drops without a word, because the leader has committed nothing yet, is not answered.
+    /// When raft-rs silently drops a read because the leader has committed nothing in its term yet,
+    /// the caller never gets an answer.
     ForgetVanishedRead,
 }
 
-/// Below this many ticks heartbeats and elections cannot be told apart.
+/// The lowest allowed election timeout, in ticks. A shorter timeout would be too close to the
+/// heartbeat interval.
 pub const ELECTION_TICKS_MIN: usize = 3;
 
-/// One proposal at most; a command batch stays far below, and a message must carry a whole entry.
+/// The largest allowed proposal. A limit is needed because a message must carry a whole entry.
+/// Normal batches of commands are far smaller.
 pub const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 
-/// One peer message at most: an entry that just fits plus one that filled the message before it, plus headers.
+/// The largest message accepted from a peer. It leaves room for two entries of the maximum size,
+/// plus headers.
 pub const MESSAGE_BYTES_MAX: usize = 2 * ENTRY_BYTES_MAX + 64 * 1024;
 
-/// Entries per append message: small enough that a lost one is cheap to send again.
+/// The most bytes of entries in one append message. It is small enough that resending a lost
+/// message is cheap.
 pub const APPEND_BYTES_MAX: u64 = 256 * 1024;
 
-/// Unanswered append messages per member; above it the leader waits for acknowledgements.
+/// The most unacknowledged append messages per member. At this limit, the leader waits for
+/// acknowledgements before it sends more.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
 
-/// Proposals that are not committed yet; above it they are dropped, which is back-pressure.
+/// The most bytes of proposals that may be uncommitted at one time. Further proposals are dropped,
+/// which provides back-pressure.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Committed entries applied in one go, so that heartbeats come through in between.
+/// The most bytes of committed entries that are applied in one step, so that heartbeats can be
+/// handled between steps.
 pub const APPLY_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 // === impl Options ===
 
 impl Options {
-    /// Defaults: 100 ms ticks, elections after 1 to 2 s, a snapshot every 50,000 entries or 64 MiB.
+    /// Creates options with the defaults: ticks of 100 ms, an election timeout of 1 to 2 s, and a
+    /// snapshot every 50,000 entries or 64 MiB.
     pub fn new(member: u64, boot: [u8; 16], seed: u64) -> Self {
         Options {
             member,
@@ -148,7 +179,8 @@ impl Options {
     }
 }
 
-/// True if this replica was built with the named defect; always false in a shipped binary.
+/// Evaluates to true if the options enable the named deliberate bug (a `Mutant`). It is always
+/// false without the `testkit` feature, and therefore in released binaries.
 macro_rules! broken {
     ($options:expr, $mutant:ident) => {{
         #[cfg(feature = "testkit")]

@@ -1,7 +1,8 @@
-//! One replica as a sans-IO state machine: inputs in, outputs out.
+//! One raft replica, written as a state machine that takes inputs and returns outputs.
 //!
-//! No clock, no IO, no threads, no randomness but the seed. Inputs only take note; [`Replica::outputs`] does the
-//! turn's work, so that many inputs share one log entry, one append message and one write.
+//! It does no IO, and uses no clock, no threads and no randomness other than its seed.
+//! [`Replica::handle`] mostly just records an input, and [`Replica::outputs`] does the work. This
+//! lets many inputs share one append message and one disk write.
 
 pub mod input;
 pub mod output;
@@ -47,15 +48,16 @@ use raft::eraftpb::Entry;
 use raft::{RawNode, ReadOnlyOption};
 use std::collections::VecDeque;
 
-/// One member's consensus state with its machine.
+/// One member of a raft cluster: its consensus state and its state machine.
 pub struct Replica<M: StateMachine> {
     options: Options,
     node: RawNode<LogCache>,
     machine: M,
-    /// Applied to the machine, and that entry's term.
+    /// The index of the last entry applied to the state machine. `applied_term` is that entry's
+    /// term.
     applied: u64,
     applied_term: u64,
-    /// As of `applied`.
+    /// The cluster's voters and learners as of the last applied entry.
     membership: Membership,
     role: Role,
     ticks: u64,
@@ -69,41 +71,43 @@ pub struct Replica<M: StateMachine> {
     durable_elsewhere: u64,
     elections: election::Elections,
     outbox: Vec<Output<M>>,
-    /// Committed and not applied yet, in order.
+    /// The entries that are committed but not yet applied, in log order.
     committed: VecDeque<Entry>,
-    /// Removed from the cluster: deaf and mute from then on.
+    /// True once this member has been removed from the cluster. It then ignores all messages and
+    /// refuses all requests.
     is_removed: bool,
 }
 
-/// The replica cannot go on; the process stops. Nothing here is ever retried.
+/// An unrecoverable error of the replica. The operation is never retried, and the process stops.
 #[derive(Debug, thiserror::Error)]
 pub enum Fatal {
-    /// The disk failed.
+    /// The log store returned an error.
     #[error("cannot access the raft log on disk")]
     Store(#[from] log_store::Error),
-    /// The machine cannot go on.
+    /// The state machine could not apply an entry or restore a snapshot.
     #[error("cannot update the ledger from the raft log")]
     Machine(#[from] state_machine::Error),
-    /// The disk has forgotten what this replica acknowledged.
+    /// The disk has lost log entries that this replica had acknowledged to the leader.
     #[error(
         "this server acknowledged raft log entry {acknowledged}, but its log ends at {last_index}: the data directory was rolled back or \
          emptied; start it with --rejoin to move the directory aside and join as a new member"
     )]
     RolledBack {
-        /// What this member once acknowledged.
+        /// The log index that this member acknowledged earlier, according to the leader.
         acknowledged: u64,
-        /// Where its log ends now.
+        /// The index of the last entry that is in the log now.
         last_index: u64,
     },
-    /// A store without a past under an id that votes already.
+    /// The replica started with an empty store, but the cluster already lists its member id as a
+    /// voter.
     #[error(
         "member {member} is already a voter, but its data directory was empty; start it with --rejoin to join as a new member"
     )]
     EmptiedVoter {
-        /// The id.
+        /// This replica's member id.
         member: u64,
     },
-    /// A committed membership change cannot be read or applied.
+    /// A committed membership change could not be decoded or applied.
     #[error(
         "cannot apply the membership change at raft log index {index} (this is a bug, please report it)"
     )]
@@ -112,12 +116,12 @@ pub enum Fatal {
         #[source]
         source: raft::Error,
     },
-    /// raft installs a snapshot that was never fetched; a defect of this crate.
+    /// raft-rs asked to install a snapshot that was never downloaded. This is a bug in this crate.
     #[error(
         "cannot install the snapshot at index {index}, because it was never downloaded; this is a bug, please report it"
     )]
     SnapshotMissing { index: u64 },
-    /// An option or a stored membership that raft-rs does not accept.
+    /// raft-rs rejected an option or the stored membership.
     #[error(
         "the raft library rejected this server's settings or stored member list (this is a bug, please report it)"
     )]
@@ -127,7 +131,8 @@ pub enum Fatal {
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// `machine` holds the state of `loaded.snapshot`; what is known committed behind it is replayed here.
+    /// Creates a replica from its stored state, and replays the entries after the snapshot that are
+    /// known to be committed. `machine` must already be restored from `loaded.snapshot`.
     pub(crate) fn new(
         options: Options,
         loaded: Loaded,
@@ -175,7 +180,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(replica)
     }
 
-    /// Takes note of one thing that happened. Work is done by [`Replica::outputs`].
+    /// Records one input, such as a tick, a message or a proposal. Call [`Replica::outputs`]
+    /// afterwards to do the resulting work.
     pub fn handle(&mut self, input: Input) -> Result<(), Fatal> {
         if self.is_removed {
             self.refuse_removed(input);
@@ -204,8 +210,11 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Does the work of everything noted since the last call, and says what is to be done now, in order. What others
-    /// or the disk wait for comes first; call again while the replica [is unfinished](Replica::is_unfinished).
+    /// Processes all inputs recorded since the last call, and returns the actions that the driver
+    /// must take, in order.
+    ///
+    /// Messages and disk writes are returned first, and applying committed entries may be left to a
+    /// later call. Call this again while [`Replica::is_unfinished`] returns true.
     pub fn outputs(&mut self) -> Result<Vec<Output<M>>, Fatal> {
         if !self.is_removed {
             self.flush_proposals();
@@ -221,12 +230,14 @@ impl<M: StateMachine> Replica<M> {
         Ok(std::mem::take(&mut self.outbox))
     }
 
-    /// There is something to apply still, which the last outputs did not wait for.
+    /// Returns true if committed entries are still waiting to be applied. The caller should then
+    /// call [`Replica::outputs`] again.
     pub fn is_unfinished(&self) -> bool {
         !self.committed.is_empty() && !self.is_removed
     }
 
-    /// In how many ticks the next one matters: a leader has nothing to do between its heartbeats.
+    /// Returns how many ticks the driver may sleep before the replica needs a tick. A leader has
+    /// nothing to do until its next heartbeat. Any other replica needs every tick.
     pub(crate) fn restful_ticks(&self) -> usize {
         let elapsed = self.node.raft.heartbeat_elapsed();
         match self.is_raft_leader() {
@@ -235,18 +246,19 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The machine, as of [`Replica::applied`].
+    /// Returns the state machine, which reflects all entries up to [`Replica::applied`].
     pub fn machine(&self) -> &M {
         &self.machine
     }
 
-    /// The last index applied to the machine.
+    /// Returns the index of the last entry applied to the state machine.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Applies what was known committed before the restart, before anything else can happen: acting on an older
-    /// membership than the one this replica already acted on could elect two leaders.
+    /// Applies all entries that were known to be committed before the restart. This must finish
+    /// before the replica handles any input. Otherwise it could act on an older membership than it
+    /// did before the restart, and help elect a second leader.
     fn replay(&mut self, replayed: start::Replayed<'_, M>) -> Result<(), Fatal> {
         self.process_readies()?;
         while self.is_unfinished() {
@@ -257,7 +269,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Checks the replay against the stored membership, and takes up its role.
+    /// Finishes the startup after the replay. Checks that the replay reached the stored membership,
+    /// starts an election if this is the only voter, and reports the replica's role.
     fn resume(&mut self, initial: Membership, stored: Membership) -> Result<(), start::Error> {
         let mut seen = vec![initial];
         for output in &self.outbox {
@@ -265,13 +278,15 @@ impl<M: StateMachine> Replica<M> {
                 seen.push(membership.clone());
             }
         }
-        // A batch carries a membership together with a commit index that covers it.
+        // A membership is always stored together with a commit index that covers it. So the replay
+        // must have passed through the stored membership, or the store is inconsistent.
         if !broken!(self.options, ForgetReplay) && !seen.contains(&stored) {
             return Err(start::Error::Inconsistent(
                 "the stored member list does not match the raft log".to_owned(),
             ));
         }
-        // Alone there is nobody to wait for.
+        // A sole voter needs no other votes, so it starts its election without waiting for a
+        // timeout.
         if self.membership.voters == [self.options.member]
             && self.membership.voters_outgoing.is_empty()
         {
@@ -322,7 +337,8 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// Every limit is named in `options`; nothing of raft-rs is left at a default that matters.
+/// Builds the raft-rs configuration. Every setting that matters is set explicitly, with the limits
+/// from the `options` module.
 fn configuration(options: &Options, applied: u64) -> raft::Config {
     raft::Config {
         id: options.member,
@@ -333,10 +349,12 @@ fn configuration(options: &Options, applied: u64) -> raft::Config {
         max_inflight_msgs: APPENDS_IN_FLIGHT_MAX,
         check_quorum: true,
         pre_vote: true,
-        // Never LeaseBased: raft-rs answers such reads without looking at a lease.
+        // Do not use `LeaseBased`: raft-rs answers such reads without checking that the lease is
+        // still valid.
         read_only_option: ReadOnlyOption::Safe,
         skip_bcast_commit: true,
-        // Batching would grow a message beyond every limit.
+        // With `batch_append`, raft-rs would merge append messages without regard to the size
+        // limits.
         batch_append: false,
         max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
         max_committed_size_per_ready: APPLY_BYTES_MAX,

@@ -1,18 +1,20 @@
-//! Tells when the store is closed: threads share it, and whoever waits for the replica's end waits for the last of them.
+//! Signals when the store has been closed. Several threads share the store, so a caller that shuts
+//! the replica down must wait until the last thread has dropped it.
 
 use crate::log_store::{Batch, Error, Loaded, LogStore};
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-/// A store that says when it is dropped.
+/// Wraps a log store, and notifies the matching [`Closed`] when the store is dropped.
 pub(crate) struct Closing<S> {
-    // Dropped in this order: the store is closed before anybody hears of it.
+    // Fields are dropped in declaration order, so the store is closed before the channel signals
+    // that.
     store: S,
     _open: Sender<Infallible>,
 }
 
-/// The other end.
+/// Lets the caller wait until the store wrapped in the matching [`Closing`] has been dropped.
 #[derive(Debug)]
 pub(crate) struct Closed(Receiver<Infallible>);
 

@@ -1,4 +1,5 @@
-//! Who waits for which answer.
+//! Keeps the callbacks of pending reads, membership changes and leadership transfers, and calls
+//! each one when the replica reports the result.
 
 use super::event::Event;
 use super::handle::{ChangeDone, Command, Query, TransferDone};
@@ -7,7 +8,7 @@ use crate::replica::output::{ChangeRefused, Output, ReadRefused, TransferRefused
 use crate::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
-/// Closures by the id the replica knows them by.
+/// The callbacks of pending requests, keyed by the request id that was passed to the replica.
 pub(crate) struct Desk<M: StateMachine> {
     last_id: u64,
     reads: BTreeMap<u64, Query<M>>,
@@ -29,13 +30,14 @@ impl<M: StateMachine> Default for Desk<M> {
 }
 
 impl<M: StateMachine> Desk<M> {
-    /// A number not used before in this process start.
+    /// Returns a request id that has not been used since this process started.
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
-    /// What the replica hears of a command; one that is not for it comes back.
+    /// Converts a command from the inbox to an input for the replica, and stores the command's
+    /// callback if it has one. Returns the command as `Err` if the driver must handle it itself.
     #[expect(
         clippy::result_large_err,
         reason = "it only changes hands; a box would be allocated for each"
@@ -64,7 +66,11 @@ impl<M: StateMachine> Desk<M> {
         })
     }
 
-    /// The event that an output is; none if it answered somebody who waited. The output may be of a machine around `machine`.
+    /// Converts an output of the replica to an event for the application, and calls the callback of
+    /// the request that the output completes, if any. Returns `None` if the output produces no
+    /// event.
+    ///
+    /// The replica's state machine `N` may be a wrapper around `machine`.
     pub(super) fn event<N>(&mut self, output: Output<N>, machine: &M) -> Option<Event<M>>
     where
         N: StateMachine<Effect = M::Effect>,
@@ -114,7 +120,7 @@ impl<M: StateMachine> Desk<M> {
                     query(Err(reason));
                 }
             }
-            // The driver's own work.
+            // The driver acts on these outputs itself, so they produce no event.
             Output::Send { .. }
             | Output::Persist { .. }
             | Output::TakeSnapshot(_)
@@ -124,7 +130,7 @@ impl<M: StateMachine> Desk<M> {
         None
     }
 
-    /// Answers everybody who still waits: the replica stops.
+    /// Fails every pending request with `Stopping`. Called when the replica stops.
     pub(crate) fn close(&mut self) {
         for query in std::mem::take(&mut self.reads).into_values() {
             query(Err(ReadRefused::Stopping));

@@ -1,4 +1,4 @@
-//! What the embedder hears, one Vec per turn of the raft thread.
+//! The events that the driver reports to the application. The raft thread delivers them in batches.
 
 use crate::log_store::Membership;
 use crate::replica::Fatal;
@@ -7,39 +7,44 @@ use crate::state_machine::StateMachine;
 use crate::status::Role;
 use bytes::Bytes;
 
-/// Takes all events of one turn, on the raft thread; it must never block.
+/// The callback that receives the replica's events, one batch at a time. It runs on the raft
+/// thread, so it must never block.
 pub type Sink<M> = Box<dyn FnMut(Vec<Event<M>>) + Send>;
 
 pub enum Event<M: StateMachine> {
-    /// An entry was applied. After a restart everything behind the newest snapshot comes again, in order.
+    /// A log entry was applied to the state machine. After a restart, all entries after the newest
+    /// snapshot are reported again, in order.
     Applied {
-        /// Its raft index; rising, but not gap-free: raft's own entries have no effect.
+        /// The entry's index in the raft log. Indexes increase from event to event, but may have
+        /// gaps, because raft's internal entries are not reported.
         index: u64,
         term: u64,
-        /// What the machine said.
+        /// The result that the state machine returned for the entry.
         effect: M::Effect,
     },
-    /// Who leads changed, or whether this leader may serve. Losing the leadership makes proposals under way unknown.
+    /// The leader changed, or this leader became able or unable to serve. After a replica loses the
+    /// leadership, the outcome of its pending proposals is unknown.
     Role(Role),
-    /// This proposal is certain to have no effect.
+    /// A proposal was rejected, and is guaranteed never to take effect.
     Dropped {
-        /// The proposal.
+        /// The data that was proposed.
         data: Bytes,
         reason: DropReason,
     },
-    /// Who takes part changed.
+    /// The set of voters and learners changed.
     MembershipChanged {
-        /// By which entry.
+        /// The index of the log entry or snapshot that changed the membership.
         index: u64,
-        /// As of that entry.
+        /// The membership after the change.
         membership: Membership,
     },
-    /// The machine was replaced by the leader's snapshot: entries up to here were never applied one by one.
+    /// The state machine's content was replaced by a snapshot from the leader. The entries that the
+    /// snapshot skips over get no `Applied` events.
     SnapshotInstalled {
-        /// It covers everything up to here.
+        /// The index of the last log entry that the snapshot covers.
         index: u64,
     },
-    /// The raft thread has ended; nothing comes after this.
+    /// The raft thread has ended. This is always the last event.
     Stopped(Stopped),
 }
 
@@ -48,12 +53,12 @@ pub enum Event<M: StateMachine> {
 pub enum Stopped {
     #[error("the server was shut down")]
     Shutdown,
-    /// It is no longer a member. Its data directory is worth nothing any more.
+    /// This replica was removed from the cluster. Its data directory cannot be used any more.
     #[error(
         "this member was removed from the cluster; start it with --rejoin to join as a new member, or leave it stopped"
     )]
     Removed,
-    /// It cannot go on; the process must stop.
+    /// The replica hit an unrecoverable error, and the process must stop.
     #[error("fatal replication error")]
     Fatal(#[source] Fatal),
 }

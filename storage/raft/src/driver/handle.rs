@@ -1,4 +1,5 @@
-//! The embedder's hand on a running replica. Cheap to clone; no call blocks.
+//! The handle through which the application sends commands to a running replica. It is cheap to
+//! clone, and none of its methods block.
 
 use crate::log_store;
 use crate::log_store::Membership;
@@ -12,31 +13,38 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A running replica.
+/// A handle for sending proposals, reads and other commands to a running replica.
 pub struct Handle<M: StateMachine> {
     inbox: SyncSender<Command<M>>,
-    /// Reads leave a quarter of the inbox free, or a flood of them would keep out proposals and the peers' messages.
+    /// The most reads that may wait in the inbox, which is three quarters of its capacity. Without
+    /// this limit, a flood of reads could keep out proposals and messages from peers.
     reads_max: usize,
     shared: Arc<Shared>,
 }
 
-/// The inbox is full, or the replica has stopped. What was handed in is gone; a closure is dropped uncalled.
+/// The error returned when the raft thread's inbox is full or the replica has stopped. The command
+/// is discarded, and its callback is dropped without being called.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the server's raft queue is full; try again")]
 pub struct Full;
 
-/// Called with the state once it is certain to contain every write that was answered before the read began.
+/// The callback of a linearizable read. It receives the state machine once that is certain to
+/// contain every write that was acknowledged before the read began.
 pub type Query<M> = Box<dyn FnOnce(Result<&M, ReadRefused>) + Send>;
-/// Called with whatever state this replica has.
+/// A callback that receives this replica's current state machine and status. The state may be
+/// stale.
 pub type Inspection<M> = Box<dyn FnOnce(&M, &Status) + Send>;
-/// Called with the new leader.
+/// The callback of a leadership transfer. It receives the new leader's id, or the reason for the
+/// failure.
 pub type TransferDone = Box<dyn FnOnce(Result<u64, TransferRefused>) + Send>;
-/// Called with the membership once the change is applied.
+/// The callback of a membership change. It receives the new membership once the change is applied,
+/// or the reason for the refusal.
 pub type ChangeDone = Box<dyn FnOnce(Result<Membership, ChangeRefused>) + Send>;
-/// Called with a snapshot's chunk.
+/// The callback of a request for a snapshot chunk. It receives the chunk, or the store's error.
 pub type ChunkDone = Box<dyn FnOnce(Result<Bytes, log_store::Error>) + Send>;
 
-/// What travels through the inbox.
+/// A message in the raft thread's inbox, sent by a [`Handle`] or by another of the driver's
+/// threads.
 pub(crate) enum Command<M: StateMachine> {
     Propose(Bytes),
     Receive(Sender, Vec<Bytes>),
@@ -50,7 +58,8 @@ pub(crate) enum Command<M: StateMachine> {
     Wake,
 }
 
-/// A read holds one while it waits in the inbox.
+/// A token that each read holds while it waits in the inbox. The reference count is used to limit
+/// the number of queued reads.
 pub(crate) type ReadPermit = Arc<()>;
 
 pub(crate) struct ChunkRequest {
@@ -60,20 +69,23 @@ pub(crate) struct ChunkRequest {
     pub done: ChunkDone,
 }
 
-/// What must never be lost in a full inbox.
+/// State shared between the handles and the raft thread. These values bypass the inbox, because
+/// they must not be lost when the inbox is full.
 #[derive(Default)]
 pub(crate) struct Shared {
     pub durable_elsewhere: AtomicU64,
     pub known_stores: Mutex<Option<BTreeMap<u64, StoreId>>>,
     pub shutdown: AtomicBool,
-    /// Its clones count the reads in the inbox.
+    /// Each read in the inbox holds a clone of this token, so its reference count tracks the number
+    /// of queued reads.
     reads: ReadPermit,
 }
 
 // === impl Shared ===
 
 impl Shared {
-    /// What was said of the members' stores since the last look.
+    /// Takes the members' store ids last passed to [`Handle::set_known_stores`], as an input for
+    /// the replica. Returns `None` if there has been no update since the previous call.
     pub(super) fn new_stores(&self) -> Option<Input> {
         let stores = self.known_stores.lock();
         let stores = stores.unwrap_or_else(PoisonError::into_inner).take();
@@ -106,44 +118,50 @@ impl<M: StateMachine> Handle<M> {
         }
     }
 
-    /// Proposes an entry. Its effect comes as `Event::Applied`, a certain refusal as `Event::Dropped`;
-    /// after a lost leadership neither may come.
+    /// Proposes a log entry. If it is applied, the result arrives as `Event::Applied`. If it is
+    /// definitely rejected, `Event::Dropped` arrives. If this replica loses the leadership in the
+    /// meantime, it is possible that neither event arrives.
     pub fn propose(&self, data: Bytes) -> Result<(), Full> {
         self.put(Command::Propose(data))
     }
 
-    /// Takes a peer's messages, in order. Losing them is allowed.
+    /// Queues raft messages received from a peer, keeping their order. If the inbox is full, the
+    /// messages are dropped, which raft tolerates.
     pub fn receive(&self, from: Sender, messages: Vec<Bytes>) -> Result<(), Full> {
         self.put(Command::Receive(from, messages))
     }
 
-    /// Says that the last messages to this member were not delivered.
+    /// Reports to raft that the last messages to `member` could not be delivered.
     pub fn unreachable(&self, member: u64) -> Result<(), Full> {
         self.put(Command::Unreachable(member))
     }
 
-    /// A linearizable read; only a leader answers. The closure runs on the raft thread: keep it short.
+    /// Starts a linearizable read, which only a leader can serve. The callback runs on the raft
+    /// thread, so it must be quick.
     pub fn read(&self, query: Query<M>) -> Result<(), Full> {
         self.put(Command::Read(query, self.read_permit()?))
     }
 
-    /// Looks at this replica's state, perhaps stale. The closure runs on the raft thread: keep it short.
+    /// Calls `inspection` with this replica's local state, which may be stale. The callback runs on
+    /// the raft thread, so it must be quick.
     pub fn inspect(&self, inspection: Inspection<M>) -> Result<(), Full> {
         self.put(Command::Inspect(inspection, self.read_permit()?))
     }
 
-    /// Hands the leadership over, to this member or to the best one; ends within two election timeouts.
+    /// Transfers the leadership to member `to`, or to the most suitable voter if `to` is `None`.
+    /// The transfer succeeds or fails within two election timeouts, and then `done` is called.
     pub fn transfer_leadership(&self, to: Option<u64>, done: TransferDone) -> Result<(), Full> {
         self.put(Command::Transfer(to, done))
     }
 
-    /// Changes who takes part; `done` is called when the change is applied here, or refused.
+    /// Requests a membership change. `done` is called when this replica has applied the change, or
+    /// when the change is refused.
     pub fn change_membership(&self, change: Change, done: ChangeDone) -> Result<(), Full> {
         self.put(Command::Change(change, done))
     }
 
-    /// Reads a chunk of this replica's snapshot that ends at `index`, for member `to` who fetches it.
-    /// Which snapshot is newest: `Status::snapshot`.
+    /// Reads one chunk of this replica's snapshot at `index`, on behalf of member `to`, which is
+    /// downloading the snapshot. `Status::snapshot` shows which snapshot is the newest.
     pub fn read_chunk(
         &self,
         to: u64,
@@ -159,15 +177,17 @@ impl<M: StateMachine> Handle<M> {
         }))
     }
 
-    /// Says that everything up to this index is durable outside the log (the history's `through_index`).
-    /// The log is never compacted beyond it. Only ever rises.
+    /// Reports that the effects of all entries up to `index` are stored durably outside the raft
+    /// log. In Berth, this is the `through_index` of the event history. The log is never compacted
+    /// beyond this index. A value lower than an earlier one is ignored.
     pub fn set_durable_elsewhere(&self, index: u64) {
         self.shared
             .durable_elsewhere
             .fetch_max(index, Ordering::AcqRel);
     }
 
-    /// Says which store each member is registered with. Replaces what was said before.
+    /// Sets the store id (the identity of the data directory) that each member is registered with.
+    /// Replaces the previous map.
     pub fn set_known_stores(&self, stores: BTreeMap<u64, StoreId>) {
         *self
             .shared
@@ -177,7 +197,8 @@ impl<M: StateMachine> Handle<M> {
         self.nudge();
     }
 
-    /// Stops the threads; `Event::Stopped` is the last event. Hand the leadership over first.
+    /// Asks the replica's threads to stop. The last event will be `Event::Stopped`. A leader should
+    /// transfer its leadership before calling this.
     pub fn shutdown(&self) {
         self.shared.shutdown.store(true, Ordering::Release);
         self.nudge();
@@ -195,7 +216,8 @@ impl<M: StateMachine> Handle<M> {
         self.inbox.try_send(command).map_err(|_| Full)
     }
 
-    /// A full inbox wakes the raft thread just as well.
+    /// Wakes the raft thread. If the inbox is full, the wake-up can be dropped, because the queued
+    /// commands wake the thread anyway.
     fn nudge(&self) {
         if self.inbox.try_send(Command::Wake).is_err() {
             tracing::trace!("the raft thread is awake already, or gone");

@@ -1,25 +1,28 @@
-//! What the driver's other threads tell the raft thread.
+//! The reports that the log thread and the snapshot threads send to the raft thread.
 
 use crate::log_store;
 use crate::log_store::SnapshotMeta;
 use bytes::Bytes;
 
-/// A report from the log thread or from a snapshot's thread.
+/// A report to the raft thread from the log thread or from a snapshot thread.
 pub(crate) enum Inside {
-    /// This batch and all before it are durable; so long did the write take.
+    /// The batch with this number and all earlier batches have been written. `sync_micros` is how
+    /// long the write took, or `None` if it needed no sync.
     Persisted {
         number: u64,
         sync_micros: Option<u64>,
     },
-    /// The disk failed.
+    /// An operation on the log store failed.
     StoreFailed(log_store::Error),
-    /// An image is encoded and staged; so long did that take.
+    /// A snapshot of the local state machine has been encoded, and its chunks are in the store,
+    /// ready to be installed. `micros` is how long that took.
     SnapshotTaken { meta: SnapshotMeta, micros: u64 },
-    /// A snapshot is here, staged and checked.
+    /// A snapshot from another member has been downloaded and verified, and its chunks are in the
+    /// store, ready to be installed.
     SnapshotArrived {
         meta: SnapshotMeta,
         chunks: Vec<Bytes>,
     },
-    /// It could not be had.
+    /// The download of the snapshot at `index` failed.
     SnapshotFailed { index: u64 },
 }

@@ -1,4 +1,6 @@
-//! The thread that owns the disk's time. Batches go first, with one chunk read after each round; staging fills the gaps.
+//! The log thread, which schedules the disk access of a replica. Log writes have priority, and at
+//! most one snapshot chunk is read after each round of writes. Snapshot chunks are written only
+//! when no such work is waiting.
 
 use super::handle::{ChunkRequest, Command};
 use super::inside::Inside;
@@ -14,23 +16,25 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The disk and what waits for it.
+/// The log store, together with the queues of work that the log thread has to do on it.
 pub(crate) struct Disk<M: StateMachine, S> {
     store: Mutex<S>,
     queue: Mutex<Queue>,
     changed: Condvar,
     raft: SyncSender<Command<M>>,
-    /// Set by the raft thread, for the one that encodes.
+    /// True if the snapshot being encoded is needed soon. The raft thread sets this flag, and the
+    /// encoding thread then stops pausing between chunks.
     pub(super) is_snapshot_urgent: AtomicBool,
 }
 
 #[derive(Default)]
 struct Queue {
     urgent: VecDeque<Urgent>,
-    /// Chunk reads become urgent one at a time, so that a batch never waits for many.
+    /// Pending requests to read a snapshot chunk. They move to the `urgent` queue one at a time, so
+    /// that a log write never waits behind many reads.
     reads: VecDeque<ChunkRequest>,
     slow: VecDeque<Slow>,
-    /// The log thread works on something urgent.
+    /// True while the log thread is processing work that it took from the `urgent` queue.
     is_busy: bool,
     is_closed: bool,
 }
@@ -40,26 +44,32 @@ enum Urgent {
     ReadChunk(ChunkRequest),
 }
 
-/// Work for a snapshot, in its own order.
+/// Low-priority work for a snapshot. The log thread does it in order, whenever no log write or
+/// chunk read is waiting.
 pub(crate) enum Slow {
-    /// Stage one chunk.
+    /// Writes one chunk of a snapshot that is not installed yet.
     Stage {
         index: u64,
         number: u32,
         chunk: Bytes,
     },
-    /// Everything before this is staged: tell the raft thread.
+    /// Sends a report to the raft thread. Because the queue is processed in order, all earlier
+    /// chunks have been written by then.
     Tell(Inside),
 }
 
-/// Chunks that may wait to be staged; the thread that makes them waits meanwhile.
+/// The most snapshot chunks that may wait to be written. At this limit, the thread that produces
+/// the chunks blocks.
 const SLOW_MAX: usize = 32;
 
-/// How often the store is offered time for its upkeep, and the pause between two steps of it.
+/// How often the log thread lets the store do background maintenance (`LogStore::tidy`).
 const TIDY_EVERY: Duration = Duration::from_secs(1);
+/// The pause between two steps of the store's background maintenance, while the store has more to
+/// do.
 const TIDY_PAUSE: Duration = Duration::from_millis(2);
 
-/// The driver stops, so does the snapshot.
+/// The error returned when snapshot work cannot be queued because the driver is stopping. The
+/// snapshot is then abandoned.
 pub(crate) struct Closed;
 
 // === impl Disk ===
@@ -75,7 +85,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         }
     }
 
-    /// Queues a batch; the raft thread hears when it is durable.
+    /// Queues a batch for the log thread. The raft thread receives a `Persisted` report when the
+    /// batch has been written.
     pub(crate) fn persist(&self, number: u64, batch: Batch) {
         self.queue().urgent.push_back(Urgent::Persist {
             number,
@@ -84,8 +95,11 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         self.changed.notify_all();
     }
 
-    /// Writes on the calling thread if nothing is before it; does nothing if something is. Saves two thread
-    /// hand-offs, which cost more than half a sync.
+    /// Writes the batch on the calling thread, and returns how long that took in microseconds.
+    /// Returns `None` without writing if the store is in use or earlier writes are queued.
+    ///
+    /// This saves two hand-offs between threads, which together cost more than half as much as a
+    /// disk sync.
     pub(crate) fn persist_inline(&self, batch: &Batch) -> Option<Result<u64, Error>> {
         let queue = self.queue();
         if queue.is_busy || !queue.urgent.is_empty() {
@@ -101,7 +115,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         self.changed.notify_all();
     }
 
-    /// Queues snapshot work; waits while much of it is queued.
+    /// Queues low-priority work for a snapshot. Blocks while `SLOW_MAX` items are already queued.
     pub(crate) fn stage(&self, slow: Slow) -> Result<(), Closed> {
         let mut queue = self.queue();
         while queue.slow.len() >= SLOW_MAX && !queue.is_closed {
@@ -118,7 +132,7 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         Ok(())
     }
 
-    /// Ends the log thread once what is urgent is done.
+    /// Makes the log thread exit once it has finished the queued log writes and chunk reads.
     pub(crate) fn close(&self) {
         self.queue().is_closed = true;
         self.changed.notify_all();
@@ -153,7 +167,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
                 return None;
             }
             if let Some(slow) = queue.slow.pop_front() {
-                // A waiting producer wakes once for many chunks.
+                // Wake a blocked producer only when the queue is half empty, so that it can add
+                // many chunks per wake-up.
                 if queue.slow.len() == SLOW_MAX / 2 {
                     self.changed.notify_all();
                 }
@@ -169,7 +184,8 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         }
     }
 
-    /// Returns when the next step is due.
+    /// Runs one step of the store's background maintenance, and returns the time at which the next
+    /// step is due.
     fn tidy(&self) -> Instant {
         let tidied = self
             .store
@@ -238,7 +254,9 @@ impl<M: StateMachine, S: LogStore> Disk<M, S> {
         }
     }
 
-    /// Waits for room: the raft thread never waits for this one, so it always comes. False once it is gone.
+    /// Sends a report to the raft thread, and returns false if that thread has ended. Blocks while
+    /// the inbox is full. This cannot deadlock, because the raft thread never waits for the log
+    /// thread.
     fn tell(&self, inside: Inside) -> bool {
         self.raft.send(Command::Inside(inside)).is_ok()
     }
@@ -250,7 +268,8 @@ enum Work {
     Tidy,
 }
 
-/// Takes the batches right behind the first one that can share its write.
+/// Merges `batch` with as many batches from the front of the queue as can share one write. Returns
+/// the merged batch and the number of the last batch in it.
 fn gather(mut number: u64, mut batch: Batch, all: &mut VecDeque<Urgent>) -> (u64, Batch) {
     while let Some(Urgent::Persist { .. }) = all.front() {
         let Some(Urgent::Persist {
@@ -278,7 +297,7 @@ fn timed_write<S: LogStore>(store: &mut S, batch: &Batch) -> Result<u64, Error> 
     Ok(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX))
 }
 
-/// Starts the thread.
+/// Starts the log thread.
 pub(crate) fn spawn<M: StateMachine, S: LogStore>(
     disk: Arc<Disk<M, S>>,
 ) -> io::Result<JoinHandle<()>> {

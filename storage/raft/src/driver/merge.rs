@@ -1,13 +1,16 @@
-//! Joins batches that queued up into one write: one sync for all of them.
+//! Merges queued batches into one write, so that they share one disk sync.
 
 use crate::log_store::{Batch, Entry};
 
-/// A joined write stays below this, so that the first in it does not wait for much more than itself.
+/// The most bytes of entries in a merged write. The limit keeps the first batch from being delayed
+/// much by the batches merged into it.
 const WRITE_BYTES_MAX: usize = 512 * 1024;
 
-/// Joins `next` into `batch` if the result means the same as one after the other; else gives `next` back.
+/// Merges `next` into `batch` and returns `None`, if writing the result has the same effect as
+/// writing both in order and stays within the size limit. Otherwise returns `next` unchanged.
 pub(crate) fn join(batch: &mut Batch, next: Batch) -> Option<Batch> {
-    // A snapshot resets or re-bases the log: what is before and after it must not mix.
+    // Never merge a batch that installs a snapshot. It may reset the log or move its start, so the
+    // writes before and after it must stay separate.
     if batch.snapshot.is_some()
         || next.snapshot.is_some()
         || bytes(batch) + bytes(&next) > WRITE_BYTES_MAX
@@ -16,7 +19,8 @@ pub(crate) fn join(batch: &mut Batch, next: Batch) -> Option<Batch> {
     }
     if let Some(first) = next.entries.first() {
         batch.entries.retain(|entry| entry.index < first.index);
-        // A suffix that starts before this batch's entries replaces them all, which the retain above did.
+        // If `next` starts before the first entry of `batch`, it replaces all of those entries. The
+        // `retain` above has then removed them all.
         batch.entries.extend(next.entries);
     }
     batch.hard_state = next.hard_state.or(batch.hard_state);

@@ -1,4 +1,5 @@
-//! The raft thread: drains the inbox, ticks, lets the replica work, does what it says.
+//! The raft thread's main loop. Each iteration takes the commands from the inbox, advances the
+//! replica's clock, and then carries out the replica's outputs.
 
 mod intake;
 mod perform;
@@ -19,7 +20,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Everything the raft thread owns.
+/// The state that the raft thread owns.
 pub(crate) struct RaftThread<M: StateMachine, S: LogStore> {
     pub(super) replica: Replica<M>,
     pub(super) options: Options,
@@ -36,24 +37,29 @@ pub(crate) struct RaftThread<M: StateMachine, S: LogStore> {
     pub(super) snapshot_micros: u64,
 }
 
-/// Turns time into ticks.
+/// Converts elapsed real time to raft ticks.
 pub(crate) struct TickClock {
     last_tick: Instant,
 }
 
-/// Commands per turn, so that ticks and messages leave in between.
+/// The most commands taken from the inbox in one loop iteration. The limit ensures that ticks are
+/// processed and messages are sent even under heavy load.
 const DRAIN_MAX: usize = 1024;
 
-/// Above this many commands in a turn there is a crowd, and the log thread's hand-off is shared by all of it.
+/// The raft thread writes to disk itself only if the current loop iteration handled at most this
+/// many commands. With more commands, handing the write to the log thread is worthwhile, because
+/// they all share the cost.
 const INLINE_COMMANDS_MAX: usize = 4;
 
-/// A disk slower than this must not hold the raft thread up: heartbeats would be late.
+/// The raft thread writes to disk itself only while the average sync takes at most this long. A
+/// slower disk would block the thread and delay heartbeats.
 const INLINE_SYNC_MICROS_MAX: u64 = 2_000;
 
-/// Ticks caught up after a stall; all of them at once would start an election that nobody needs.
+/// The most ticks that are delivered at once after the thread has stalled. Delivering all missed
+/// ticks would start an unnecessary election.
 const TICK_BURST_MAX: u32 = 2;
 
-/// The moving average's weight: one part in eight is new.
+/// Sets the weight in the moving average of sync times: each new sample counts for one eighth.
 const AVERAGE_PARTS: u64 = 8;
 
 // === impl TickClock ===
@@ -69,7 +75,8 @@ impl TickClock {
         (self.last_tick + tick).saturating_duration_since(Instant::now())
     }
 
-    /// Whole ticks since the last call.
+    /// Returns the number of whole ticks that have passed since the last call, and advances the
+    /// clock by that many.
     fn elapsed(&mut self, tick: Duration) -> u32 {
         let away = self.last_tick.elapsed();
         let ticks = (away.as_nanos() / tick.as_nanos().max(1)).min(u128::from(u32::MAX)) as u32;
@@ -81,13 +88,15 @@ impl TickClock {
 // === impl RaftThread ===
 
 impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
-    /// Runs until shut down, removed or broken; the last thing the embedder hears is why.
+    /// Runs the raft thread until the replica is shut down, is removed from the cluster, or fails.
+    /// The last event sent is `Event::Stopped`, with the reason.
     pub(super) fn run(mut self) {
         let stopped = self.turns();
         self.desk.close();
         self.refuse_inbox();
         self.disk.close();
-        // The log thread may be telling us something: keep taking it until the thread has ended.
+        // The log thread may be blocked sending a report to the full inbox. Keep draining the inbox
+        // until that thread has ended.
         while self
             .log_thread
             .as_ref()
@@ -107,7 +116,8 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     }
 
     fn turns(&mut self) -> Stopped {
-        // What the replay did, and a lone voter's election, wait for nothing.
+        // Process the outputs once before waiting for input. The replay at startup may have left
+        // some, and a sole voter has already started its election.
         let mut turn = self.work(0);
         loop {
             match turn {

@@ -1,4 +1,5 @@
-//! The other end of a handle, for who drives a replica without the driver's threads: the simulation.
+//! The receiving end of a [`Handle`], for code that drives a replica without the driver's threads.
+//! The simulation uses it.
 
 use super::desk::Desk;
 use super::event::{Event, Sink, Stopped};
@@ -12,6 +13,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 
+/// Receives the commands sent through a [`Handle`], and delivers the replica's results and events.
+/// The simulation uses it in place of the raft thread.
 pub struct Seat<M: StateMachine> {
     inbox: Receiver<Command<M>>,
     shared: Arc<Shared>,
@@ -20,20 +23,21 @@ pub struct Seat<M: StateMachine> {
     durable_elsewhere: u64,
 }
 
-/// What became of the next command in the inbox.
+/// The result of taking the next command from the inbox.
 #[derive(Debug)]
 pub enum Asked {
-    /// There is none.
+    /// The inbox was empty.
     Nothing,
     Done,
-    /// The replica has to hear this.
+    /// The command produced this input, which the caller must pass to the replica.
     Replica(Input),
 }
 
 // === impl Seat ===
 
 impl<M: StateMachine> Seat<M> {
-    /// A handle with room for so many commands, and its other end.
+    /// Creates a handle whose inbox holds up to `inbox_max` commands, together with its receiving
+    /// end.
     pub fn new(inbox_max: usize) -> (Handle<M>, Self) {
         let (sender, inbox) = sync_channel(inbox_max);
         let shared = Arc::new(Shared::default());
@@ -47,12 +51,13 @@ impl<M: StateMachine> Seat<M> {
         (Handle::new(sender, inbox_max, shared), seat)
     }
 
-    /// Who hears events, one Vec per turn.
+    /// Sets the callback that receives the replica's events.
     pub fn with_sink(self, sink: Sink<M>) -> Self {
         Seat { sink, ..self }
     }
 
-    /// What never waits in the inbox, if it is new.
+    /// Returns the inputs for values that bypass the inbox and have changed since the last call:
+    /// the members' store ids, and the index up to which entries are durable outside the log.
     pub fn news(&mut self) -> Vec<Input> {
         let durable = self.shared.durable_elsewhere.load(Ordering::Acquire);
         let before = std::mem::replace(&mut self.durable_elsewhere, durable);
@@ -64,7 +69,8 @@ impl<M: StateMachine> Seat<M> {
             .collect()
     }
 
-    /// Takes the next command.
+    /// Takes the next command from the inbox. Serves inspections and snapshot chunk reads directly,
+    /// and returns any input that the caller must pass to the replica.
     pub fn next(
         &mut self,
         machine: &M,
@@ -88,7 +94,8 @@ impl<M: StateMachine> Seat<M> {
         }
     }
 
-    /// Hands on what a turn had to say.
+    /// Delivers the replica's outputs: calls the callbacks of completed requests, and passes the
+    /// resulting events to the event callback.
     pub fn tell<N>(&mut self, outputs: Vec<Output<N>>, machine: &M)
     where
         N: StateMachine<Effect = M::Effect>,
@@ -101,7 +108,8 @@ impl<M: StateMachine> Seat<M> {
         }
     }
 
-    /// The replica has ended: whoever waits is told.
+    /// Fails all pending requests and emits `Event::Stopped`. Call this when the replica has
+    /// stopped.
     pub fn stop(&mut self, why: Stopped) {
         self.desk.close();
         (self.sink)(vec![Event::Stopped(why)]);

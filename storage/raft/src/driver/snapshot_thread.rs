@@ -1,7 +1,10 @@
-//! Making snapshots and, in `fetch`, fetching them, off the raft thread. Chunks reach the disk through the log thread, in its gaps.
+//! The threads that encode a snapshot or download one (see `fetch`), so that the raft thread does
+//! not have to. They pass the chunks to the log thread, which writes them when it is otherwise
+//! idle.
 //!
-//! These threads hold the disk only while they hand a chunk over: one that is stuck in its source or in a long encoding must
-//! neither keep the store open after the replica has stopped nor hold its stopping up.
+//! These threads hold a strong reference to the store only while they hand over a chunk. A thread
+//! that is stuck in a download or a long encoding therefore neither delays the shutdown nor keeps
+//! the store open.
 
 mod fetch;
 
@@ -18,9 +21,12 @@ use std::sync::{Arc, Weak};
 use std::thread::Builder;
 use std::time::{Duration, Instant};
 
-/// Added to the thread's nice value, which on Linux is each thread's own.
+/// The amount added to the encoding thread's nice value, to lower its priority. On Linux, each
+/// thread has its own nice value.
 const NICE: i32 = 10;
-/// After each chunk. Every sync of the log also writes the chunks before it, and a low priority does not make them fewer.
+/// How long the encoding thread sleeps after each snapshot chunk. Every sync of the log also
+/// flushes the chunks written before it, so writing chunks slowly keeps those syncs fast. A low
+/// thread priority alone would not limit the number of chunks.
 const PAUSE: Duration = Duration::from_micros(400);
 
 #[derive(Debug, thiserror::Error)]
@@ -32,14 +38,15 @@ struct ChunkTooLarge {
     bytes: usize,
 }
 
-/// Encodes an image and stages it.
+/// Starts a thread that encodes the frozen state into snapshot chunks, and passes them to the log
+/// thread for writing.
 pub(crate) fn take<M: StateMachine, S: LogStore>(
     disk: Arc<Disk<M, S>>,
     freeze: Freeze<M>,
 ) -> io::Result<()> {
     let disk = Arc::downgrade(&disk);
     let work = move || {
-        // Closed means that the driver ends; nobody waits for the snapshot then.
+        // `Closed` means that the driver is stopping, so the snapshot is no longer needed.
         if let Err(Closed) = encode(&disk, freeze) {
             tracing::debug!("a snapshot was given up: the replica stops");
         }
@@ -53,14 +60,16 @@ pub(crate) fn take<M: StateMachine, S: LogStore>(
         .map(drop)
 }
 
-/// A snapshot is seconds of work that nobody waits for: those that an answer waits for go first.
+/// Lowers the current thread's priority. Encoding a snapshot takes seconds and no request waits for
+/// it, so the threads that serve requests should run first.
 fn give_way() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the snapshot's thread keeps its priority");
     }
 }
 
-/// Waits in the queue of a disk that still runs.
+/// Queues snapshot work for the log thread, and blocks while that queue is full. Returns `Closed`
+/// if the driver has stopped.
 fn stage<M: StateMachine, S: LogStore>(disk: &Weak<Disk<M, S>>, slow: Slow) -> Result<(), Closed> {
     disk.upgrade().ok_or(Closed)?.stage(slow)
 }

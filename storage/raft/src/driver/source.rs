@@ -1,15 +1,18 @@
-//! Where a snapshot's chunks come from: the embedder fetches them from the member that offered them.
+//! The interface for downloading a snapshot's chunks from the member that offered the snapshot. The
+//! application implements it.
 
 use crate::log_store::SnapshotMeta;
 use bytes::Bytes;
 use std::error::Error as StdError;
 
-/// Fetches snapshots from other members. Called on a thread of its own; it may block.
+/// Downloads snapshots from other members. It is called on a dedicated thread, so it may block.
 pub trait SnapshotSource: Send + 'static {
-    /// Fetches the chunks from number `first` on of the snapshot that ends at `meta.index` from member `from`, handing each
-    /// on in order; `first` is above 0 if an earlier fetch of the same snapshot, perhaps from another member, was cut off.
-    /// Stops at the first error, its own or `chunk`'s. A source that hangs for ever keeps this member behind
-    /// for ever, so every wait in here needs a deadline.
+    /// Downloads the snapshot `meta` from member `from`, starting at chunk number `first`, and
+    /// passes each chunk in order to the callback `chunk`. `first` is above 0 when resuming an
+    /// interrupted download, which may have come from another member.
+    ///
+    /// Must stop at the first error, including one returned by the callback. Every wait needs a
+    /// timeout, because this member can never catch up while a download hangs.
     fn fetch(
         &mut self,
         from: u64,
@@ -19,7 +22,7 @@ pub trait SnapshotSource: Send + 'static {
     ) -> Result<(), FetchError>;
 }
 
-/// A fetch that failed; raft offers the snapshot again.
+/// The error of a failed snapshot download. The leader will offer the snapshot again.
 #[derive(Debug, thiserror::Error)]
 #[error("the snapshot download failed")]
 pub struct FetchError(#[source] pub Box<dyn StdError + Send + Sync>);

@@ -1,4 +1,4 @@
-//! Applying what is committed.
+//! Applies committed log entries and installed snapshots to the state machine.
 
 use super::output::Output;
 use super::snapshot::Arrived;
@@ -12,12 +12,12 @@ use raft::prelude::ConfState;
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Everything that is known committed.
+    /// Applies all entries that are known to be committed.
     pub(super) fn apply_committed(&mut self) -> Result<(), Fatal> {
         self.apply_each(&mut |_| {})
     }
 
-    /// The same, with a call after each entry.
+    /// Applies all entries that are known to be committed, and calls `after` following each entry.
     pub(super) fn apply_each(&mut self, after: &mut dyn FnMut(&mut Self)) -> Result<(), Fatal> {
         while let Some(entry) = self.committed.pop_front() {
             match entry.get_entry_type() {
@@ -37,7 +37,7 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Tells raft how far the machine is; it may then propose to leave a joint configuration.
+    /// Reports the applied index to raft-rs, which may then propose to leave a joint configuration.
     pub(super) fn advance_applied(&mut self) {
         let log = &self.node.raft.raft_log;
         if self.applied > log.applied && self.applied <= log.committed.min(log.persisted) {
@@ -46,7 +46,8 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn apply_normal(&mut self, entry: &Entry) -> Result<(), Fatal> {
-        // A new leader's first entry is empty; so is a change raft-rs refused.
+        // Skip empty entries. A new leader appends one at the start of its term, and raft-rs also
+        // replaces a refused membership change with one.
         if entry.data.is_empty() {
             return Ok(());
         }
@@ -90,13 +91,15 @@ impl<M: StateMachine> Replica<M> {
             change.merge_from_bytes(&entry.data)?;
             return self.node.apply_conf_change(&change);
         }
-        // Empty data is an empty change: it leaves a joint configuration.
+        // Empty data decodes to an empty change, which tells raft to leave the joint configuration.
         let mut change = ConfChangeV2::default();
         change.merge_from_bytes(&entry.data)?;
         self.node.apply_conf_change(&change)
     }
 
-    /// V2: raft-rs would let a removed leader lead on, and the cluster would silently stop committing.
+    /// Stops the replica after it has applied its own removal, and fails all pending requests.
+    /// raft-rs would let a removed leader keep leading, and the cluster would then silently stop
+    /// committing entries.
     fn leave(&mut self) {
         self.is_removed = true;
         self.lose_reads();
@@ -110,9 +113,11 @@ impl<M: StateMachine> Replica<M> {
         self.outbox.push(Output::Removed);
     }
 
-    /// The leader's snapshot is durable: it becomes the state.
+    /// Replaces the state machine's content with a snapshot from the leader. Called once the
+    /// snapshot is durable.
     pub(super) fn restore(&mut self, arrived: Arrived) -> Result<(), Fatal> {
-        // What came before it is applied before it; whoever waits for its effects hears of them.
+        // First apply the entries that were committed before the snapshot arrived, so that callers
+        // waiting for their results still get them.
         self.apply_committed()?;
         if self.is_removed {
             return Ok(());

@@ -1,4 +1,5 @@
-//! What comes in: the inbox, the shared slots, the log thread's reports.
+//! Handles the raft thread's inputs: the commands in its inbox, the values shared with the handles,
+//! and the reports from the log thread.
 
 use super::{AVERAGE_PARTS, DRAIN_MAX, RaftThread, TICK_BURST_MAX, store_failed};
 use crate::driver::event::{Event, Stopped};
@@ -97,7 +98,8 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
         };
     }
 
-    /// Answers what was still in the inbox when the thread stopped.
+    /// Rejects the requests that were still in the inbox when the raft thread stopped, with the
+    /// reason `Stopping`.
     pub(super) fn refuse_inbox(&mut self) {
         let mut events = Vec::new();
         while let Ok(command) = self.inbox.try_recv() {

@@ -1,4 +1,5 @@
-//! What goes out: messages, writes, snapshots, answers, events.
+//! Carries out the replica's outputs on the raft thread: sends messages, writes batches, starts
+//! snapshot threads, calls callbacks and emits events.
 
 use super::{INLINE_COMMANDS_MAX, INLINE_SYNC_MICROS_MAX, RaftThread, store_failed};
 use crate::driver::event::Stopped;
@@ -13,7 +14,9 @@ use std::sync::atomic::Ordering;
 // === impl RaftThread ===
 
 impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
-    /// Lets the replica work until it has nothing more to say without new input.
+    /// Collects and carries out the replica's outputs repeatedly, until the replica has nothing
+    /// more to do without new input. `commands` is the number of commands just taken from the
+    /// inbox.
     pub(super) fn work(&mut self, commands: usize) -> Result<(), Stopped> {
         loop {
             let outputs = self.replica.outputs().map_err(Stopped::Fatal)?;
@@ -39,7 +42,8 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
         }
     }
 
-    /// Does everything but writing, and hands the turn's events on. True if this member was removed.
+    /// Carries out the given outputs and emits their events, except that disk writes are only
+    /// collected in `batches`. Returns true if this member was removed from the cluster.
     fn perform(
         &mut self,
         outputs: Vec<Output<M>>,
@@ -68,7 +72,9 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
         Ok(is_removed)
     }
 
-    /// True if it was written here and now, so that the replica has more to say.
+    /// Writes the batches on this thread if the load is light and the disk is fast. Otherwise
+    /// queues them for the log thread. Returns true if any batch was written on this thread, in
+    /// which case the replica may have new outputs.
     fn write(&mut self, batches: Vec<(u64, Batch)>, commands: usize) -> Result<bool, Stopped> {
         let is_calm = commands <= INLINE_COMMANDS_MAX && self.sync_micros <= INLINE_SYNC_MICROS_MAX;
         let mut written = false;
@@ -92,7 +98,7 @@ impl<M: StateMachine, S: LogStore> RaftThread<M, S> {
     }
 }
 
-/// One turn's batches share a write where they can.
+/// Merges consecutive batches where possible, so that they share one write.
 fn joined(batches: Vec<(u64, Batch)>) -> Vec<(u64, Batch)> {
     let mut joined: Vec<(u64, Batch)> = Vec::new();
     for (number, batch) in batches {

@@ -1,5 +1,6 @@
-//! Fetching a snapshot from another member. A fetch that was cut off goes on where it was, as long as the same snapshot is
-//! offered, by whomever: every chunk that came is in memory and staged.
+//! Downloads a snapshot from another member. The chunks received so far are kept in memory and in
+//! the store. An interrupted download therefore resumes where it stopped if any member offers the
+//! same snapshot again.
 
 use super::{ChunkTooLarge, stage};
 use crate::driver::inside::Inside;
@@ -12,14 +13,17 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::Builder;
 
-/// The source, and what it brought of a snapshot that is not whole yet. One fetch at a time.
+/// Downloads snapshots, one at a time, and keeps the chunks of an interrupted download so that it
+/// can be resumed.
 pub(crate) struct Fetcher {
     source: Box<dyn SnapshotSource>,
-    /// Of the last fetch, if it was cut off. At most one snapshot's worth of memory.
+    /// The chunks of the last download, if it was interrupted. They take at most as much memory as
+    /// one snapshot.
     partial: Option<Partial>,
 }
 
-/// The beginning of a snapshot: staged, in order.
+/// The first chunks of a snapshot that is being downloaded, in order. Each has also been passed to
+/// the log thread for writing.
 struct Partial {
     meta: SnapshotMeta,
     chunks: Vec<Bytes>,
@@ -39,7 +43,8 @@ enum Unfit {
     Stopping,
 }
 
-/// Fetches a snapshot, checks it and stages it.
+/// Starts a thread that downloads a snapshot from member `from`, writes its chunks to the store and
+/// verifies the checksum. The result is reported to the raft thread.
 pub(crate) fn fetch<M: StateMachine, S: LogStore>(
     disk: Arc<Disk<M, S>>,
     fetcher: Arc<Mutex<Fetcher>>,
@@ -80,8 +85,9 @@ impl Fetcher {
         Self { source, partial }
     }
 
-    /// All chunks, those of an earlier try included. What came is kept if the rest does not come, but not if all of it
-    /// came and is wrong.
+    /// Downloads the missing chunks of the snapshot, and returns all its chunks, including those
+    /// from an earlier attempt. If the download is interrupted, the received chunks are kept for
+    /// the next attempt. If it completes with a wrong checksum, they are discarded.
     fn all<M: StateMachine, S: LogStore>(
         &mut self,
         disk: &Weak<Disk<M, S>>,
@@ -110,7 +116,8 @@ impl Fetcher {
         Ok(partial.chunks)
     }
 
-    /// What is here of this very snapshot. Another one is of no use any more.
+    /// Takes the chunks of an interrupted download if they belong to the snapshot `meta`. Otherwise
+    /// discards them, and returns an empty download.
     fn begun(&mut self, meta: &SnapshotMeta) -> Partial {
         let partial = self.partial.take();
         let same = partial.filter(|partial| partial.meta == *meta);
