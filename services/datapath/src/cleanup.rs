@@ -1,4 +1,5 @@
-//! Removes the pods' network from a node on which no agent runs. It goes by what the kernel has, because the last agent's settings are not known.
+//! Removes the pod network from a node on which no agent is running. The last agent's settings are
+//! unknown, so these functions read the kernel's state to find out what to remove.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,17 +15,22 @@ use crate::pods::netfilter;
 use crate::pods::plan::{self, POD_TABLE};
 use crate::pods::sources;
 
-/// The chart's name for the bridge of `network.mode=bridge`.
+/// The name that the Helm chart gives to the Linux bridge when `network.mode=bridge` is set.
 const BRIDGE: &str = "berth0";
 
-/// The names of Berth's veths. Each goes with its pod's network namespace.
+/// Returns the names of the veth interfaces that Berth created on this node. The kernel deletes
+/// each veth together with its pod's network namespace.
 pub fn veths() -> Result<BTreeSet<String>, Error> {
     let links = Kernel::open()?.links()?.into_iter();
     let own = links.filter(|link| link.mac.marks(&link.name));
     Ok(own.map(|link| link.name).collect())
 }
 
-/// Removes what served only the pods that had these addresses, and what would catch another plugin's pods in the same subnet.
+/// Removes the routes, rules, proxy entries and host ports of the terminated pods whose addresses
+/// are in `ended`.
+///
+/// Also narrows subnet-wide routing rules to the remaining pods, so that the rules do not affect
+/// pods that another CNI plugin starts in the same subnet.
 pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     let mut overlay_pods = Vec::new();
@@ -48,7 +54,8 @@ pub fn shrink(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
     close_host_ports(ended)
 }
 
-/// Only these pods go on reaching other nodes through the tunnel.
+/// Replaces each overlay routing rule that matches a whole source subnet with one rule for each
+/// address in `pods`. Afterwards, only these pods still use the tunnel to reach other nodes.
 fn narrow_rules(pods: &[IpNet]) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Overlay)?;
     for item in kernel.small_items()? {
@@ -84,12 +91,15 @@ fn close_host_ports(ended: &BTreeSet<IpAddr>) -> Result<(), Error> {
         .during("close the host ports of ended pods")
 }
 
-/// From now on the node answers ARP and ND for its static addresses without a lease.
+/// Removes the nftables tables that block the node's ARP and ND replies for static addresses when
+/// the node's lease expires. Afterwards, the node replies without needing a lease.
 pub fn lift_proxy_fence() -> Result<(), Error> {
     ManagedTable::remove(ProxyFence::tables())
 }
 
-/// Removes the routes to `--pod-cidr` of an earlier run, where Berth now only assigns addresses.
+/// Removes the routes to `--pod-cidr` and the nftables tables that an earlier agent left behind.
+/// This is for nodes on which Berth now only assigns addresses. Does nothing while the node still
+/// has pod interfaces that Berth manages.
 pub fn remove_subnet_routes() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     let has_pods = kernel
@@ -102,7 +112,9 @@ pub fn remove_subnet_routes() -> Result<(), Error> {
     Ok(())
 }
 
-/// Removes the pods' routes, rules and tables. Each other feature has its own removal. Sysctls stay, because others may rely on them by now.
+/// Removes the routes, routing rules and nftables tables that Berth installed for pods. Other
+/// features have their own removal functions. Sysctls are not reset, because other programs may
+/// rely on them by now.
 pub fn remove_pods() -> Result<(), Error> {
     let mut kernel = Kernel::open()?;
     remove_items(&mut kernel)?;
@@ -122,7 +134,8 @@ pub fn remove_pods() -> Result<(), Error> {
     ManagedTable::remove([netfilter::id(), sources::id()])
 }
 
-/// Whether there were any.
+/// Removes all kernel objects that are tagged with Berth's routing protocol number. Returns true if
+/// there were any.
 fn remove_items(kernel: &mut Kernel) -> Result<bool, Error> {
     let mut items = kernel.items()?;
     items.retain(Item::has_protocol);

@@ -1,4 +1,5 @@
-//! One module for each feature, with its plan, its repair, its findings and its removal.
+//! The data path's features, one module each. A feature's module computes the desired kernel state,
+//! repairs differences, reports problems, and can remove the feature from the node.
 
 pub mod announce;
 pub mod counter;

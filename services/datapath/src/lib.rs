@@ -1,8 +1,9 @@
-//! The node's data path: everything that Berth puts into a node's kernel to carry pods' packets, or to stop them.
+//! The node's data path: everything that Berth installs in a node's kernel to carry or block pod
+//! traffic.
 //!
-//! Knows nothing of CNI, gRPC or who may have which address. Read `OVERVIEW.md` first.
+//! This crate knows nothing of CNI, gRPC or how addresses are allocated. Read `OVERVIEW.md` first.
 
-// The layers, from the lowest. Each uses only those before it.
+// The crate's layers, from lowest to highest. Each layer uses only the layers listed before it.
 mod model;
 
 mod kernel;

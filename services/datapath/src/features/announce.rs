@@ -1,4 +1,5 @@
-//! Makes the node answer ARP and ND for addresses that it routes elsewhere, by the kernel's proxy entries.
+//! Makes the node reply to ARP and IPv6 neighbour discovery (ND) requests for addresses that it
+//! routes elsewhere. This uses the kernel's proxy neighbour entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,12 +12,13 @@ use crate::pods::plan::{self, Items};
 use crate::pods::survey;
 use crate::{Error, Outside, Settings, Uplink};
 
-/// A link on which the node can answer for addresses.
+/// A network interface on which the node can reply to ARP and ND requests for pod addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interface(Link);
 
 impl Interface {
-    /// The one on which a subnet is announced. `all`: the settings of every subnet.
+    /// Finds the interface on which the node announces `subnet` by ARP and ND. `all` holds the
+    /// announcement settings of every subnet.
     pub fn of_subnet(
         settings: &Settings,
         all: &BTreeMap<IpNet, Outside>,
@@ -25,7 +27,8 @@ impl Interface {
         let kernel = &mut Kernel::open()?;
         let link = find_link(kernel, settings, all, subnet)?;
         let is_near = |(at, own): &(u32, IpNet)| *at == link.index && survey::overlap(*own, subnet);
-        // Else the pods' answers would leave by another link.
+        // The interface must have an address in the subnet or be the uplink. Otherwise the pods'
+        // replies would leave through a different interface.
         if kernel.addresses()?.iter().any(is_near)
             || link.index == Uplink::find(settings)?.link.index
         {
@@ -61,7 +64,10 @@ impl Interface {
     }
 }
 
-/// The named link; else one whose network overlaps the vSwitch in either family; else the uplink.
+/// Chooses the interface on which to announce `subnet`. In order of preference, this is:
+/// - the interface named in the vSwitch's settings,
+/// - an interface whose network overlaps the vSwitch's IPv4 or IPv6 range, or
+/// - the node's uplink.
 fn find_link(
     kernel: &mut Kernel,
     settings: &Settings,
@@ -89,7 +95,9 @@ fn find_link(
     Ok(Uplink::choose(kernel, settings, settings.uplink.as_deref())?.link)
 }
 
-/// Answers for exactly these addresses from now on, also without the agent. Returns those whose entries were missing.
+/// Makes the node reply to ARP and ND requests for exactly the addresses in `wanted`. The kernel
+/// keeps replying even if the agent stops. Returns the addresses whose proxy entries had to be
+/// added.
 pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAddr>, Error> {
     let mut kernel = Kernel::open_as(Protocol::Announce)?;
     let mut items = Items::new();
@@ -101,7 +109,8 @@ pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAd
     for stale in present.difference(&items) {
         outcome = outcome.and(kernel.remove(stale));
     }
-    // A routed pod has the same entry on the uplink, and the kernel keeps only one.
+    // Also count the proxy entries that belong to pods in routed mode. Such a pod has an identical
+    // entry on the uplink, and the kernel stores only one of the two.
     present.extend(Kernel::open()?.proxies()?);
     let mut added = BTreeSet::new();
     for item in items.difference(&present) {
@@ -113,7 +122,8 @@ pub fn set_proxies(wanted: &BTreeMap<IpAddr, Interface>) -> Result<BTreeSet<IpAd
     outcome.map(|()| added)
 }
 
-/// The addresses that the node routes to its own pods. Such a route ends with its sandbox.
+/// Returns the addresses that the node routes to its local pods. Each of these routes disappears
+/// with its pod's sandbox.
 pub fn routed_addresses() -> Result<BTreeSet<IpAddr>, Error> {
     let routes = Kernel::open()?.routes(|_| true)?.into_iter();
     let hosts = routes.filter_map(|route| match route {
@@ -125,18 +135,19 @@ pub fn routed_addresses() -> Result<BTreeSet<IpAddr>, Error> {
     Ok(hosts.collect())
 }
 
-/// The node's global addresses, with their prefix lengths.
+/// Returns the node's own addresses of global scope, with their prefix lengths.
 pub fn node_networks() -> Result<Vec<IpNet>, Error> {
     let all = Kernel::open()?.addresses()?.into_iter();
     Ok(all.map(|(_, network)| network).collect())
 }
 
-/// Whether the subnet shares addresses with one of the node's networks.
+/// Returns true if `subnet` overlaps any of the node's `networks`.
 pub fn is_in_networks(subnet: IpNet, networks: &[IpNet]) -> bool {
     networks.iter().any(|own| survey::overlap(*own, subnet))
 }
 
-/// The node stops answering ARP and ND for all but these addresses.
+/// Removes the proxy entries of all announced addresses except those in `kept`, so that the node
+/// stops replying to ARP and ND requests for them.
 pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Announce)?;
     let mut entries = kernel.proxies()?;
@@ -144,7 +155,7 @@ pub fn retain(kept: &BTreeSet<IpAddr>) -> Result<(), Error> {
     entries.iter().try_for_each(|entry| kernel.remove(entry))
 }
 
-/// The gateways of the node's default routes.
+/// Returns the gateway addresses of the node's default routes.
 pub fn routers() -> Result<Vec<IpAddr>, Error> {
     let ways = Kernel::open()?.default_ways().into_iter();
     Ok(ways.filter_map(|way| way.gateway).collect())

@@ -1,6 +1,9 @@
-//! Sets in which the kernel counts packets by their addresses and port, and the reader of their increases. Flows and denials share them.
+//! Defines nftables sets in which the kernel counts packets by address and port, and a reader that
+//! reports how much the counters have grown. Both flow records and NetworkPolicy denials use these
+//! sets.
 //!
-//! A flood costs the agent nothing, because no packet reaches it. It reads the sets, and a full set takes no more.
+//! A packet flood puts no load on the agent, because no packet is sent to it. The agent only reads
+//! the sets, and a full set accepts no new elements.
 
 use std::collections::HashMap;
 use std::io;
@@ -11,46 +14,50 @@ use crate::Transport;
 use crate::kernel::from_octets;
 use crate::kernel::nftables::{Field, Key, Nftables, RecordedFlow, Set, SetKind, Step, TableId};
 
-/// Two readings of one element's expiry differ by less.
+/// The tolerance for comparing expiry times. Two readings of the same set element's expiry time
+/// differ by less than this.
 const JITTER: Duration = Duration::from_secs(1);
 
-/// One set for each family, for protocols with ports and for others.
+/// Describes a group of four nftables sets that count packets. IPv4 and IPv6 each have one set for
+/// protocols with ports and one for all other protocols.
 pub struct FlowSets {
     pub prefix: String,
-    /// The elements of each set.
+    /// The maximum number of elements in each set.
     pub size: u32,
-    /// An idle element expires after this time.
+    /// The time after which the kernel removes a set element that has matched no packet.
     pub timeout_ms: u64,
-    /// The sets also keep the source that a packet had before NAT.
+    /// True if the sets' keys also include the source address that a packet had before NAT.
     pub has_original_source: bool,
 }
 
-/// The packets of one source to one port of one destination, between two readings.
+/// The packets that one source sent to one destination address and port between two readings of the
+/// counters.
 #[derive(Clone, Debug)]
 pub struct CountedFlow {
     pub source: IpAddr,
-    /// The address that NAT gave the source.
+    /// The source address after NAT, or `None` if NAT did not change it.
     pub seen_as: Option<IpAddr>,
     pub destination: IpAddr,
     pub protocol: u8,
-    /// 0 = the protocol has none.
+    /// The destination port, or 0 if the protocol has no ports.
     pub port: u16,
     pub packets: u64,
-    /// The first packet came no earlier.
+    /// The earliest time at which the first of these packets can have arrived.
     pub first_at: Instant,
     pub last_at: Instant,
-    /// The connections that were open.
+    /// The number of this flow's connections that were open.
     pub open: u64,
-    /// A connection may have stayed in use so long after `last_at`.
+    /// How long after `last_at` one of the flow's connections may still have been in use.
     pub linger: Duration,
 }
 
-/// Remembers the elements of some [`FlowSets`], to tell their increases.
+/// Reads the packet counters in a group of nftables sets ([`FlowSets`]). It stores the previous
+/// reading, so that it can report how much each counter has grown.
 #[derive(Debug)]
 pub struct FlowCounter {
     elements: HashMap<Vec<u8>, Element>,
     pub read_at: Instant,
-    /// A set had no room at the last reading.
+    /// True if at least one of the nftables sets was full at the last reading.
     pub is_full: bool,
 }
 
@@ -89,7 +96,8 @@ impl FlowSets {
         shapes().map(set).collect()
     }
 
-    /// The steps of the rules that fill the sets. Exactly one rule matches each packet.
+    /// Returns the nftables rules that count packets into the sets, each as a list of steps. Every
+    /// packet matches exactly one rule.
     pub fn rules(&self) -> Vec<Vec<Step>> {
         let transports = [Transport::Tcp, Transport::Udp, Transport::Sctp];
         let transports = transports.map(|transport| Field::Protocol.is(&[transport as u8]));
@@ -113,7 +121,8 @@ impl FlowSets {
         rules
     }
 
-    /// The steps that count a packet with ports but without a conntrack entry, for each family.
+    /// Returns one IPv4 rule and one IPv6 rule, as lists of steps, that count packets that have
+    /// ports but no conntrack entry.
     pub fn untracked_rules(&self) -> [Vec<Step>; 2] {
         [false, true].map(|is_ipv6| {
             let shape = Shape {
@@ -145,7 +154,8 @@ impl FlowSets {
         Step::Record(fields, self.name(shape))
     }
 
-    /// Splits a key into its flow and its source before NAT.
+    /// Decodes a set element's key into the flow and the source address that the flow had before
+    /// NAT.
     fn decode(&self, shape: Shape, key: &[u8]) -> Option<(RecordedFlow, IpAddr)> {
         if !self.has_original_source {
             let flow = RecordedFlow::decode(key)?;
@@ -159,7 +169,8 @@ impl FlowSets {
 }
 
 impl CountedFlow {
-    /// "TCP", or the number of a rare protocol.
+    /// Returns the name of the IP protocol, such as "TCP". For an uncommon protocol, returns its
+    /// number.
     pub fn protocol_name(&self) -> String {
         match self.protocol {
             1 => "ICMP".into(),
@@ -183,12 +194,13 @@ impl Default for FlowCounter {
 }
 
 impl FlowCounter {
-    /// Whether the sets had no element at the last reading.
+    /// Returns true if the nftables sets had no elements at the last reading.
     pub fn is_empty(&self) -> bool {
         self.elements.is_empty()
     }
 
-    /// What the sets have counted since the last call.
+    /// Reads the nftables sets, and returns the flows whose packet counters have grown since the
+    /// last call.
     pub fn read(
         &mut self,
         nftables: &mut Nftables,
@@ -208,7 +220,8 @@ impl FlowCounter {
                 let Some((flow, source)) = sets.decode(shape, &element.key) else {
                     continue;
                 };
-                // Each packet renews the time-out, so the expiry dates the last one.
+                // Every packet resets the element's timeout, so the expiry time minus the timeout
+                // is the time of the last packet.
                 let expires_at = now + element.expires_in.min(timeout);
                 let last_at = expires_at.checked_sub(timeout).unwrap_or(now);
                 let current = Element {
@@ -225,7 +238,8 @@ impl FlowCounter {
                     port: flow.port,
                     packets,
                     first_at: if packets == 1 {
-                        // The kernel may have listed the element as soon as it was asked.
+                        // The kernel may have read this element right at the start of the query, so
+                        // subtract the query's duration to get the earliest possible time.
                         last_at.checked_sub(now - asked).unwrap_or(last_at)
                     } else {
                         self.read_at.min(last_at)
@@ -236,7 +250,8 @@ impl FlowCounter {
                 }));
             }
         }
-        // A listing may skip an element while the set grows, so only its expiry removes it here.
+        // Remove stored elements only when they expire, not when they are missing from a listing.
+        // The kernel may skip an element if the set grows while it is being listed.
         self.elements
             .retain(|_, element| element.expires_at + JITTER > begun);
         self.elements.shrink_to(2 * self.elements.len());
@@ -246,7 +261,8 @@ impl FlowCounter {
 }
 
 impl Element {
-    /// An element that has expired and come back counts from zero.
+    /// Returns the number of packets counted since the reading `before`. If the element expired and
+    /// was created again in between, its counter restarted at zero, so the whole count is returned.
     fn increase(&self, before: Option<&Self>, now: Instant) -> u64 {
         let Some(before) = before else {
             return self.packets;

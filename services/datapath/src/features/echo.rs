@@ -1,4 +1,5 @@
-//! Pings that the node sends from its pods' addresses: their way out, their packets, and the table that catches their answers.
+//! Supports pings that the node sends from its pods' addresses. This module finds the next hop for
+//! a ping, builds the packet, and maintains the nftables table that intercepts the replies.
 
 mod packet;
 mod table;
@@ -16,34 +17,36 @@ use crate::model::error::{During, Error};
 use table::id;
 pub(crate) use table::is_request;
 
-/// How a pod's packets get to a router.
+/// The first hop that a pod's packets take on the way to a router.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hop {
     pub router: IpAddr,
-    /// The router itself, if it is on the link.
+    /// The address of the next hop. It equals `router` if the router is directly connected.
     pub via: IpAddr,
     pub link: String,
-    /// The node's own address there.
+    /// The node's own address on `link`, or on another interface if `link` has none.
     pub own: IpAddr,
 }
 
-/// Looks hops up in the kernel.
+/// Queries the kernel's routing tables for the first hop ([`Hop`]) on the way to a router.
 pub struct Hops {
     kernel: Kernel,
     addresses: Vec<(u32, IpNet)>,
 }
 
-/// Makes echo requests, and keeps their answers from the pods.
+/// Builds ICMP echo requests, and maintains the nftables table that intercepts their replies before
+/// they reach a pod.
 pub struct Echoes {
-    /// Random, so that other nodes' answers and the pods' own pings pass.
+    /// A random value that identifies this agent's pings. Only packets that contain it are
+    /// intercepted, so the pings of other nodes and of the pods themselves are not affected.
     token: [u8; 8],
     table: ManagedTable,
 }
 
-/// The sequence numbers of the last seconds' answers.
+/// The sequence numbers of the echo replies that reached the node in the last few seconds.
 pub struct Answers {
     pub arrived: BTreeSet<u16>,
-    /// Those that the node has also accepted and routed.
+    /// The sequence numbers of the replies that the node also accepted and routed.
     pub routed: BTreeSet<u16>,
 }
 
@@ -54,7 +57,9 @@ impl Hops {
         Ok(Self { kernel, addresses })
     }
 
-    /// To this router; none = to the next hops of the pod's default route. Nothing for a router on this node or within the overlay.
+    /// Returns the first hops that packets from `pod` take to `router`. If `router` is `None`,
+    /// returns the next hops of the default route that applies to the pod. The result is empty if
+    /// the router is on this node or is reached through the overlay.
     pub fn of_pod(&mut self, pod: IpAddr, router: Option<IpAddr>) -> Vec<Hop> {
         let Some(veth) = self.kernel.way_to(pod) else {
             return Vec::new();
@@ -80,7 +85,9 @@ impl Hops {
         hops.collect()
     }
 
-    /// The hop to a router on this link.
+    /// Builds the hop to the router `via`, which is directly connected to the interface with index
+    /// `link`. Returns `None` if that interface is missing, is the loopback or was created by
+    /// Berth, or if the node has no address in the router's IP family.
     pub(crate) fn through(&mut self, link: u32, via: IpAddr) -> Option<Hop> {
         let link = self.kernel.link_at(link).ok()??;
         if link.is_berths() || link.is_loopback {
@@ -102,14 +109,16 @@ impl Hops {
     }
 }
 
-/// A whole echo request that is tracked like any other, with this identifier.
+/// Builds the complete IP packet of an echo request with the given ICMP identifier. The packet
+/// lacks the agent's probe token, so conntrack tracks it like any other ping.
 pub fn tracked_request(from: IpAddr, to: IpAddr, identifier: u16) -> Vec<u8> {
     let [high, low] = identifier.to_be_bytes();
     packet::request(from, to, 0, [high, low, 0, 0, 0, 0, 0, 0])
 }
 
 impl Echoes {
-    /// Replaces the table of an earlier run.
+    /// Chooses a new random token and installs the nftables table that intercepts echo replies.
+    /// This replaces any table left by an earlier agent process.
     pub fn open() -> Result<Self, Error> {
         let mut echoes = Self {
             token: RandomState::new().hash_one(0).to_ne_bytes(),
@@ -118,17 +127,17 @@ impl Echoes {
         echoes.repair().map(|()| echoes)
     }
 
-    /// Deletes the table, if there is one.
+    /// Deletes the nftables table that intercepts echo replies, if it exists.
     pub fn remove() -> Result<(), Error> {
         ManagedTable::remove([id()])
     }
 
-    /// Writes the table again if another program has flushed it.
+    /// Installs the nftables table again if another program has flushed it.
     pub fn repair(&mut self) -> Result<(), Error> {
         self.table.repair(table::table(self.token))
     }
 
-    /// A whole IP packet.
+    /// Builds the complete IP packet of an echo request that contains this agent's token.
     pub fn request(&self, from: IpAddr, to: IpAddr, sequence: u16) -> Vec<u8> {
         packet::request(from, to, sequence, self.token)
     }

@@ -1,4 +1,5 @@
-//! Routes by source: packets from an announced address leave by the router through which it is reached.
+//! Source-based routing for subnets that Berth announces by ARP, ND or BGP. Packets from such a
+//! subnet leave through the same router that delivers traffic to the subnet.
 
 mod input;
 mod liveness;
@@ -27,25 +28,33 @@ use routers::Candidates;
 use routing::Routing;
 pub(crate) use tables::{Tables, retain};
 
-/// No event tells of a silent router.
+/// The interval between checks of the routers. Polling is necessary because the kernel sends no
+/// notification when a router stops responding.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// The shorter interval between checks that applies while a router's ARP or ND reply is
+/// outstanding.
 const CHECK_IN_DOUBT_EVERY: Duration = Duration::from_secs(1);
-/// A later answer counts in the next round.
+/// How long one reconciliation waits for routers to reply to ARP or ND probes. A later reply is
+/// picked up by the next reconciliation.
 const ANSWERED_WITHIN: Duration = Duration::from_millis(50);
+/// How often to read the kernel's neighbour table while waiting for routers to reply.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Keeps the routes by source of the calling thread's namespace.
+/// Maintains the source-based routes of announced subnets in the calling thread's network
+/// namespace.
 #[derive(Debug, Default)]
 pub struct SourceRoutes {
     liveness: Liveness,
     marks: ManagedTable,
-    /// All on which it has looked for a router. A link that is down has none, but must still be watched.
+    /// The indexes of all interfaces on which a router has been probed. An interface that is down
+    /// has no router, but stays in this set because it must still be watched.
     links: BTreeSet<u32>,
     follows_pods: bool,
 }
 
 impl SourceRoutes {
-    /// One round. Returns what an administrator should know. Blocks.
+    /// Probes the routers, and updates the kernel's source-based routes and rules to match. Returns
+    /// the problems to report to an administrator. This call blocks.
     pub fn reconcile(
         &mut self,
         host: &Host,
@@ -67,7 +76,8 @@ impl SourceRoutes {
                 continue;
             }
             let link = if outside.announce == Announce::Link {
-                // The announcer reports a missing link.
+                // Skip the subnet if its interface is missing or down. The code that announces
+                // addresses already reports that problem.
                 let found = Interface::of_subnet(settings, &input.subnets, subnet);
                 let Some(link) = found.ok().filter(Interface::is_up) else {
                     continue;
@@ -111,7 +121,8 @@ impl SourceRoutes {
         Ok(found)
     }
 
-    /// Until the next round, if nothing changes.
+    /// Returns how long to wait before the next call to `reconcile` if nothing changes in the
+    /// meantime.
     pub fn pause(&self) -> Duration {
         if self.liveness.is_in_doubt() {
             CHECK_IN_DOUBT_EVERY
@@ -120,12 +131,13 @@ impl SourceRoutes {
         }
     }
 
-    /// Whether a pod's start or end needs a round.
+    /// Returns true if `reconcile` must run again whenever a pod starts or stops.
     pub fn follows_pods(&self) -> bool {
         self.follows_pods
     }
 
-    /// Whether a change of these links needs a round, because routes go with their link.
+    /// Returns true if any of the `changed` interfaces is used to reach a router. `reconcile` must
+    /// then run again, because the kernel deletes routes when their interface goes down.
     pub fn uses_any(&self, changed: &ChangedLinks) -> bool {
         self.links.iter().any(|link| changed.contains(*link))
     }
@@ -155,7 +167,9 @@ impl SourceRoutes {
             let entry = kernel.reachability(router);
             self.liveness
                 .note(router, entry.is_confirmed(), entry.mac, now);
-            // The other nodes keep the kernel's slower pace, so that a large cluster does not flood its router.
+            // Probe a router whose neighbour entry is not confirmed. Probe a confirmed router
+            // periodically only if this node has pods that use it. Nodes without such pods rely on
+            // the kernel's slower timers, so that a large cluster does not flood its router.
             if !entry.is_confirmed() || carries_pods && self.liveness.is_due(router, now) {
                 kernel.solicit(router);
                 self.liveness.note_request(router, now);
@@ -174,12 +188,14 @@ impl SourceRoutes {
     }
 }
 
-/// Removes all routes by source.
+/// Removes all source-based routes and routing rules.
 pub fn remove() -> Result<(), Error> {
     retain(&BTreeSet::new())
 }
 
-/// A call to a node port enters by one link, while the way back from the pod seems to be another.
+/// Switches reverse-path filtering from strict to loose mode if an IPv4 subnet's traffic uses
+/// several interfaces. A request to a NodePort can arrive on one interface while the route back
+/// from the pod points to another, and strict mode would drop it.
 fn loosen_filters(kernel: &mut Kernel, plans: &[Plan<'_>], routing: &Routing) -> Result<(), Error> {
     for plan in plans
         .iter()

@@ -1,6 +1,9 @@
-//! Routes the packets of egress claims: answers go to the node that holds their port, and calls leave by their address' router.
+//! Routes the packets of egress claims, which give selected pods a fixed source address for
+//! outgoing traffic. Each node owns a block of that address's ports. Replies are forwarded to the
+//! node that owns their port, and outgoing packets leave through the router of the address's
+//! subnet.
 //!
-//! The translation itself is in the pods' table.
+//! The source NAT itself is in the nftables table `inet berth`.
 
 mod table;
 
@@ -18,31 +21,44 @@ use crate::model::error::During;
 use crate::pods::plan::{Items, METRIC, rule};
 use crate::{ClusterState, EgressIp, EgressNat, Error, Overlay};
 
+/// The priority of the routing rules that send a marked reply to the node that owns its port.
 const ANSWERS_PRIORITY: u32 = EGRESS_IP_PRIORITIES.start;
+/// The priority of the routing rules that send all other packets for an egress address to
+/// `ADDRESS_TABLE`.
 const ADDRESS_PRIORITY: u32 = ANSWERS_PRIORITY + 1;
+/// The priority of the routing rules that send marked outgoing packets to the router of the egress
+/// address's subnet.
 const CALLS_PRIORITY: u32 = ANSWERS_PRIORITY + 2;
-/// This table routes each address to the tunnel, because the kernel answers ARP only for what it routes to another link. Each block
-/// has the table with this number plus its [`table::slot`].
+/// The number of the routing table that routes each egress address to the tunnel device. The route
+/// is needed because the kernel replies to ARP only for addresses that it routes to another
+/// interface.
+///
+/// Each node's block of ports also has a routing table. Its number is this constant plus the
+/// block's [`table::slot`].
 const ADDRESS_TABLE: u32 = 94_000;
 
-/// Keeps the routes and the table `inet berth-egress-ip` of the calling thread's namespace.
+/// Maintains the routes for egress claims and the nftables table `inet berth-egress-ip`, in the
+/// calling thread's network namespace.
 #[derive(Debug, Default)]
 pub struct EgressRoutes {
     table: ManagedTable,
 }
 
-/// The claims, with what the cluster's state says about them.
+/// The egress claims, together with the routes and subnets that follow for them from the cluster's
+/// state.
 #[derive(Debug)]
 pub struct Plan<'a> {
     claims: &'a [EgressIp],
-    /// The routes and rules to the other nodes' blocks.
+    /// The routes and routing rules that forward replies to the other nodes, according to the block
+    /// of ports that each node owns.
     items: Items,
-    /// The subnet of each claim's address.
+    /// Maps each egress address to the subnet that contains it.
     subnets: BTreeMap<IpAddr, IpNet>,
 }
 
 impl<'a> Plan<'a> {
-    /// It asks the kernel nothing, so it can run under the overlay's lock.
+    /// Computes the routes and rules for `claims`. This function makes no kernel calls, so the
+    /// caller may hold the overlay's lock.
     pub fn new(claims: &'a [EgressIp], state: &ClusterState, overlay: &Overlay) -> Self {
         let ids = BTreeMap::from_iter(state.nodes.iter().map(|(id, peer)| (&peer.name, *id)));
         let mut items = Items::new();
@@ -78,7 +94,8 @@ impl<'a> Plan<'a> {
 }
 
 impl EgressRoutes {
-    /// Brings the kernel to the plan, also after another program has changed it. Blocks.
+    /// Updates the kernel's routes, rules and nftables table to match `plan`. This also undoes
+    /// changes made by other programs. The call blocks.
     pub fn repair(&mut self, plan: Plan) -> Result<(), Error> {
         let kernel = &mut Kernel::open_as(Protocol::EgressIp)?;
         let mut wanted = plan.items;
@@ -114,7 +131,8 @@ impl EgressRoutes {
             }
         }
         let present = items(kernel)?;
-        // One missing route must not hold up the other nodes' answers.
+        // Continue after an error, so that one failed route does not block replies for the other
+        // nodes.
         let mut outcome = Ok(());
         for item in wanted.difference(&present) {
             outcome = outcome.and(kernel.add(item));
@@ -133,7 +151,7 @@ fn items(kernel: &mut Kernel) -> Result<Items, Error> {
     Ok(items)
 }
 
-/// Removes the routes, the rules and the table.
+/// Removes all routes, routing rules and the nftables table of egress claims.
 pub fn remove() -> Result<(), Error> {
     let kernel = &mut Kernel::open_as(Protocol::EgressIp)?;
     for item in items(kernel)? {
@@ -142,12 +160,15 @@ pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([table::id()])
 }
 
-/// Ends the connections that have another source than new ones would get. `former`: the claims' addresses until now. Blocks.
+/// Deletes the conntrack entries of connections whose source address differs from the one that a
+/// new connection would get. `former` lists the egress addresses that were in use until now. This
+/// call blocks.
 pub fn end_outdated_connections(nat: &EgressNat, former: &[IpAddr]) -> Result<(), Error> {
     sweep(|connection| nat.is_outdated(connection, former))
 }
 
-/// Shows `visit` all tracked connections, and deletes those for which it returns true. Blocks.
+/// Calls `visit` for every conntrack entry, and deletes the entries for which it returns true. This
+/// call blocks.
 pub fn sweep(mut visit: impl FnMut(&Translation) -> bool) -> Result<(), Error> {
     for is_ipv6 in [false, true] {
         conntrack::sweep(is_ipv6, &mut visit).during("read the tracked connections")?;
@@ -155,7 +176,9 @@ pub fn sweep(mut visit: impl FnMut(&Translation) -> bool) -> Result<(), Error> {
     Ok(())
 }
 
-/// The router by which calls from this subnet leave. A link-local one is left out, because no node can pass its answers on.
+/// Returns the router through which outgoing packets from `subnet` leave the node. Returns `None`
+/// if there is no router or if its address is IPv6 link-local, because replies from such an address
+/// cannot be forwarded to another node.
 pub fn router(subnet: IpNet) -> Result<Option<Hop>, Error> {
     let kernel = &mut Kernel::open_as(Protocol::Announce)?;
     let named = Tables::read(kernel)?.routers(subnet).into_iter();

@@ -1,4 +1,5 @@
-//! DataPath V2's forwarding: keeps the tc programs of `bpf/forward.c` attached, and their maps current. Every method blocks.
+//! The eBPF fast path (DataPath V2). This module keeps the tc programs from `bpf/forward.c`
+//! attached, and keeps their maps up to date. All methods block.
 
 mod adoption;
 mod clsact;
@@ -46,13 +47,16 @@ use layout::{BlockKey, CONFIG, EXCEPTIONS, PODS, PodValue, RECENT, UDP_LEASES};
 use mirror::Mirror;
 use policy::PolicyMaps;
 
-/// Berth's folders in `--bpf-dir`. Nothing else there is touched.
+/// The subdirectories of `--bpf-dir` in which Berth pins its eBPF objects. Berth does not touch any
+/// other subdirectory.
 const FOLDERS: [&str; 2] = ["forward", "services"];
-/// Of the upkeep's rounds, between two sweeps of the flows.
+/// The number of periodic maintenance rounds (calls to `keep_up`) between two sweeps that remove
+/// stale flows from the eBPF maps.
 const SWEEP_EVERY: u32 = 12;
 
 static OBJECT: &[u8] = aya::include_bytes_aligned!("../../bpf/forward.o");
 
+/// The loaded eBPF forwarding programs and their maps.
 #[derive(Debug)]
 pub struct FastPath {
     folder: PathBuf,
@@ -60,9 +64,10 @@ pub struct FastPath {
     pods: Mirror<Ipv6Addr, PodValue>,
     policy: PolicyMaps,
     exceptions: Mirror<BlockKey, u32>,
-    /// As last written. None = the next write has every flow judged again.
+    /// The configuration that was last written to the eBPF map. If it is `None`, the next write
+    /// increments the generation number, which makes the programs check every flow again.
     config: Option<Config>,
-    /// What the map `config` says.
+    /// True if the fast path is currently switched on in the eBPF map `config`.
     is_enabled: bool,
     adoption: Adoption,
     rounds: u32,
@@ -72,29 +77,35 @@ pub fn folder(bpf_dir: &Path) -> PathBuf {
     bpf_dir.join(FOLDERS[0])
 }
 
-/// After the node's rules have changed: the next datagram or ping of every flow passes them.
+/// Removes the UDP and ping flows from the fast path, so that the next packet of each flow passes
+/// through netfilter. Call this after the node's netfilter rules have changed.
 pub fn resample(bpf_dir: &Path) -> Result<(), Error> {
     flows::end_datagrams(&folder(bpf_dir))
 }
 
-/// Removes all of DataPath V2 from the calling thread's network namespace, and its pins. Whether there was something.
+/// Removes all of DataPath V2 from the calling thread's network namespace, including its pinned
+/// eBPF objects. Returns true if there was anything to remove.
 pub fn remove(bpf_dir: &Path) -> Result<bool, Error> {
     let mut was_there = remove_forwarding(bpf_dir)?;
     was_there |= remove_pins(&bpf_dir.join(FOLDERS[1]))?;
-    // `berth-operator prepare-node` notes there whose pins these are.
+    // Also remove the `owner` entry, in which `berth-operator prepare-node` records who owns the
+    // pinned objects.
     was_there |=
         bpf::is_on_bpf_file_system(bpf_dir) && fs::remove_file(bpf_dir.join("owner")).is_ok();
-    // It stays if it is a mount point, or has somebody else's pins.
+    // Try to remove the directory itself. This fails harmlessly if it is a mount point or contains
+    // another program's pinned objects.
     if was_there {
         drop(fs::remove_dir(bpf_dir));
     }
     Ok(was_there)
 }
 
-/// The same, but Services stay.
+/// Removes DataPath V2's forwarding programs and their pinned maps, but keeps the programs that
+/// translate Service addresses. Returns true if there was anything to remove.
 pub fn remove_forwarding(bpf_dir: &Path) -> Result<bool, Error> {
     let folder = folder(bpf_dir);
-    // First, so that both directions of a flow change their path together. The map may not exist.
+    // Switch the programs off before detaching them, so that both directions of a flow leave the
+    // fast path at the same moment. Skip this if the `config` map does not exist.
     if CONFIG.read(&folder).is_ok() {
         let pause = || drop(CONFIG.write(&folder, Config::default().encode(0)));
         handover::around(&folder, |_, flow| flow.is_open(flows::now_seconds()), pause);
@@ -112,10 +123,13 @@ fn remove_pins(folder: &Path) -> Result<bool, Error> {
     }
 }
 
-/// Runs `attach`, which replaces an earlier run's programs. Those of an earlier release carried flows that conntrack must know now.
+/// Runs `attach`, which replaces the eBPF programs of an earlier agent process. Programs from an
+/// earlier release tracked UDP flows themselves, so this function also adds conntrack entries for
+/// those flows.
 pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
     let folder = folder(bpf_dir);
-    // An earlier release's map. Its programs keep it while they need it.
+    // Unpin a map that only an earlier release used. The kernel keeps the map for as long as that
+    // release's programs still refer to it.
     drop(fs::remove_file(folder.join("client_ports")));
     handover::around(
         &folder,
@@ -125,7 +139,8 @@ pub fn take_over<T>(bpf_dir: &Path, attach: impl FnOnce() -> T) -> T {
 }
 
 fn load_object(folder: &Path) -> Result<Object, Error> {
-    // A probe that fails decides nothing: loading then names the cause.
+    // Treat a helper as missing only if the probe succeeds and reports that. If the probe itself
+    // fails, continue, because loading the programs will then report the real cause.
     let lacks =
         |helper| is_helper_supported(ProgramType::SchedClassifier, helper).is_ok_and(|has| !has);
     bpf::allow_locked_memory();
@@ -135,14 +150,16 @@ fn load_object(folder: &Path) -> Result<Object, Error> {
         ));
     }
     let has_coarse_clock = !lacks(BpfHelper::BPF_FUNC_ktime_get_coarse_ns);
-    // No probe shows this.
+    // Check the kernel version, because no probe can detect whether the kernel counts packets that
+    // are redirected to a veth's peer.
     let counts_peer_redirects =
         KernelVersion::current().is_ok_and(|own| own >= KernelVersion::new(6, 7, 0));
     let constants = [
         ("has_coarse_clock", u32::from(has_coarse_clock)),
         ("counts_peer_redirects", u32::from(counts_peer_redirects)),
     ];
-    // An LRU map holds back up to 128 free entries for each processor.
+    // An LRU map keeps up to 128 free entries in reserve for each CPU, so enlarge these maps by
+    // that amount.
     let spare = 128 * nr_cpus().unwrap_or(256) as u32;
     let sizes = [
         (RECENT.name, 16_384 + spare),
@@ -152,7 +169,8 @@ fn load_object(folder: &Path) -> Result<Object, Error> {
 }
 
 impl FastPath {
-    /// Takes over the maps of an earlier run as they are. It attaches nothing yet.
+    /// Loads the eBPF programs, but does not attach them yet. Maps pinned by an earlier agent
+    /// process are reused with their contents.
     pub fn load(bpf_dir: &Path) -> Result<Self, Error> {
         let folder = folder(bpf_dir);
         let object = load_object(&folder)?;
@@ -169,20 +187,25 @@ impl FastPath {
         })
     }
 
-    /// Whether the map has this address as a fast pod on this veth.
+    /// Returns true if the eBPF map `pods` lists `address` as a pod that uses the fast path on the
+    /// veth with index `link`.
     pub fn is_fast(&self, address: IpAddr, link: u32) -> bool {
         let known = self.pods.get(&bpf::mapped(address));
         known.is_some_and(|pod| pod.link == link && pod.mode() != PodMode::Ordinary)
     }
 
-    /// Whether the programs write VXLAN headers themselves now.
+    /// Returns true if the eBPF programs are currently configured to add VXLAN headers themselves.
     pub fn writes_tunnel(&self) -> bool {
         CONFIG
             .read(&self.folder)
             .is_ok_and(|config| config.tunnel_source != [0; 4])
     }
 
-    /// Without `exceptions` the last ones stay. If it fails, all packets take the ordinary path: an outdated map could allow too much.
+    /// Writes the configuration, pods, policy rules and exceptions to the eBPF maps. If
+    /// `exceptions` is `None`, the current exceptions are kept.
+    ///
+    /// If a write fails, the fast path is switched off and all packets use ordinary kernel routing,
+    /// because an outdated map could allow forbidden traffic.
     pub fn write(
         &mut self,
         mut config: Config,
@@ -205,7 +228,9 @@ impl FastPath {
         }
         if self.config != Some(config) {
             let value = config.encode(CONFIG.read(&self.folder)?.generation.wrapping_add(1));
-            // The cause of a pause cannot wait for the handover. TCP repeats what a policy drops meanwhile.
+            // Write the configuration first, and only then hand open connections over to conntrack.
+            // If the fast path is being switched off, the cause is too urgent to wait. TCP
+            // retransmits any packets that a policy drops in between.
             CONFIG.write(&self.folder, value)?;
             if self.is_enabled && !config.is_enabled {
                 self.adoption.wait();
@@ -220,7 +245,8 @@ impl FastPath {
         written.map(drop)
     }
 
-    /// Runs `switch`, which takes the pods with these veths off the fast path.
+    /// Runs `switch`, which takes the pods with these `veths` off the fast path, and creates
+    /// conntrack entries for those pods' connections.
     fn hand_over<T>(&mut self, veths: &BTreeSet<u32>, switch: impl FnOnce(&mut Self) -> T) -> T {
         if veths.is_empty() {
             return switch(self);
@@ -234,7 +260,8 @@ impl FastPath {
         )
     }
 
-    /// Begins to take over the connections of pods that have become fast. `own`: the node's addresses.
+    /// Starts moving existing connections to the fast path, for pods that have recently been put on
+    /// it. `own` lists the node's addresses, whose connections are skipped.
     pub fn adopt(&mut self, own: impl Iterator<Item = IpAddr>) {
         let fast = self
             .pods
@@ -244,7 +271,9 @@ impl FastPath {
         self.adoption.update(&self.folder, &fast, own);
     }
 
-    /// Whether anything has changed. No pod ever points to a list that is not there.
+    /// Writes the pods and their policy rule lists to the eBPF maps, and returns true if anything
+    /// changed. New lists are added first and old lists are removed last, so that a pod never
+    /// refers to a missing list.
     fn write_maps(&mut self, pods: &BTreeMap<IpAddr, Pod>, lists: &Lists) -> Result<bool, Error> {
         let pods = pods
             .iter()
@@ -256,7 +285,9 @@ impl FastPath {
         Ok(has_changed | self.policy.retain(lists)?)
     }
 
-    /// One round of the upkeep. All flows are judged again, because a packet may have read its pod just before a change.
+    /// Runs one round of periodic maintenance. It makes the programs check all flows again after
+    /// the next write, because a packet may have read its pod's map entry just before that entry
+    /// changed.
     pub fn keep_up(&mut self) {
         self.config = None;
         self.rounds += 1;

@@ -1,14 +1,18 @@
-//! Echo requests with their IP header (RFC 792, RFC 4443 §4.1). Pure.
+//! Builds ICMP echo requests, including their IP header (RFC 792, RFC 4443 §4.1). This module does
+//! no I/O.
 
 use std::net::IpAddr;
 
 use crate::kernel::octets;
 use crate::kernel::tcp::checksum;
 
+/// The length of the ICMP message: 8 bytes of header, 8 bytes of token and 2 bytes of sequence
+/// number.
 const MESSAGE_BYTES: u8 = 18;
+/// The packet's TTL (IPv4) or hop limit (IPv6).
 const HOPS: u8 = 64;
 
-/// The numbers of one family's ICMP.
+/// The IP protocol number and the echo message types of either ICMP or ICMPv6.
 pub struct Icmp {
     pub protocol: u8,
     pub request: u8,
@@ -33,7 +37,7 @@ impl Icmp {
     }
 }
 
-/// Its data is the token and the sequence number.
+/// Builds the complete IP packet of an echo request. The payload is `token` followed by `sequence`.
 pub fn request(from: IpAddr, to: IpAddr, sequence: u16, token: [u8; 8]) -> Vec<u8> {
     let icmp = Icmp::of(from.is_ipv6());
     let addresses = [octets(from), octets(to)].concat();
@@ -63,7 +67,8 @@ pub fn request(from: IpAddr, to: IpAddr, sequence: u16, token: [u8; 8]) -> Vec<u
     let header: &[u8] = if from.is_ipv6() {
         &[0x60, 0, 0, 0, 0, MESSAGE_BYTES, icmp.protocol, HOPS]
     } else {
-        // The kernel fills in the length, the id and the checksum.
+        // The IPv4 header leaves the length, the ID and the checksum at zero, because the kernel
+        // fills them in.
         &[0x45, 0, 0, 0, 0, 0, 0, 0, HOPS, icmp.protocol, 0, 0]
     };
     [header, &addresses, &message].concat()

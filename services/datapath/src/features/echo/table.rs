@@ -1,4 +1,6 @@
-//! The table `inet berth-probe`. It hides the node's pings from conntrack and so from NAT, and records and drops their answers. Pure.
+//! Builds the nftables table `inet berth-probe`. The table exempts the agent's probe pings from
+//! conntrack, and therefore from NAT. It also records the replies and then drops them. This module
+//! does no I/O.
 
 use std::net::Ipv6Addr;
 
@@ -11,9 +13,12 @@ use crate::kernel::nftables::{
 
 pub const ARRIVED: &str = "arrived";
 pub const ROUTED: &str = "routed";
-/// Before conntrack, firewalls and NetworkPolicies.
+/// The priority of the table's chains. It makes them run before conntrack, firewalls and
+/// NetworkPolicies.
 const PRIORITY: i32 = -450;
-/// An echo's data. The sequence number is repeated there, so that `nft` lists it as a plain number that fits the sets.
+/// The position of the token in an echo's payload. The payload also repeats the sequence number
+/// (`SEQUENCE`). The rules read that copy, so that `nft` lists the field as a plain number that
+/// matches the type of the sets.
 const TOKEN: Field = Field::Transport {
     offset: 8,
     bytes: 8,
@@ -27,7 +32,7 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-probe")
 }
 
-/// Matches any echo request.
+/// Returns the nftables steps that match any ICMP echo request of the given IP family.
 pub fn is_request(is_ipv6: bool) -> [Step; 2] {
     let icmp = Icmp::of(is_ipv6);
     [
@@ -56,7 +61,8 @@ pub fn table(token: [u8; 8]) -> Table {
     let link_local = IpNet::new_assert(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 0).into(), 10);
     let arrived = vec![
         record(ARRIVED),
-        // The kernel would not forward it, and would send the router an error.
+        // Treat a reply from an IPv6 link-local address as routed, and drop it now. The kernel
+        // would refuse to forward it, and would send an ICMP error to the router.
         Rule::from([Step::family(true), Step::source(link_local), goto(ROUTED)]),
         Rule::from([Step::NoTrack]),
     ];

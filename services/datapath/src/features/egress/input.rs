@@ -1,4 +1,4 @@
-//! What the routes by source need to know of the cluster. Pure.
+//! The part of the cluster's state that source-based routing depends on. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,18 +8,21 @@ use ipnet::IpNet;
 use crate::model::settings::overlap;
 use crate::{Announce, ClusterState, Mac, Outside, PodRanges, Settings};
 
-/// Empty while no subnet is announced.
+/// The cluster state from which source-based routes are computed. It is empty if no subnet is
+/// announced by ARP, ND or BGP.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
-    /// The announced ones.
+    /// The subnets that are announced by ARP, ND or BGP, with their settings.
     pub(super) subnets: BTreeMap<IpNet, Outside>,
     pub(super) peers: Vec<BgpRouter>,
-    /// The nodes and the pods.
+    /// The addresses and ranges of the cluster's nodes and pods.
     pub(super) cluster: BTreeSet<IpNet>,
     pub(super) node_macs: BTreeSet<Mac>,
-    /// For each subnet, a pod on another node, whose route stands for all.
+    /// Maps each subnet to the address of one pod on another node, if there is such a pod. The
+    /// route to that pod is checked as a sample for the whole subnet.
     pub(super) samples: BTreeMap<IpNet, Option<IpAddr>>,
-    /// The addresses of egress claims. Their subnets need a table even without a pod.
+    /// The addresses of egress claims (fixed source addresses for outgoing traffic). Their subnets
+    /// need a routing table even if this node has no pod in them.
     pub egress_addresses: BTreeSet<IpAddr>,
 }
 
@@ -27,16 +30,18 @@ pub struct Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BgpRouter {
     pub address: IpAddr,
-    /// Others may be route reflectors, which forward nothing.
+    /// True if the peer is a directly connected eBGP peer. Any other peer may be a route reflector,
+    /// which does not forward packets.
     pub is_single_hop_ebgp: bool,
-    /// Those whose routes it gets. Empty = all.
+    /// The vSwitches whose routes are advertised to this peer. An empty list means all vSwitches.
     pub vswitches: Vec<String>,
     pub session: SessionState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionState {
-    /// The agent has just started or the session has just ended, so the router may still have the routes.
+    /// The agent has just started or the BGP session has just ended, so the router may still have
+    /// this node's routes.
     Restarting,
     Established,
     Down,
@@ -70,7 +75,9 @@ impl Input {
             let has_hosts = ranges.is_shared(subnet.addr())
                 || state.node_addresses().any(|node| subnet.contains(&node));
             if settings.overlay.is_some() {
-                // The overlay's own rule comes first, and finds single pods.
+                // In overlay mode, the pods' addresses need not be added to `cluster`. The
+                // overlay's own routing rule is evaluated first, and its table has a route for each
+                // pod.
                 if !is_carried {
                     continue;
                 }
@@ -79,7 +86,8 @@ impl Input {
             } else {
                 cluster.insert(subnet);
             }
-            // This node has no route to its own warm addresses.
+            // Use an address on another node as the sample. A local address may be warm
+            // (pre-allocated but unused), and the node has no route to those.
             let remote = state
                 .addresses_in(subnet)
                 .find(|pod| state.is_local(*pod) == Some(false));
@@ -104,7 +112,7 @@ impl Input {
         self.subnets.is_empty()
     }
 
-    /// Whether both lead to the same routes.
+    /// Returns true if `self` and `other` result in the same routes.
     pub fn routes_like(&self, other: &Self) -> bool {
         self.subnets == other.subnets
             && self.peers == other.peers

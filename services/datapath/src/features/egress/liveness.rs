@@ -1,4 +1,4 @@
-//! Which routers answer ARP or ND. Pure.
+//! Tracks which routers reply to ARP or ND requests. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,7 +7,12 @@ use super::CHECK_EVERY;
 use crate::Mac;
 use crate::kernel::reachability::Neighbour;
 
-/// The kernel asks the known MAC for 3 s. Only then does it ask everybody, and find a router whose MAC has changed.
+/// How long a router's neighbour entry may stay unconfirmed before the router counts as
+/// unresponsive.
+///
+/// The kernel first probes the cached MAC address for 3 s. Only then does it send its request to
+/// all hosts, which finds a router whose MAC address has changed. The timeout must cover both
+/// phases.
 pub const SILENT_AFTER: Duration = Duration::from_millis(4_500);
 
 #[derive(Debug, Default)]
@@ -23,7 +28,9 @@ struct Record {
 }
 
 impl Liveness {
-    /// Forgets all others. Those that are `in_use` have answered an earlier run of the agent.
+    /// Sets the routers to track, and discards the records of all others. A router that is `in_use`
+    /// by the kernel's routes counts as having replied, because it replied to an earlier agent
+    /// process.
     pub fn watch(
         &mut self,
         routers: impl Iterator<Item = Neighbour>,
@@ -37,7 +44,7 @@ impl Liveness {
         }
     }
 
-    /// Takes the state of the router's entry in the kernel.
+    /// Updates a router's record from the state of its entry in the kernel's neighbour table.
     pub fn note(&mut self, router: Neighbour, is_confirmed: bool, mac: Option<Mac>, now: Instant) {
         let record = self.0.entry(router).or_default();
         record.mac = mac.or(record.mac);
@@ -69,14 +76,15 @@ impl Liveness {
         self.0.get(&router).is_some_and(|one| one.is_silent)
     }
 
-    /// Whether an answer is outstanding.
+    /// Returns true if some router has not replied yet, but has not timed out either.
     pub fn is_in_doubt(&self) -> bool {
         self.0
             .values()
             .any(|one| one.unconfirmed_since.is_some() && !one.is_silent)
     }
 
-    /// Whether both are addresses of one interface.
+    /// Returns true if the two addresses belong to the same router interface: they are equal, or
+    /// they have the same MAC address on the same link.
     pub fn is_same(&self, one: Neighbour, other: Neighbour) -> bool {
         let mac = |router| self.0.get(&router)?.mac;
         one == other || one.link == other.link && mac(one).is_some() && mac(one) == mac(other)

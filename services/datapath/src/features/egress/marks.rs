@@ -1,4 +1,6 @@
-//! Marks the packets that will carry the node's address, so that they take the node's routes. Pure.
+//! Builds the nftables table that marks pod packets whose source NAT will change to the node's
+//! address. Marked packets use the node's normal routes instead of the source-based ones. This
+//! module does no I/O.
 
 use std::net::IpAddr;
 
@@ -27,7 +29,9 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
     let has = |status| Field::ConnectionStatus.has_any(status);
     let goto = |chain: &str| Step::Goto(chain.into());
     let mut prerouting = Vec::new();
-    // Node ports and host ports. Packets to the pod get the mark for a firewall's reverse-path check, such as firewalld's for IPv6.
+    // Mark the packets of DNAT connections (NodePorts and host ports). Packets to the pod are
+    // marked too, so that they pass a firewall's reverse-path check, such as firewalld's check for
+    // IPv6.
     let mut from_pod = vec![
         Rule::from([has(DNAT), is_reply.clone(), Step::AddMark(MARK)]),
         Rule::from([is_reply.clone(), Step::Accept]),
@@ -66,14 +70,15 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
             from_pod.push(from(&[has(SNAT), goto(MASQUERADED)]));
         }
     }
-    // The mark would also take packets for other nodes out of the tunnel.
+    // Do not mark packets that are routed into the tunnel or to a local pod. The mark would divert
+    // packets for other nodes out of the tunnel.
     let masqueraded = Rule::from([
         !Field::RouteOutputName.is_named(DEVICE),
         !Field::RouteOutputName.is_named(POD_LINKS),
         Step::AddMark(MARK),
     ]);
     table.chains = vec![
-        // Behind DNAT.
+        // Priority -89 makes this chain run after DNAT.
         Chain::filter("prerouting", Hook::Prerouting, -89, prerouting),
         Chain::regular(FROM_POD, from_pod),
         Chain::regular(TO_POD, to_pod),
@@ -82,7 +87,9 @@ pub fn table(plans: &[Plan<'_>], routing: &Routing) -> Table {
     table
 }
 
-/// The node's addresses whose connections the mark keeps on their link. The kernel ends a masqueraded connection that changes its link.
+/// Returns the node's addresses for which marking keeps a masqueraded connection on its current
+/// interface. This matters because the kernel ends a masqueraded connection when its outgoing
+/// interface changes.
 fn masquerading_addresses(plan: &Plan<'_>, routing: &Routing) -> Vec<IpAddr> {
     let like = plan.subnet.addr();
     let defaults = routing.default_hops(like);

@@ -1,4 +1,4 @@
-//! The routing table of one announced subnet. Pure.
+//! Computes the routing table for packets from one announced subnet. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -14,19 +14,23 @@ use crate::model::settings::overlap;
 use crate::pods::plan::is_like;
 use crate::{Announce, Outside};
 
-/// No router forwards these (RFC 3927 §2.7).
+/// The IPv4 link-local range. Routers do not forward packets to these addresses (RFC 3927 §2.7).
 const LINK_LOCAL: IpNet = IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16));
 
+/// The desired source-based routing for one announced subnet.
 #[derive(Debug)]
 pub struct Plan<'a> {
     pub subnet: IpNet,
     pub outside: &'a Outside,
     pub routers: Routers,
-    /// The links whose hosts reach the pods through the routers: theirs, the uplink, and those of the default route.
+    /// The interfaces whose hosts reach the pods through `routers`. These are the routers' own
+    /// interfaces, the uplink, and the interfaces of the default route.
     pub lans: BTreeSet<u32>,
-    /// What selects the pods' packets, and misses the node's own.
+    /// The source prefixes that the routing rules match. They cover the pods' addresses, but never
+    /// the node's own address.
     pub sources: Vec<IpNet>,
-    /// Without next hops, the node's own routes apply.
+    /// Maps each destination to its next hops. An empty set of next hops becomes a `throw` route,
+    /// so the node's normal routes apply to that destination.
     pub routes: BTreeMap<IpNet, NextHops>,
 }
 
@@ -84,13 +88,17 @@ impl<'a> Plan<'a> {
             if self.keeps(route, input) {
                 self.routes.entry(route.to).or_default();
             } else if !has_gateway(route) {
-                // A shorter route that is kept, such as a VPN's, must not take the LAN along.
+                // Send traffic for this directly connected LAN through the routers, with an
+                // explicit route. Otherwise a less specific route that the pods also use, such as a
+                // VPN's, would capture the LAN's traffic.
                 self.routes
                     .entry(route.to)
                     .or_insert_with(|| through_routers.clone());
             }
         }
-        // A floating address, such as kube-vip's. Its node answers past the router, which would see only one direction.
+        // A neighbour with a node's MAC address is a floating address, such as kube-vip's, so use
+        // the node's normal routes for it. That node replies directly, so the router would see only
+        // one direction of the connection.
         for &(address, mac) in &routing.neighbours {
             if input.node_macs.contains(&mac) && is_like(address, like) && !is_link_local(address) {
                 self.routes.insert(address.into(), NextHops::new());
@@ -114,16 +122,20 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Whether the pods use this route of the node too.
+    /// Returns true if the pods should also use this route from the node's main table, instead of
+    /// sending the traffic to their subnet's routers.
     fn keeps(&self, route: &Paths, input: &Input) -> bool {
-        // Bridges, VPNs and further cards, and routes that refuse packets.
+        // Keep routes that do not use the routers' LANs: those of bridges, VPNs and additional
+        // network cards, and routes that reject packets.
         if !route.hops.iter().any(|hop| self.lans.contains(&hop.link)) {
             return true;
         }
         if !has_gateway(route) {
             return overlap(route.to, self.subnet);
         }
-        // Such a gateway delivers to the pods by itself.
+        // Keep a route with gateways only if every gateway delivers packets to the pods directly.
+        // That is the case for a gateway on the link where the subnet is announced, or for a BGP
+        // peer.
         route.hops.iter().all(|hop| {
             if self.outside.announce == Announce::Link {
                 self.routers.iter().any(|router| router.link == hop.link)

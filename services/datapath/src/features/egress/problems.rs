@@ -1,4 +1,5 @@
-//! Asks the kernel where the pods' packets really go, so that an administrator's own routing counts too.
+//! Detects routing problems for pods in announced subnets. It asks the kernel which route the pods'
+//! packets really take, so that an administrator's own routes and rules are taken into account.
 
 use std::collections::BTreeSet;
 
@@ -17,10 +18,13 @@ use crate::model::settings::overlap;
 use crate::pods::plan::is_like;
 use crate::{Error, Host, Problem};
 
-/// The reasons of problems with which the pods may work well.
+/// The kinds of problem that are only warnings, because the pods may work correctly in spite of
+/// them.
 pub const WARNINGS: [Reason; 2] = [Reason::AsymmetricRoute, Reason::RouterSilent];
 
-/// Only for a subnet that has pods on this node.
+/// Checks the route that packets from a subnet take out of the node. Returns a problem if the
+/// subnet's router is unreachable, or if replies take a different path than requests. Returns
+/// `None` if the subnet has no pods on this node.
 pub fn of_way_out(
     kernel: &mut Kernel,
     candidates: &Candidates<'_>,
@@ -42,7 +46,9 @@ pub fn of_way_out(
     let remedy = format!(
         "`berthctl vswitch set {vswitch} --router ADDRESS` (on Kubernetes: `routers` in the Helm value subnets or the VSwitch object)"
     );
-    // Many subnets name a gateway only to keep its address free.
+    // Report an unresponsive router only if it seems to be needed: routing is asymmetric, it
+    // replied earlier, or it is outside the subnet. Many subnets name a gateway only to keep that
+    // address from being assigned.
     if let Some(router) = candidates
         .named
         .filter(|router| liveness.is_silent(*router))
@@ -94,7 +100,8 @@ pub fn of_way_out(
         );
         return Some(Problem::new(Reason::AsymmetricRoute, message));
     }
-    // Without a default route, there may be no router to name.
+    // Report nothing if the node has no default route through a gateway. There may be no router
+    // that the administrator could configure.
     route.filter(has_gateway)?;
     let lan = lan_answered_directly(kernel, candidates, origin, routing)?;
     let message = format!(
@@ -104,7 +111,9 @@ pub fn of_way_out(
     Some(Problem::new(Reason::AsymmetricRoute, message))
 }
 
-/// A network of the incoming links whose hosts send through a router, because the subnet is no part of it.
+/// Finds a LAN whose hosts reach the pods through a router, while the pods reply to those hosts
+/// directly. The candidates are the networks on the interfaces where the subnet's packets arrive.
+/// Their hosts use a router if the subnet is not part of any of these networks.
 fn lan_answered_directly(
     kernel: &mut Kernel,
     candidates: &Candidates<'_>,
@@ -124,7 +133,7 @@ fn lan_answered_directly(
         return None;
     }
     lans.find(|&lan| {
-        // A point-to-point network has only the router.
+        // Ignore point-to-point networks, because they contain no host other than the router.
         let has_hosts = lan.prefix_len() + 2 < lan.max_prefix_len() && routing.has_address_in(lan);
         let other = lan
             .hosts()
@@ -137,7 +146,8 @@ fn lan_answered_directly(
     })
 }
 
-/// Rules by source whose default route also takes the packets for other pods.
+/// Reports other programs' source-based routing rules that divert pod-to-pod traffic. This happens
+/// when the default route in a rule's table also captures packets for other pods.
 pub fn of_foreign_rules(
     host: &Host,
     kernel: &mut Kernel,
@@ -195,7 +205,8 @@ fn of_rule(
     Some(Problem::new(Reason::PodTrafficDiverted, message))
 }
 
-/// One of the node's pods in this range.
+/// Returns the address and interface of one local pod in `range`, to use as the source of a route
+/// lookup.
 fn origin(kernel: &mut Kernel, range: IpNet, routing: &Routing) -> Option<Origin> {
     let address = routing.pods_in(range).next()?;
     let link = kernel.way_to(address)?.link;

@@ -1,4 +1,5 @@
-//! Chooses the routers of an announced subnet. Pure.
+//! Chooses the routers through which packets from an announced subnet leave the node. This module
+//! does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,23 +15,26 @@ use crate::pods::plan::is_like;
 
 pub type Routers = BTreeSet<Neighbour>;
 
-/// The routers that a subnet could use.
+/// The routers that could carry the outgoing packets of one announced subnet.
 #[derive(Debug)]
 pub struct Candidates<'a> {
     pub subnet: IpNet,
     pub outside: &'a Outside,
-    /// The links by which its packets arrive.
+    /// The indexes of the interfaces on which packets for the subnet arrive.
     pub inputs: BTreeSet<u32>,
-    /// The vSwitch's router, if it can be on one of the node's links.
+    /// The router configured for the vSwitch. It is `None` if no router is configured, or if the
+    /// router cannot be directly connected to this node.
     pub named: Option<Neighbour>,
-    /// The directly connected eBGP peers, of both families.
+    /// The directly connected eBGP peers, both IPv4 and IPv6, with the state of their sessions.
     peers: Vec<(Neighbour, SessionState)>,
-    /// The node's default gateways on the peers' links, in the subnet's family. Each counts only if it turns out to be a peer.
+    /// The node's default gateways that share a link with a BGP peer and have the subnet's IP
+    /// family. A gateway is used only if its IP or MAC address shows that it is one of the peers.
     gateways: Routers,
 }
 
 impl<'a> Candidates<'a> {
-    /// `link`: the one on which the subnet is announced by ARP and ND.
+    /// Collects the candidate routers for `subnet`. `link` is the interface on which the subnet is
+    /// announced by ARP and ND, if any.
     pub fn new(
         subnet: IpNet,
         outside: &'a Outside,
@@ -93,13 +97,15 @@ impl<'a> Candidates<'a> {
         routers.find(|router| is_like(*router, self.subnet.addr()))
     }
 
-    /// Those whose answers matter.
+    /// Returns all candidate routers, so that the caller can probe them by ARP or ND.
     pub fn neighbours(&self) -> impl Iterator<Item = Neighbour> {
         let peers = self.peers.iter().map(|(peer, _)| *peer);
         peers.chain(self.named).chain(self.gateways.iter().copied())
     }
 
-    /// Empty = the node's routes apply. `in_use`: those that the kernel has now.
+    /// Chooses the routers for the subnet: the configured router if it responds, or else the
+    /// responding BGP peers that have this node's routes. An empty result means that the node's
+    /// normal routes apply. `in_use` holds the routers in the kernel's current routes.
     pub fn choose(&self, liveness: &Liveness, in_use: &Routers) -> Routers {
         if let Some(named) = self.named.filter(|named| liveness.answers(*named)) {
             return [named].into();
@@ -118,7 +124,8 @@ impl<'a> Candidates<'a> {
             let Some(router) = router.filter(|router| liveness.answers(*router)) else {
                 continue;
             };
-            // With graceful restart, packets go on arriving without a session.
+            // Decide whether the peer has routes to this node. With BGP graceful restart, a peer
+            // keeps forwarding packets to the node even without a session.
             let has_routes = match session {
                 SessionState::Established => true,
                 SessionState::Restarting => in_use.contains(&router),
@@ -129,7 +136,8 @@ impl<'a> Candidates<'a> {
                 defaults.extend(gateway.map(|_| router));
             }
         }
-        // A default gateway is known to lead everywhere, while the peer beside it may only collect routes.
+        // Prefer peers that are also default gateways. A default gateway can reach every
+        // destination, whereas another peer may only collect routes.
         if defaults.is_empty() { all } else { defaults }
     }
 }

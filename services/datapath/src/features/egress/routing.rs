@@ -1,4 +1,4 @@
-//! Reads the node's own routing.
+//! Reads the node's own routes, addresses and neighbours from the kernel.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,23 +10,27 @@ use crate::kernel::paths::{NextHops, Paths};
 use crate::kernel::{FAR_AWAY, IPVS_LINK, Kernel};
 use crate::{Error, Host, Mac, Settings, Uplink};
 
-/// A node may have the Internet's full table.
+/// The maximum number of routes with a gateway to read from the main table. The limit is needed
+/// because a node may have the full Internet routing table.
 const GATEWAY_ROUTES_MAX: usize = 4_096;
 
+/// A snapshot of the node's routes, addresses and neighbours.
 #[derive(Debug, Default)]
 pub struct Routing {
-    /// Other programs' routes in the main table, without the default routes.
+    /// The routes that other programs have put into the main table, except the default routes.
     pub routes: Vec<Paths>,
-    /// For IPv4 and for IPv6.
+    /// The next hops of the default route: IPv4 at index 0 and IPv6 at index 1.
     pub defaults: [NextHops; 2],
-    /// None also if it is a VPN.
+    /// The index of the uplink interface. It is `None` if there is no uplink, or if the uplink does
+    /// not use ARP, as with a VPN.
     pub uplink: Option<u32>,
-    /// Each with its link. Without the copies on Berth's links.
+    /// The node's addresses, each with the index of its interface. The copies of these addresses on
+    /// Berth's own interfaces are left out.
     pub addresses: Vec<(u32, IpAddr)>,
-    /// Of the links that have addresses or default routes.
+    /// Maps interface indexes to names, for the interfaces that have an address or a default route.
     pub names: BTreeMap<u32, String>,
     pub pods: BTreeSet<IpAddr>,
-    /// From the neighbour caches of the links in `names`.
+    /// The IP and MAC addresses in the neighbour caches of the interfaces in `names`.
     pub neighbours: Vec<(IpAddr, Mac)>,
 }
 
@@ -74,12 +78,14 @@ impl Routing {
         &self.defaults[usize::from(like.is_ipv6())]
     }
 
-    /// Empty for the node itself.
+    /// Returns the next hops of the node's best route to `address`. The result is empty if the
+    /// address belongs to the node itself.
     pub fn hops_to(&self, address: IpAddr) -> NextHops {
         if address.is_loopback() || self.has_address_in(address.into()) {
             return NextHops::new();
         }
-        // Of equal routes the kernel lists the best first.
+        // Choose the longest matching prefix. Among routes with the same prefix, the kernel lists
+        // the best one first. `max_by_key` returns the last maximum, so iterate in reverse.
         let routes = self
             .routes
             .iter()
@@ -90,7 +96,8 @@ impl Routing {
             .clone()
     }
 
-    /// None = the address is not directly connected.
+    /// Returns the index of the interface to which `address` is directly connected, or `None` if it
+    /// is not directly connected.
     pub fn link_of(&self, address: IpAddr) -> Option<u32> {
         let hop = self.hops_to(address).pop_first()?;
         hop.gateway.is_none().then_some(hop.link)

@@ -1,4 +1,5 @@
-//! Reads and writes the rules and routes. The kernel's are the only record, so a restart changes nothing.
+//! Reads and writes the routing rules and tables for source-based routing. The kernel holds the
+//! only copy of this state, so restarting the agent changes nothing.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,9 +16,11 @@ use crate::kernel::reachability::Neighbour;
 use crate::kernel::{Item, Kernel, Protocol, SOURCE_TABLES, Selector};
 use crate::pods::plan::{rule, unmarked_from};
 
-/// Behind the overlay's rules, and behind those of VPNs, such as Tailscale's 5270.
+/// The priority of the source-based routing rules. They are evaluated after the overlay's rules and
+/// after those of VPNs, such as Tailscale's at priority 5270.
 const PRIORITY: u32 = 9_600;
 
+/// The source-based routing rules and the routes in their tables.
 #[derive(Debug, Default)]
 pub struct Tables {
     rules: BTreeSet<SourceRule>,
@@ -55,7 +58,8 @@ impl Tables {
         })
     }
 
-    /// Those that the subnet's pods use.
+    /// Returns the routers that the pods of `subnet` currently use, which are the gateways of the
+    /// default route in the subnet's table.
     pub fn routers(&self, subnet: IpNet) -> Routers {
         let table = self.table_of(subnet);
         let defaults = self
@@ -77,7 +81,8 @@ impl Tables {
         Some(rule.table)
     }
 
-    /// Replaces them all.
+    /// Replaces all source-based rules and routes in the kernel with those in `plans`. `self` must
+    /// hold the kernel's current state.
     pub fn write(&self, kernel: &mut Kernel, plans: &[Plan<'_>]) -> Result<(), Error> {
         let mut free =
             SOURCE_TABLES.filter(|table| self.rules.iter().all(|rule| rule.table != *table));
@@ -106,13 +111,15 @@ impl Tables {
         self.change_to(kernel, &wanted)
     }
 
-    /// No packet meets a default route without its exceptions.
+    /// Changes the kernel's rules and routes from `self` to `wanted`. The `throw` routes are added
+    /// first, so that a default route is never active without its exceptions.
     fn change_to(&self, kernel: &mut Kernel, wanted: &Self) -> Result<(), Error> {
         let missing = || wanted.routes.difference(&self.routes);
         for route in missing().filter(|route| route.hops.is_empty()) {
             kernel.set_paths(route)?;
         }
-        // One router's link must not hold up the other subnets.
+        // Continue after an error, so that a failure on one router's interface does not block the
+        // routes of other subnets.
         let mut outcome = Ok(());
         for route in missing().filter(|route| !route.hops.is_empty()) {
             outcome = outcome.and(kernel.set_paths(route));
@@ -135,7 +142,7 @@ impl Tables {
     }
 }
 
-/// Removes all that these pods do not need.
+/// Removes all source-based rules and routes that the given pods do not need.
 pub fn retain(pods: &BTreeSet<IpAddr>) -> Result<(), Error> {
     let kernel = &mut Kernel::open_as(Protocol::Announce)?;
     let present = Tables::read(kernel)?;

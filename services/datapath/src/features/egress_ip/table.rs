@@ -1,4 +1,6 @@
-//! The table `inet berth-egress-ip`. It marks packets for their routes, because a routing rule cannot see a port inside ICMP. Pure.
+//! Builds the nftables table `inet berth-egress-ip`, which marks the packets of egress claims so
+//! that routing rules can select them. The rules cannot match ports directly, because they cannot
+//! see a port inside an ICMP message. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,12 +14,15 @@ use crate::pods::eni_marks;
 use crate::pods::netfilter::{POD_LINKS, REPLY, UNTRACKED};
 use crate::{DEVICE, EgressIp};
 
-/// No block is smaller, so no two of one claim share a slot.
+/// The divisor that turns the first port of a node's port block into a slot number. Every block has
+/// at least this many ports, so two blocks of the same claim never get the same slot.
 const PORTS_PER_SLOT: u32 = 32;
-/// The bits of the ENIs' marks. A node with an overlay has no ENIs.
+/// The bits of the packet mark that this table uses. They are the same bits that select an ENI on
+/// cloud nodes. There is no conflict, because a node with an overlay has no ENIs.
 const MASK: u32 = 0xfff0_1000;
 
-/// One kind of answer, and where it has the port or the ping's identifier.
+/// Describes one kind of reply packet: how to match it, and which field holds its port or ping
+/// identifier.
 struct Kind {
     matches: Vec<Step>,
     port: Field,
@@ -27,17 +32,21 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-egress-ip")
 }
 
-/// The number of a block's mark and table. It follows from the ports, so claims share their rules, and no change renumbers another block.
+/// Returns the slot number of a block of ports. The slot determines the block's packet mark and
+/// routing table. It depends only on the ports, so claims can share routing rules, and changing one
+/// block never renumbers another.
 pub fn slot(ports: &RangeInclusive<u16>) -> u32 {
     u32::from(*ports.start()) / PORTS_PER_SLOT
 }
 
-/// The number of the mark for the calls of the claim at this place.
+/// Returns the slot number that determines the packet mark for a claim's outgoing traffic, given
+/// the claim's index in the list. These slots come after all slots of port blocks.
 pub fn call_slot(place: usize) -> u32 {
     (1 << 16) / PORTS_PER_SLOT + place as u32
 }
 
-/// Selects the packets of a slot, in this address' family.
+/// Returns a routing rule selector that matches packets with the mark of `slot`, in the same IP
+/// family as `like`.
 pub fn selector(slot: u32, like: IpAddr) -> Selector {
     let mark = Mark {
         value: eni_marks::mark(slot),
@@ -57,7 +66,9 @@ fn set_mark(slot: u32) -> [Step; 3] {
     ]
 }
 
-/// An ICMP error quotes the packet that this cluster has sent, behind eight bytes of its own.
+/// Lists the kinds of reply that an egress address can receive: TCP, UDP, echo replies and ICMP
+/// errors. In an ICMP error, the port is in the quoted original packet, which follows the 8-byte
+/// ICMP header.
 fn kinds(is_ipv6: bool) -> Vec<Kind> {
     let at = |offset, bytes| Field::Transport { offset, bytes };
     let icmp = [ICMP[usize::from(is_ipv6)]];
@@ -96,7 +107,8 @@ fn kinds(is_ipv6: bool) -> Vec<Kind> {
     kinds
 }
 
-/// `routed`: the addresses whose subnet has a router of its own.
+/// Builds the nftables table for `claims`. `routed` holds the egress addresses whose subnet has its
+/// own router.
 pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
     let mut table = Table::empty(id());
     let mut untrack = Vec::new();
@@ -118,7 +130,8 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
             let arrival = arrival(claim, &name, is_ipv6);
             untrack.push(to_address(&[Step::Goto(arrival.name.clone())]));
             table.chains.push(arrival);
-            // An answer passes only one node, so nodes that disagree make no loop in the tunnel.
+            // Forward a reply to another node only if it did not arrive through the tunnel. This
+            // prevents a loop when two nodes disagree about which of them owns a port.
             let is_foreign = [
                 Field::ConnectionState.has_any(UNTRACKED),
                 !Field::InputName.is_named(DEVICE),
@@ -127,7 +140,8 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
                 &[&is_foreign[..], &[Step::Goto(name.clone())]].concat(),
             ));
             add_dispatch(&mut table, claim, &name, is_ipv6);
-            // What is left belongs to no block or no connection.
+            // In the forward hook, clear the mark and accept the packet. Drop unmarked packets for
+            // the egress address, because they match no node's port block or no connection.
             unmark.push(to_address(&[
                 Field::Mark.has_any(MASK),
                 Step::RemoveMark(MASK),
@@ -154,7 +168,8 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
         }
     }
     if !untrack.is_empty() {
-        // A packet has the mark only while it is routed, so no other program's chain sees it.
+        // Set the mark just before routing and clear it right afterwards, so that other programs'
+        // chains never see it.
         table.chains.extend([
             Chain::filter("untrack", Hook::Prerouting, -300, untrack),
             Chain::filter("mark_route", Hook::Prerouting, 1000, mark),
@@ -164,7 +179,9 @@ pub fn of(claims: &[EgressIp], routed: &BTreeSet<IpAddr>) -> Table {
     table
 }
 
-/// Only answers to this node's block are tracked. Conntrack would call the others invalid, and kube-proxy would drop them.
+/// Builds the chain that disables conntrack for all packets to an egress address, except replies to
+/// this node's own port block. Conntrack would classify the other replies as invalid, and
+/// kube-proxy would then drop them.
 fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     let mut rules = Vec::new();
     if let Some(ports) = &claim.own_ports {
@@ -180,7 +197,8 @@ fn arrival(claim: &EgressIp, name: &str, is_ipv6: bool) -> Chain {
     Chain::regular(&format!("{name}_arrival"), rules)
 }
 
-/// Adds the chain `name`, which marks an answer for the node that holds its port.
+/// Adds the chain `name` to `table`. The chain gives each reply the packet mark of the node that
+/// owns the reply's port.
 fn add_dispatch(table: &mut Table, claim: &EgressIp, name: &str, is_ipv6: bool) {
     let mut by_kind = Vec::new();
     for (number, mut kind) in kinds(is_ipv6).into_iter().enumerate() {

@@ -1,5 +1,6 @@
-//! Takes over the TCP connections that a pod had before it became fast. They are candidates until the programs have seen the stack
-//! forward a packet of each direction unchanged.
+//! Moves TCP connections to the fast path if they were opened before their pod was put on it. Such
+//! a connection is first stored as a candidate. It becomes fast once the eBPF programs have seen
+//! the kernel's network stack forward a packet unchanged in each direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -15,20 +16,25 @@ use crate::kernel::bpf::mapped;
 use crate::kernel::conntrack::{Conntrack, Tuple};
 use crate::model::error::{During, Error};
 
-/// Of the upkeep, in which a pod's connections are looked at again: one may have been opening.
+/// The number of later maintenance rounds in which a pod's connections are scanned again. A
+/// connection may still have been in its handshake during the first scan.
 const ROUNDS: u8 = 2;
 
+/// Tracks the pods whose existing TCP connections still have to be moved to the fast path.
 #[derive(Debug, Default)]
 pub struct Adoption {
-    /// The fast pods by address and veth, and how many rounds each has left.
+    /// Maps each fast-path pod, identified by its address and veth index, to the number of
+    /// connection scans that remain for it.
     pods: BTreeMap<(Ipv6Addr, u32), u8>,
     due: BTreeSet<Ipv6Addr>,
-    /// Reading a large conntrack table takes longer than an ADD may wait.
+    /// The background thread that scans conntrack. Reading a large conntrack table takes too long
+    /// to do during a CNI ADD.
     worker: Option<JoinHandle<()>>,
 }
 
 impl Adoption {
-    /// After the maps were written. `own`: the node's addresses.
+    /// Records which pods now use the fast path, and starts a background scan of their connections
+    /// if one is due. Call this after writing the eBPF maps. `own` lists the node's addresses.
     pub fn update(
         &mut self,
         folder: &Path,
@@ -62,7 +68,8 @@ impl Adoption {
         }
     }
 
-    /// Before a handover, which it would undo.
+    /// Waits for the background scan to finish. Call this before handing connections back to
+    /// conntrack, because a running scan would undo that handover.
     pub fn wait(&mut self) {
         drop(self.worker.take().map(JoinHandle::join));
     }
@@ -105,7 +112,8 @@ fn add_candidates(
     Ok(())
 }
 
-/// Makes a candidate fast.
+/// Moves a candidate connection to the fast path by marking it as established in the eBPF map, and
+/// updates its conntrack entry.
 pub fn adopt(
     folder: &Path,
     entries: &mut Entries,
@@ -113,7 +121,8 @@ pub fn adopt(
     candidate: &FlowValue,
 ) -> Result<(), Error> {
     let flow = FlowValue {
-        // An old one, so that its next packet is judged.
+        // Use an outdated generation number, so that the flow's next packet is checked against the
+        // current rules.
         generation: CONFIG.read(folder)?.generation.wrapping_sub(1),
         links: candidate.links,
         ..FlowValue::established(candidate.client_side)
