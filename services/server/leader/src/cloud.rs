@@ -1,4 +1,5 @@
-//! What the API asks of the cloud's actor: instance types, instances, and the state of its calls.
+//! Lets the API query the actor that calls the cloud provider, for instance types, instances and
+//! the state of its cloud calls.
 
 mod checks;
 mod lookup;
@@ -17,6 +18,7 @@ use berthd_allocator::router::{NodeError, ObserveCloud, Router};
 use berthd_replica::failure::Failure;
 use std::time::Duration;
 
+/// How long a request waits for the cloud to return an instance type's ENI limits.
 const INSTANCE_TYPE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct CloudQueries {
@@ -27,7 +29,8 @@ pub struct CloudQueries {
 }
 
 impl CloudQueries {
-    /// The state of this leader's cloud calls; none without a cloud.
+    /// Returns the state of the leader's calls to the cloud API, or `None` if no cloud is
+    /// configured. Fails on a follower.
     pub async fn status(&self) -> Result<Option<cloud::state::Observation>, Failure> {
         if !self.reads.role().leads() {
             return Err(self.reads.not_leader());
@@ -36,7 +39,8 @@ impl CloudQueries {
         asked.await.map_err(|_| stopping())?
     }
 
-    /// The cloud error that keeps addresses off a node's ENIs; none on a follower.
+    /// Returns the cloud error that currently prevents adding addresses to the node's ENIs, if
+    /// there is one. Always returns `None` on a follower.
     pub async fn node_error(&self, node: NodeId) -> Option<String> {
         if !self.reads.role().leads() {
             return None;
@@ -49,7 +53,9 @@ impl CloudQueries {
         &self.instance_types
     }
 
-    /// Asks the cloud about an unknown instance type, or with `whole` about a partly known one. Does nothing without a cloud.
+    /// Fetches an instance type's ENI limits from the cloud, unless they are already known. If
+    /// `whole` is true, also fetches them when they are only partly known. Does nothing if no cloud
+    /// is configured.
     pub async fn load_instance_type(
         &self,
         instance_type: &InstanceType,
@@ -80,7 +86,8 @@ impl CloudQueries {
         Err(Failure::Unavailable { reason })
     }
 
-    /// The leader's last audit of the cloud, and its age in ms.
+    /// Returns the result of the leader's last comparison of the cloud with the ledger, and its age
+    /// in milliseconds.
     pub async fn last_audit(&self) -> Result<Option<(cloud::compare::Audit, u64)>, Failure> {
         if !self.reads.role().leads() {
             return Err(self.reads.not_leader());
@@ -89,7 +96,8 @@ impl CloudQueries {
         asked.await.map_err(|_| stopping())?
     }
 
-    /// A new node's capacity. Refuses an instance type that is too small.
+    /// Returns how many ENIs and addresses a new node of this instance type can have. Refuses an
+    /// instance type that is too small.
     pub async fn node_capacity(
         &self,
         instance_type: &InstanceType,
@@ -99,7 +107,8 @@ impl CloudQueries {
         let types = self.instance_types();
         let (mode, stack) = pool.unwrap_or_default();
         let asked = self.load_instance_type(instance_type, mode == NodeMode::SharedTrunk);
-        // Whether it can have a trunk may be said later too.
+        // Fail only if the instance type is completely unknown. Whether it supports a trunk ENI can
+        // still be fetched later.
         if let (Err(failure), None) = (asked.await, types.find(instance_type)) {
             return Err(failure);
         }

@@ -1,14 +1,14 @@
-//! The result of the last check of the free disk space.
+//! Stores the result of the most recent check of the free disk space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Clones share their state.
+/// The most recent measurement of the free disk space. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
-    /// Free bytes plus one while there are too few; 0 = there is room.
+    /// The number of free bytes plus one if the disk is nearly full, or 0 if it has enough space.
     low: Arc<AtomicU64>,
-    /// Free bytes plus one; 0 = nobody has looked yet.
+    /// The number of free bytes plus one, or 0 if the disk has not been checked yet.
     free: Arc<AtomicU64>,
 }
 
@@ -26,12 +26,13 @@ impl Disk {
             .store(free_bytes.saturating_add(1), Ordering::Release);
     }
 
-    /// The bytes that are left.
+    /// Returns the number of free bytes, or `None` if the disk has not been checked yet.
     pub fn free(&self) -> Option<u64> {
         self.free.load(Ordering::Acquire).checked_sub(1)
     }
 
-    /// The bytes that are left, if they are too few to take new work.
+    /// Returns the number of free bytes if the disk is too full to accept new work, and `None`
+    /// otherwise.
     pub fn low(&self) -> Option<u64> {
         self.low.load(Ordering::Acquire).checked_sub(1)
     }

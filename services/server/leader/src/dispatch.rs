@@ -1,4 +1,5 @@
-//! Sends requests to the leader's actors, and waits for their answers. It checks nothing: admission comes before it.
+//! Sends requests to the leader's actors, and waits for their replies. It does no checks of its
+//! own, because requests have already passed admission.
 
 use crate::reads::{Reads, inbox_full, stopping};
 use berth_actors::{Address, AskError};
@@ -14,7 +15,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
 
-/// How long an administrator's command may take: an election and a half.
+/// How long an administrator's command may take. It is one and a half times the time allowed for a
+/// leader election.
 pub(crate) const PROPOSE_TIMEOUT_MS: u64 = 15_000;
 
 #[derive(Clone)]
@@ -23,7 +25,8 @@ pub(crate) struct Dispatcher {
     pub router: Address<Router>,
 }
 
-/// Kept from everybody else while this lives, so that it is still there for the request's next try.
+/// A guard for an address that was reclaimed for a request. No other request can get the address
+/// until the guard is dropped, so it is still free when the request is retried.
 pub struct TakenBack {
     router: Address<Router>,
     vswitch: VSwitchId,
@@ -32,7 +35,8 @@ pub struct TakenBack {
 
 impl Drop for TakenBack {
     fn drop(&mut self) {
-        // If it was bound meanwhile it is no promise any more, and this does nothing.
+        // Return the address to its allocator. This does nothing if a pod has got the address in
+        // the meantime.
         self.router.deliver(PutBack {
             vswitch: self.vswitch,
             address: self.address,
@@ -41,7 +45,8 @@ impl Drop for TakenBack {
 }
 
 impl Dispatcher {
-    /// Sends an ADD, DEL or GC at once, so that the future does not carry the request.
+    /// Sends an ADD, DEL or GC to the router, and returns a future for the reply. The request is
+    /// sent immediately, so that the future does not have to store it.
     pub fn send<T>(
         &self,
         deadline_ms: u64,
@@ -72,14 +77,17 @@ impl Dispatcher {
         self.answer(timeout_ms, asked).await
     }
 
-    /// Proposes a command right behind those that free its addresses, so that no actor hears of these in between.
+    /// Proposes the commands in `first`, which free addresses, and then `proposal` directly after
+    /// them. This leaves no gap in which an actor could learn that the addresses are free and take
+    /// them.
     pub(crate) async fn propose_behind(
         &self,
         first: Vec<Proposal>,
         proposal: Proposal,
         timeout_ms: u64,
     ) -> Result<Answer, Failure> {
-        // Their answers do not matter: the command is refused if an address has stayed taken.
+        // The results of the first commands are ignored. If an address was not freed, the ledger
+        // refuses the main command anyway.
         let mut pending = Vec::new();
         for proposal in first {
             let (reply, waiting) = berth_actors::Reply::new();
@@ -96,7 +104,8 @@ impl Dispatcher {
         self.propose(proposal, timeout_ms).await
     }
 
-    /// Frees the address by a `Reclaim` from this node, and keeps it for the caller.
+    /// Takes the address back from `node` with a `Reclaim` command, and reserves it for the caller.
+    /// Returns `None` if that fails or does not finish before `end`.
     pub(crate) async fn reclaim(
         &self,
         address: IpAddr,
@@ -105,7 +114,8 @@ impl Dispatcher {
         end: Instant,
     ) -> Option<TakenBack> {
         let router = &self.router;
-        // Made first: whoever gives up while it is on its way back gives it back too.
+        // Create the guard first, so that the address is also given back if the caller is cancelled
+        // or times out while the reclaim is in progress.
         let taken = TakenBack {
             router: router.clone(),
             vswitch,
@@ -121,7 +131,8 @@ impl Dispatcher {
         is_back.then_some(taken)
     }
 
-    /// What the actors answered, or what there is to say instead.
+    /// Waits for the actors' reply until the deadline. Converts a timeout, a full mailbox or a
+    /// leader change into the matching `Failure`.
     async fn answer<T>(
         &self,
         deadline_ms: u64,

@@ -1,6 +1,10 @@
-//! The controller of egress claims. In rounds, it compares the ledger and the facts with the nodes' reports, and proposes the difference.
+//! The controller for egress claims, which give selected pods a shared source address for outgoing
+//! connections. Each node gets its own block of source ports, and some nodes (the announcers)
+//! announce the address and forward the replies.
 //!
-//! Nodes and ADDs wait for the [`Plan`] that each round publishes.
+//! The controller works in rounds. Each round compares the ledger and the Kubernetes state with the
+//! nodes' reports, proposes the necessary commands, and publishes a [`Plan`]. Agents and ADDs wait
+//! for that plan.
 
 mod claim;
 mod plan;
@@ -26,16 +30,22 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A changed label counts with the next round.
+/// The longest time between two planning rounds. A change of a pod's labels only takes effect with
+/// the next round.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
-/// A waiting ADD asks for rounds more often, because its pod's labels may be on their way.
+/// How often a waiting ADD triggers a planning round. It is shorter than the normal interval,
+/// because the pod's labels may arrive at any moment.
 const ROUND_FOR_ADD_EVERY: Duration = Duration::from_millis(200);
-/// Each plan wakes every node's call, so the pause after a round grows with the nodes.
+/// The minimum pause after a planning round. Each new plan wakes the pending call of every node, so
+/// the pause also grows with the number of nodes.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// How much the pause after a planning round grows for each node that has reported.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(100);
-/// The longest wait of SyncEgress; see sessions.proto.
+/// The longest time that a `SyncEgress` call waits for a change before it returns. It is documented
+/// in sessions.proto.
 const SYNC_HELD: Duration = Duration::from_secs(5);
-/// Nodes confirm within milliseconds, so a reader waits this long before it shows a change as unfinished.
+/// How long a status query waits for the nodes to confirm a change before it reports the change as
+/// unfinished. Nodes normally confirm within milliseconds.
 const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 
 pub struct EgressController {
@@ -45,17 +55,18 @@ pub struct EgressController {
     published: watch::Sender<Arc<Published>>,
 }
 
-/// What the nodes have said in one term.
+/// The egress reports that the nodes have sent during one raft term.
 #[derive(Clone, Default)]
 struct Reports {
     term: u64,
     began_ms: u64,
-    /// The number of reports that differed from their node's last one.
+    /// Counts the reports that differed from the same node's previous report.
     changes: u64,
     nodes: BTreeMap<NodeId, Report>,
 }
 
-/// A plan, with the reports that it includes.
+/// The result of a planning round. `term` and `changes` identify which node reports the plan takes
+/// into account.
 #[derive(Default)]
 struct Published {
     term: u64,
@@ -73,7 +84,7 @@ impl EgressController {
         }
     }
 
-    /// Runs until the process ends.
+    /// Runs planning rounds while this replica is the leader. Never returns.
     pub async fn run(self: Arc<Self>) {
         loop {
             drop(timeout(ROUND_EVERY, self.has_news.notified()).await);
@@ -121,7 +132,9 @@ impl EgressController {
         Ok(())
     }
 
-    /// Takes a node's report, and returns what the node should do.
+    /// Records a node's egress report, and returns the egress configuration that the node should
+    /// apply. Waits up to `SYNC_HELD` for a configuration that differs from the one the node
+    /// already has.
     pub async fn sync(
         &self,
         name: NodeName,
@@ -147,7 +160,8 @@ impl EgressController {
         Ok(latest.unwrap_or(applied))
     }
 
-    /// Returns the term, and the number of changes that a plan must include to have this report.
+    /// Stores a node's report, and triggers a planning round if it has changed. Returns the raft
+    /// term, and the value that a plan's `changes` must reach for the plan to include this report.
     fn note(&self, node: NodeId, said: SyncEgressRequest) -> (u64, u64) {
         let report = Report {
             said: Arc::new(said),
@@ -162,7 +176,8 @@ impl EgressController {
         (reports.term, reports.changes)
     }
 
-    /// Whether a claim may select pods of this namespace. A new leader asks its ledger, because it has no plan yet.
+    /// Returns true if the namespace has an egress claim, which may select its pods. A new leader
+    /// has no plan yet, so it checks the ledger instead.
     pub async fn covers(
         &self,
         cluster: &ClusterName,
@@ -182,7 +197,9 @@ impl EgressController {
         Ok(names.await?.iter().any(is_of))
     }
 
-    /// Holds an ADD's answer back until the pod is known not to be selected, or its node and the announcers are ready for it.
+    /// Delays the reply to an ADD until it is known that no egress claim selects the pod, or until
+    /// the pod's node and the nodes that announce the egress address are ready for it. Fails if
+    /// that does not happen by the deadline.
     pub async fn admit(&self, allocated: &Allocated, deadline: Instant) -> Result<(), Failure> {
         let row: &Allocation = &allocated.allocation;
         if !self.covers(&row.key.cluster, &row.pod.namespace).await? {
@@ -211,7 +228,8 @@ impl EgressController {
         }
     }
 
-    /// The claim's status once it has settled, or as it is after a short wait. None on a follower.
+    /// Returns an egress claim's status once all nodes have applied its current spec, or its
+    /// current status after `SETTLES_WITHIN`. Returns `None` on a follower.
     pub async fn settled(&self, claim: &Claim) -> Option<ClaimStatus> {
         self.admission.reads.require_leader().ok()?;
         let spec = &claim.egress.as_ref()?.spec;
@@ -226,7 +244,8 @@ impl EgressController {
         status.filter(|status| status.spec == *spec)
     }
 
-    /// Waits a short while for a deleted claim's end. Returns the nodes that it still waits for, or none if it has ended.
+    /// Waits up to `SETTLES_WITHIN` for a deleted egress claim to be removed. Returns the nodes
+    /// that have yet to confirm, or `None` if the claim is gone.
     pub async fn ended(&self, name: &ClaimName) -> Option<Vec<NodeName>> {
         self.has_news.notify_one();
         let mut published = self.published.subscribe();
@@ -235,12 +254,14 @@ impl EgressController {
         Some(self.statuses().remove(name)?.holders)
     }
 
-    /// The claims as of this term's last round.
+    /// Returns the status of each egress claim, as of the last planning round in the current raft
+    /// term.
     pub fn statuses(&self) -> BTreeMap<ClaimName, ClaimStatus> {
         self.read(|plan| plan.claims.clone())
     }
 
-    /// Reads this term's last plan. Without one, the result is empty.
+    /// Calls `read` with the latest plan of the current raft term. Returns the default value if
+    /// there is no such plan yet.
     pub fn read<T: Default>(&self, read: impl FnOnce(&Plan) -> T) -> T {
         let published = Arc::clone(&self.published.borrow());
         if published.term == self.admission.reads.role().term {
@@ -250,7 +271,9 @@ impl EgressController {
         }
     }
 
-    /// Stores the blocks that a node has. It must precede the node's report to a recovery, after which blocks are granted again.
+    /// Stores in the ledger the port blocks that a node reports using during a recovery. Call this
+    /// before the node's recovery report is applied, because the leader starts granting blocks
+    /// again after that.
     pub async fn adopt(&self, name: NodeName, applied: NodeEgress) -> Result<(), Failure> {
         if applied.claims.is_empty() {
             return Ok(());
@@ -261,13 +284,15 @@ impl EgressController {
             .read(move |ledger| reported_blocks(ledger, &name, &applied));
         for command in read.await? {
             let proposal = server_proposal(reason(&command.change), Command::SetEgress(command));
-            // A block that the ledger refuses must not keep the node from reporting its pods.
+            // Ignore a refusal by the ledger, because one invalid port block must not prevent the
+            // node from reporting its pods.
             self.admission.propose(proposal).await?;
         }
         Ok(())
     }
 
-    /// The reports of the current term.
+    /// Locks and returns the nodes' reports. Discards them first if they are from an earlier raft
+    /// term.
     fn reports(&self) -> MutexGuard<'_, Reports> {
         let reads = &self.admission.reads;
         let term = reads.role().term;
@@ -307,7 +332,7 @@ fn new_plan(admission: &AdmissionGate, ledger: &Ledger, reports: &Reports) -> Pl
     })
 }
 
-/// The node of an agent whose session is open.
+/// Returns the ID of the named node, after checking that `epoch` identifies its open session.
 fn speaker(ledger: &Ledger, name: NodeName, epoch: SessionEpoch) -> Result<NodeId, Refusal> {
     let node = ledger.node_named(&name).ok_or_else(|| Refusal::NotFound {
         what: "node",
@@ -322,7 +347,8 @@ fn speaker(ledger: &Ledger, name: NodeName, epoch: SessionEpoch) -> Result<NodeI
     }
 }
 
-/// The commands that give a node the blocks which it says it has.
+/// Returns the commands that record in the ledger the egress port blocks which a node reports
+/// using.
 pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -> Vec<SetEgress> {
     let Some(node) = ledger.node_named(name) else {
         return Vec::new();
@@ -347,7 +373,7 @@ pub fn reported_blocks(ledger: &Ledger, name: &NodeName, applied: &NodeEgress) -
     commands.collect()
 }
 
-/// The reason that the history shows.
+/// Returns the text that the history shows as the reason for this change.
 fn reason(change: &EgressChange) -> &'static str {
     match change {
         EgressChange::Configure(_) => "the claim has a new spec",

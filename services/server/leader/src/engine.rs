@@ -1,6 +1,8 @@
-//! Assembles one replica: directory, log, history, raft, actors and backend. Knows nothing of gRPC or listeners.
+//! Assembles one server replica from its data directory, raft log, history, raft driver, actors and
+//! backend. It has no dependency on gRPC or listeners.
 //!
-//! Threads: the caller's (API, router, actors and journal share it), the raft thread, the log thread, the history thread.
+//! A replica uses four threads: the caller's thread (shared by the API, the router, the actors and
+//! the journal), the raft thread, the log thread and the history thread.
 
 pub mod components;
 mod observer;
@@ -37,75 +39,80 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::{broadcast, mpsc, watch};
 use uuid::Uuid;
 
-/// A member that reads no chunk for so long has lost its transfer, which is then offered again: 5 s as shipped, as long as
-/// its connection is given to come back.
+/// The number of raft ticks after which a snapshot transfer counts as lost if the receiving member
+/// has read no chunk. The snapshot is then offered again. With the default tick this is 5 s, the
+/// same time that a connection gets to recover.
 const SNAPSHOT_PATIENCE_TICKS: u64 = 100;
 
-/// A wall clock that is looked at seldom could have been wrong for long or for a moment.
+/// How often the wall clock is sampled. Frequent samples are needed to tell a brief jump of the
+/// clock from a lasting change.
 const WALL_CLOCK_EVERY: Duration = Duration::from_secs(1);
 
-/// The members in this replica's ledger.
+/// The cluster members that are registered in this replica's ledger.
 #[derive(Clone, Debug, Default)]
 pub struct Registered {
-    /// When that changed last.
+    /// The ledger revision at which the members last changed.
     pub revision: Revision,
-    /// Empty before the first registration.
+    /// The members. Empty until the first one is registered.
     pub rows: Vec<Arc<Member>>,
 }
 
-/// The identities with a revocation, as far as a replica has applied the log.
+/// The client identities that have revoked certificates, according to the log entries that this
+/// replica has applied.
 pub type Revoked = BTreeMap<id::Principal, Arc<berth_domain::row::Identity>>;
 
 pub struct EngineOptions {
     pub directory: Directory,
-    /// Bootstrap, join or recover.
+    /// Whether the replica bootstraps a new cluster, joins an existing one, or recovers.
     pub start: Start,
     pub tick: Duration,
-    /// A snapshot is taken after so many log entries.
+    /// The number of log entries after which a new snapshot is taken.
     pub snapshot_every_entries: u64,
-    /// So many entries stay in the log behind a snapshot.
+    /// The number of log entries before a snapshot that are kept when the log is compacted.
     pub snapshot_keep_entries: u64,
     pub transport: Box<dyn Transport>,
-    /// Where other replicas' snapshots come from.
+    /// Fetches snapshots from other replicas.
     pub snapshots: Box<dyn SnapshotSource>,
-    /// Where event groups come from that this replica has never applied.
+    /// Fetches history events from other replicas, for changes that this replica never applied
+    /// itself.
     pub histories: Box<dyn history::Source>,
-    /// Where members listen for clients, as far as is known before the ledger says it: a follower names its leader
-    /// from the first moment.
+    /// The members' client endpoints that are known at startup, before the ledger provides them.
+    /// They let a follower redirect clients to the leader right from the start.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
-    /// The version of a new cluster, if this replica is its first leader.
+    /// The cluster version that a new cluster starts with, if this replica becomes its first
+    /// leader.
     pub first_version: ClusterVersion,
     pub cloud: Option<Provision>,
     pub session_times: sessions::Times,
     pub retention: history::Retention,
 }
 
-/// Why a replica stopped by itself: one line with all causes.
+/// The fault that stopped a replica, as a single line that includes all its causes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Stopped(pub String);
 
-/// Why a replica did not start.
+/// The reason why a replica failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The directory's stores.
+    /// The stores in the data directory could not be opened.
     #[error("cannot open the data directory")]
     Store(#[from] berth_store::Error),
-    /// The directory's identity is not one of a cluster.
+    /// The data directory's identity file has an invalid cluster ID.
     #[error(
         "the data directory's identity file has an invalid cluster id (move the directory aside, then start with --rejoin if other \
          servers are running, or else restore a backup)"
     )]
     Cluster(#[from] id::Error),
-    /// Raft refused.
+    /// The raft driver failed to start.
     #[error("cannot start replication")]
     Raft(#[from] driver::Error),
-    /// The system refused a thread.
+    /// The operating system could not start a thread.
     #[error("cannot start a thread")]
     Thread(#[from] io::Error),
 }
 
-/// A running replica.
+/// A running server replica, which owns the raft driver, the history writer and the actors.
 pub struct Engine {
     backend: Backend,
     handle: Handle,
@@ -119,8 +126,9 @@ pub struct Engine {
 // === impl Engine ===
 
 impl Engine {
-    /// Opens and starts everything. Call it on a `LocalSet`: the actors stay on its thread.
-    /// Restoring and replaying happen before it returns.
+    /// Opens the data directory and starts the replica. Must be called on a `LocalSet`, because the
+    /// actors run on the calling thread. The snapshot is restored and the log is replayed before
+    /// this returns.
     pub fn start(options: EngineOptions) -> Result<Self, Error> {
         let identity = options.directory.identity().clone();
         let cluster = ClusterId::new(&identity.cluster_id)?;
@@ -172,7 +180,8 @@ impl Engine {
             source: options.snapshots,
             sink,
         })?;
-        // What the history said before this is said again.
+        // Tell raft how far the history is durable. The history may have reported this before the
+        // raft handle existed, in which case that report was lost.
         handle.set_durable_elsewhere(reader.through().index);
         raft.get_or_init(|| handle.clone());
 
@@ -197,12 +206,14 @@ impl Engine {
         self.backend.clone()
     }
 
-    /// The raft driver, for other replicas' messages and membership changes.
+    /// Returns the handle of the raft driver, which takes messages from other replicas and
+    /// membership changes.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
     }
 
-    /// Who leads; `ready` once the leader's actors are there.
+    /// Returns a receiver for this replica's raft role, including the current leader. Its `ready`
+    /// flag is set once the leader's actors have started.
     pub fn role(&self) -> watch::Receiver<Role> {
         self.components.role.clone()
     }
@@ -215,27 +226,30 @@ impl Engine {
         self.components.revoked.clone()
     }
 
-    /// Subscribe to hear what this replica applies from then on, leader or not.
+    /// Returns the channel that broadcasts every change this replica applies, whether or not it is
+    /// the leader. A subscriber receives the changes from the time it subscribes.
     pub fn applied(&self) -> broadcast::Sender<Applied> {
         self.components.applied.clone()
     }
 
-    /// Waits until a fault stops the replica. The process should then report it and exit.
+    /// Waits until a fault stops the replica, and returns the fault. The process should then report
+    /// it and exit.
     pub async fn stopped(&mut self) -> Stopped {
         match self.stopped.recv().await {
             Some(stopped) => stopped,
-            // Everybody who could say why is gone.
+            // All senders were dropped without reporting a fault.
             None => Stopped(
                 "the server's threads exited unexpectedly; this is a bug, please report it".into(),
             ),
         }
     }
 
-    /// Ends everything, with all that was applied durable in the history. Hand the leadership over first
-    /// ([`Reads::transfer_leadership`]): the others then need no election.
+    /// Stops the replica, after writing all applied changes durably to the history. Call
+    /// [`Reads::transfer_leadership`] first, so that the other replicas need no election.
     pub async fn shutdown(self) {
         self.space.abort();
-        // It holds the directory's lock; that it was cancelled is what was asked for.
+        // Wait for the disk space task to end, because it holds the data directory's lock. Its
+        // cancellation error is expected.
         drop(self.space.await);
         self.handle.shutdown();
         let (running, history) = (self.running, self.history);
@@ -253,7 +267,8 @@ impl Engine {
     }
 }
 
-/// The history tells raft how far it is durable: the log is compacted no further.
+/// Creates the history writer's callbacks. One reports faults. The other reports to raft up to
+/// which index the history is durable, so that the log is not compacted beyond it.
 fn reports(raft: &Raft, faults: mpsc::UnboundedSender<Stopped>) -> history::Reports {
     let raft = Arc::clone(raft);
     history::Reports {
@@ -266,19 +281,20 @@ fn reports(raft: &Raft, faults: mpsc::UnboundedSender<Stopped>) -> history::Repo
     }
 }
 
-/// The runtime's threads for work that takes long.
+/// Returns a function that runs slow work on the tokio runtime's blocking threads.
 fn aside() -> SpawnBlocking {
     let runtime = tokio::runtime::Handle::current();
-    // Whoever waits for the work is told by the work.
+    // The join handle is not needed, because the work delivers its own result.
     Arc::new(move |work| drop(runtime.spawn_blocking(work)))
 }
 
-/// Call it on a `LocalSet`: there the clock is looked at each second, for as long as somebody has it.
+/// Returns the replica's wall clock. Also starts a task that samples it every second until the
+/// clock is dropped, so this must be called on a `LocalSet`.
 fn wall_clock(monotonic: Arc<dyn Clock>) -> WallClock {
     let steady = Mutex::new(SteadyClock::default());
     let clock: WallClock = Arc::new(move || {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
-        // A clock before 1970 shows 0.
+        // Treat a system time before 1970 as 0.
         let wall_ms = since_1970.unwrap_or_default().as_millis();
         let wall_ms = u64::try_from(wall_ms).unwrap_or(u64::MAX);
         let mut steady = steady.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,5 +1,6 @@
-//! Compares new vSwitches, pools and nodes with the cloud. Only what the cloud contradicts is refused: it may be down, or hide a
-//! machine from Berth's key, and a full declaration must still work then.
+//! Validates new vSwitches, pools and nodes against the cloud. A request is refused only if the
+//! cloud contradicts it. The cloud may be unreachable, or Berth's access key may not see an
+//! instance, and a fully specified request must still work then.
 
 use super::{CloudQueries, NoAnswer, Patience};
 use berth_cloud::Call;
@@ -15,11 +16,12 @@ use berth_domain::row::VSwitch;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// In one call (ECS API, `InstanceIds`).
+/// The maximum number of instances that one call to the ECS API can name in `InstanceIds`.
 const INSTANCES_PER_CALL: usize = 100;
 
 impl CloudQueries {
-    /// The cloud's vSwitch with this id. None if the cloud cannot be asked, and the caller can do without it.
+    /// Fetches the vSwitch with this ID from the cloud. If the cloud cannot be reached, returns an
+    /// error if `is_needed` is true, and `None` otherwise.
     pub async fn read_vswitch(
         &self,
         id: &CloudVSwitchId,
@@ -56,7 +58,8 @@ impl CloudQueries {
         }
     }
 
-    /// Refuses a vSwitch in a VPC that has none of the nodes. Until the cloud shows a node, the oldest vSwitch stands for them.
+    /// Refuses a new vSwitch if its VPC contains none of the nodes. If the cloud does not return
+    /// any node's VPC, compares with the VPC of the oldest cloud vSwitch instead.
     pub async fn check_vswitch_vpc(&self, new: &CloudVSwitch) -> Result<(), Failure> {
         let named = self.reads.facts().instances();
         let known = self.reads.read(move |ledger| {
@@ -102,7 +105,8 @@ impl CloudQueries {
         Some(found.await.ok()??.vpc)
     }
 
-    /// Refuses new security groups that the cloud does not have in the VPC of the pool's vSwitches.
+    /// Refuses a pool's newly added security groups if the cloud does not have them in the VPC of
+    /// the pool's vSwitches.
     pub async fn check_pool(&self, pool: &SetNodePool) -> Result<(), Failure> {
         let pool = pool.clone();
         let known = self.reads.read(move |ledger| {
@@ -126,7 +130,9 @@ impl CloudQueries {
         }
     }
 
-    /// What to say if the cloud lacks one of a rule's groups. The rule is not refused, or its pods would start with their pool's.
+    /// Returns a warning if one of a PodNetworking rule's security groups does not exist in the
+    /// cloud. The rule is still accepted, because its pods would otherwise start with the security
+    /// groups of their node pool.
     pub async fn check_rule_groups(&self, groups: &[String]) -> Option<String> {
         let groups = groups
             .iter()
@@ -162,7 +168,8 @@ impl CloudQueries {
         ))
     }
 
-    /// For a node that an administrator registers in a pool.
+    /// Checks a node that an administrator registers in a pool: its zone, instance type and VPC
+    /// must match what the cloud reports for the instance.
     pub async fn check_instance(&self, node: &RegisterNode) -> Result<(), Failure> {
         let shown = self.instance(node.identity.as_str(), Patience::CHECK).await;
         let (Some(pool), Ok(Some(instance))) = (node.pool, shown) else {
@@ -189,7 +196,8 @@ impl CloudQueries {
         mismatch.map_or(Ok(()), |reason| Err(invalid("pool", reason)))
     }
 
-    /// What to say if all of the pool's vSwitches in the instance's zone are in other VPCs.
+    /// Returns an error message if all of the pool's vSwitches in the instance's zone are in a
+    /// different VPC than the instance.
     pub(crate) async fn vpc_mismatch(
         &self,
         instance: &Instance,
@@ -220,7 +228,8 @@ fn rows(ledger: &Ledger, ids: &[VSwitchId]) -> Vec<Arc<VSwitch>> {
         .collect()
 }
 
-/// Instances for one call: some that still wait for a vSwitch, and one of each pool.
+/// Selects instances whose VPC can be fetched with a single cloud call: one registered node of each
+/// pool, and then Kubernetes nodes that are not registered yet.
 fn sample(ledger: &Ledger, named: Vec<NodeIdentity>) -> Vec<InstanceId> {
     let waiting = named
         .iter()

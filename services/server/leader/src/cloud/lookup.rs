@@ -1,5 +1,6 @@
-//! Reads single vSwitches and instances from the cloud. Equal lookups share one call, and an answer that comes too late for its
-//! caller serves the next try.
+//! Fetches individual vSwitches and instances from the cloud. Identical lookups share one cloud
+//! call. Results are cached briefly, so a result that arrives after its caller timed out is used by
+//! the next attempt.
 
 use super::CloudQueries;
 use berth_actors::{Reply, Unanswered};
@@ -18,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// Why the cloud has not said what was asked.
+/// The reason why a cloud lookup returned no result.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NoAnswer {
     #[error("this server has no cloud configured; start berthd with --cloud alibaba")]
@@ -29,28 +30,33 @@ pub enum NoAnswer {
     Failed(Error),
 }
 
-/// How long a caller waits, and how old an answer it takes.
+/// How long a caller waits for a cloud lookup, and the maximum age of a cached result that it
+/// accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
     wait: Duration,
     max_age: Duration,
 }
 
-/// Empty while the call is in flight.
+/// Receives the result of one cloud call, with its arrival time. Holds `None` while the call is in
+/// flight.
 type Slot = watch::Receiver<Option<(Instant, Result<Body, NoAnswer>)>>;
 
-/// The calls in flight, and recent answers.
+/// The cloud lookups that are in flight, and the cached results of recent ones.
 #[derive(Default)]
 pub(crate) struct Lookups(Mutex<Vec<(Call, Slot)>>);
 
 // === impl Patience ===
 
 impl Patience {
-    /// A command that goes on without the answer.
+    /// Limits for an optional check, where the command continues if the cloud does not reply in
+    /// time.
     pub const CHECK: Self = Self::seconds(2, 0);
-    /// A command that fails without it.
+    /// Limits for a command that fails if the cloud does not reply in time.
     pub const NEED: Self = Self::seconds(5, 0);
-    /// An agent gives up after five seconds, and a refused one asks again as often.
+    /// Limits for a lookup on behalf of a node's agent. The wait is short because the agent times
+    /// out after five seconds. Cached results are accepted because a refused agent retries every
+    /// five seconds.
     pub const NODE: Self = Self::seconds(2, 20);
 
     const fn seconds(wait: u64, max_age: u64) -> Self {
@@ -64,7 +70,8 @@ impl Patience {
 // === impl CloudQueries ===
 
 impl CloudQueries {
-    /// Makes one call within the leader's budget, and waits for its end.
+    /// Makes one cloud call, subject to the leader's rate limit, and waits for its result. Does not
+    /// use the cache.
     pub async fn call(&self, call: Call) -> Result<Body, NoAnswer> {
         let answer = self.router.ask(|reply| SendCall(call, reply)).await;
         answer.map_or(Err(NoAnswer::Silent), body)
@@ -109,7 +116,7 @@ impl CloudQueries {
         slot
     }
 
-    /// None = the region has no such vSwitch.
+    /// Fetches a vSwitch from the cloud. Returns `None` if the region has no vSwitch with this ID.
     pub(super) async fn vswitch(
         &self,
         id: &str,
@@ -129,7 +136,8 @@ impl CloudQueries {
         }
     }
 
-    /// None = the cloud does not show it to Berth's key.
+    /// Fetches an instance from the cloud. Returns `None` if it does not exist or is not visible to
+    /// Berth's access key.
     pub(crate) async fn instance(
         &self,
         id: &str,
@@ -148,8 +156,9 @@ impl CloudQueries {
         }
     }
 
-    /// The instances with this primary address. It asks the whole region: if the pool's vSwitches were of the wrong VPC, a search
-    /// in that VPC alone could find a stranger's machine.
+    /// Returns the instances that have this primary address. Searches the whole region, because if
+    /// the pool's vSwitches were in the wrong VPC, a search in only that VPC could find an
+    /// unrelated machine.
     pub(crate) async fn instances_at(
         &self,
         address: Ipv4Addr,

@@ -1,4 +1,5 @@
-//! Plans one egress claim: its pods, its blocks and its announcers. Pure.
+//! Plans a single egress claim: which pods it selects, which nodes get a block of source ports, and
+//! which nodes announce its address. This module does no I/O.
 
 use super::plan::{
     CONNECTED_FOR_MS, ClaimStatus, Input, Plan, Report, Verdict, is_stray, recovered_revision,
@@ -11,17 +12,21 @@ use berth_proto::v1::{EgressAnnouncer, EgressAssignment, EgressPod, PortBlock};
 use berthd_facts::Lookup;
 use std::collections::BTreeSet;
 
-/// A silent announcer keeps its place this long, which outlasts its agent's restart. The next one does not wait for that.
+/// How long a node remains an announcer of the egress address after its last report. This is long
+/// enough for its agent to restart. The next announcer in the list takes over without waiting for
+/// this time.
 const ANNOUNCER_KEPT_FOR_MS: u64 = 45_000;
 
 pub(super) struct ClaimPlanner<'a> {
     input: &'a Input<'a>,
     claim: &'a Claim,
     egress: &'a Egress,
-    /// The orders without any node's pods.
+    /// The part of the claim's configuration that is the same for all nodes. Its list of pods is
+    /// empty.
     shared: EgressAssignment,
     status: ClaimStatus,
-    /// The nodes with a pod whose labels are not known.
+    /// The nodes that have a pod whose labels are unknown, so that it is unclear whether the claim
+    /// selects it.
     doubtful: BTreeSet<NodeId>,
 }
 
@@ -63,7 +68,8 @@ impl<'a> ClaimPlanner<'a> {
         }
     }
 
-    /// `pods`: the allocations of the claim's namespace.
+    /// Plans this claim and adds the result to `plan`. `pods` must be the allocations in the
+    /// claim's namespace.
     pub fn add_to(mut self, plan: &mut Plan, pods: &[&Allocation]) {
         if !self.egress.is_ending {
             for row in pods {
@@ -95,7 +101,9 @@ impl<'a> ClaimPlanner<'a> {
             .push((self.claim.name.clone(), self.shared));
     }
 
-    /// Adds the pod to its node's orders if it is selected. Without its labels, it stays as its node has it.
+    /// Adds the pod to its node's egress configuration if the claim selects it, and returns whether
+    /// its ADD may complete. If the pod's labels are unknown, it stays selected if its node already
+    /// has it configured.
     fn select(&mut self, row: &Allocation) -> Verdict {
         let Some(node) = self.input.ledger.node(row.node) else {
             return Verdict::Start;
@@ -140,7 +148,8 @@ impl<'a> ClaimPlanner<'a> {
         verdict
     }
 
-    /// Whether a selected pod's first packet would have the claim's address, and be answered.
+    /// Decides whether a selected pod may start. It may once its first outgoing packet would get
+    /// the claim's address as its source, and the reply would reach it.
     fn readiness(&mut self, node: &Node, pod: &EgressPod) -> Verdict {
         let claim = &self.claim.name;
         let name = &node.name;
@@ -207,7 +216,8 @@ impl<'a> ClaimPlanner<'a> {
         Verdict::Wait(why)
     }
 
-    /// Why the node cannot translate its pods, and what to do.
+    /// Returns why the node cannot apply source NAT for this claim's pods, with advice for the
+    /// user. Returns `None` if it can.
     fn obstacle(&self, node: &Node) -> Option<String> {
         let session = self.input.ledger.last_session(node.id);
         let lacks_overlay = node
@@ -224,7 +234,9 @@ impl<'a> ClaimPlanner<'a> {
         (!error.is_empty()).then(|| format!("that node has failed to apply it: {error}"))
     }
 
-    /// The ledger does not know a stray's pod, so it stays as its node has it.
+    /// Keeps stray pods in their nodes' egress configuration. A stray is a running pod that a
+    /// recovery could not add to the ledger, so there is no allocation to match the selector
+    /// against.
     fn keep_strays(&mut self) {
         let ledger = self.input.ledger;
         for node in BTreeSet::from_iter(ledger.strays().map(|row| row.node)) {
@@ -235,7 +247,8 @@ impl<'a> ClaimPlanner<'a> {
         }
     }
 
-    /// The claim is not ready while a node still translates a pod that is no longer selected.
+    /// Marks the claim as pending while a connected node still applies source NAT for a pod that is
+    /// no longer selected.
     fn check_former_pods(&mut self) {
         let has_former_pod = |node: &&NodeId| {
             let selected = self.status.pods.get(node).map_or(&[][..], Vec::as_slice);
@@ -288,7 +301,8 @@ impl<'a> ClaimPlanner<'a> {
         )
     }
 
-    /// The confirmations and deaths that free something.
+    /// Returns the changes that free a node's port block or announcer role: either the node has
+    /// confirmed that it gave them up, or it is removed or out of service.
     fn proofs(&self) -> Vec<EgressChange> {
         let ledger = self.input.ledger;
         let proof = |node: NodeId| {
@@ -318,7 +332,8 @@ impl<'a> ClaimPlanner<'a> {
         let ledger = self.input.ledger;
         let mut changes = Vec::new();
         for block in self.egress.granted() {
-            // A node that has not reported to this leader may translate pods whose labels are not known.
+            // Keep the block of a node that has not reported to this leader yet and has pods with
+            // unknown labels. The node may be applying source NAT for those pods.
             let may_need = self.report(block.node).is_none() && self.doubtful.contains(&block.node);
             let is_needed = may_need || self.status.pods.contains_key(&block.node);
             if !is_needed || block.ports.size() != self.egress.spec.ports_per_node {
@@ -337,7 +352,9 @@ impl<'a> ClaimPlanner<'a> {
         changes
     }
 
-    /// The announcers stay while they can. New ones are nodes with a block first, whose own answers need no second hop.
+    /// Chooses the nodes that announce the claim's address, and returns a change if the list
+    /// differs. Current announcers stay as long as they are able to. New ones are preferably nodes
+    /// with a port block, because replies to their own pods then need no second hop.
     fn announcers(&self) -> Option<EgressChange> {
         let current = Vec::from_iter(
             self.egress
@@ -346,7 +363,8 @@ impl<'a> ClaimPlanner<'a> {
                 .map(|announcer| announcer.node),
         );
         if self.egress.is_ending {
-            // The command also ends a claim that has waited for a recovery.
+            // The claim is being deleted, so remove all announcers. Send the command even if none
+            // is left, because it also completes a deletion that was waiting for a recovery.
             let is_over = self.egress.holders().next().is_none()
                 && self.input.ledger.silent_nodes().next().is_none();
             return (is_over || !current.is_empty()).then_some(EgressChange::Announce(Vec::new()));
@@ -375,7 +393,8 @@ impl<'a> ClaimPlanner<'a> {
         (wanted != current).then_some(EgressChange::Announce(wanted))
     }
 
-    /// Whether `node` has applied the current block of `holder`.
+    /// Returns true if `node` has reported that it applied the port block currently assigned to the
+    /// node `holder`.
     fn has_block(&self, node: NodeId, holder: &NodeName) -> bool {
         let block = self
             .shared
@@ -394,7 +413,8 @@ impl<'a> ClaimPlanner<'a> {
         self.report(node)?.assignment(&self.shared.claim)
     }
 
-    /// How long this leader has not heard the node.
+    /// Returns the time since this leader last received a report from the node, or since it began
+    /// to accept reports if there was none.
     fn silent_ms(&self, node: NodeId) -> u64 {
         let heard_at_ms = self
             .report(node)
@@ -407,7 +427,9 @@ impl<'a> ClaimPlanner<'a> {
     }
 }
 
-/// The kubelet's static pods have a hash for a uid, and their mirrors in the API another.
+/// Returns true if the allocation can belong to the pod with this UID. A static pod always matches,
+/// because the kubelet uses a hash as its UID, which differs from the UID of its mirror pod in the
+/// API server.
 fn is_same_pod(row: &Allocation, uid: &str) -> bool {
     let own = row.pod.uid.as_str();
     own == uid || own.is_empty() || own.len() == 32 && !own.contains('-')

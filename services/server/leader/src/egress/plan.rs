@@ -1,4 +1,6 @@
-//! What follows from the ledger, the facts and the nodes' reports: each node's orders, each ADD's verdict, and the next commands. Pure.
+//! Computes the plan for all egress claims from the ledger, the Kubernetes state and the nodes'
+//! reports. The plan contains each node's egress configuration, whether each waiting ADD may
+//! complete, and the commands to propose next. This module does no I/O.
 
 use super::claim::ClaimPlanner;
 use berth_domain::Ledger;
@@ -10,28 +12,29 @@ use berthd_facts::Lookup;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// An agent calls at least every five seconds.
+/// A node counts as connected for this long after its last report. Agents report at least every
+/// five seconds.
 pub(super) const CONNECTED_FOR_MS: u64 = 8_000;
 
-/// A node's last call.
+/// A node's most recent `SyncEgress` request, and the time it arrived.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub said: Arc<SyncEgressRequest>,
     pub heard_at_ms: u64,
 }
 
-/// All that a plan depends on.
+/// All the data from which an egress plan is computed.
 pub struct Input<'a> {
     pub ledger: &'a Ledger,
     pub reports: &'a BTreeMap<NodeId, Report>,
-    /// When this leader began to take reports.
+    /// The time at which this leader began to accept the nodes' reports.
     pub began_ms: u64,
     pub now_ms: u64,
-    /// What Kubernetes says of an allocation's pod.
+    /// Looks up the Kubernetes pod that an allocation belongs to.
     pub pod: &'a dyn Fn(&Allocation) -> Lookup,
-    /// Whether an administrator has taken the node out of service.
+    /// Returns true if an administrator has marked the node as out of service.
     pub is_off: &'a dyn Fn(&Node) -> bool,
-    /// Whether the session's agent is too old for egress claims.
+    /// Returns true if the agent of this session is too old to support egress claims.
     pub is_outdated: &'a dyn Fn(SessionEpoch) -> bool,
 }
 
@@ -40,39 +43,45 @@ pub struct Plan {
     pub revision: Revision,
     pub commands: Vec<SetEgress>,
     pub claims: BTreeMap<ClaimName, ClaimStatus>,
-    /// The claims that a recovery has lost, although nodes still have their pods.
+    /// The egress claims that are missing from the ledger after a recovery, although nodes still
+    /// run pods that they selected.
     pub lost: BTreeSet<String>,
-    /// The part of the orders that all nodes share, in the order of the claims' creation.
+    /// For each claim, the part of its configuration that is the same on all nodes. Sorted by the
+    /// claims' creation.
     pub(super) assignments: Vec<(ClaimName, EgressAssignment)>,
-    /// The orders for lost claims, which keep their pods from calling out.
+    /// For each node, the configuration of claims that were lost in a recovery. It blocks their
+    /// pods' outgoing connections.
     kept: BTreeMap<NodeId, Vec<EgressAssignment>>,
     pub(super) verdicts: BTreeMap<Generation, Verdict>,
-    /// Until a recovery closes, the nodes know better than the ledger.
+    /// True while a recovery is open. The ledger may then be behind the nodes, so they keep the
+    /// configuration they have.
     is_recovering: bool,
     nodes: BTreeSet<NodeId>,
 }
 
-/// Whether an ADD may be answered. Each text continues "the pod waits, because".
+/// Decides whether a pod's ADD may complete, as far as egress claims are concerned. Each message is
+/// worded to follow "the pod waits, because".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Start,
     Wait(String),
-    /// Waiting would not help.
+    /// The pod cannot start, and waiting would not help.
     Refuse(String),
 }
 
-/// One claim, as people want to know it.
+/// The status of one egress claim, as shown to users.
 #[derive(Clone, Debug, Default)]
 pub struct ClaimStatus {
     pub spec: EgressSpec,
-    /// The selected pods of each node.
+    /// The pods that the claim selects, grouped by node.
     pub pods: BTreeMap<NodeId, Vec<EgressPod>>,
     pub announcing: Vec<NodeName>,
-    /// The nodes that hold a block or a role.
+    /// The nodes that have a block of the claim's source ports, or are announcers of its address.
     pub holders: Vec<NodeName>,
-    /// Why selected pods cannot call from the address, and what to do.
+    /// The reason why selected pods cannot use the claim's address for outgoing connections, with
+    /// advice for the user.
     pub fault: Option<String>,
-    /// A change that has not reached all nodes yet.
+    /// Describes a change that not all nodes have applied yet.
     pub pending: Option<String>,
 }
 
@@ -88,7 +97,8 @@ impl Report {
             .map_or(&[], |applied| &applied.claims)
     }
 
-    /// The revision is left out, because it changes with every pod in the cluster.
+    /// Returns true if both reports have the same content. Ignores the ledger revision, which
+    /// changes whenever any pod in the cluster starts or stops.
     pub(super) fn says_the_same(&self, other: &Self) -> bool {
         self.claims() == other.claims()
             && self.said.epoch == other.said.epoch
@@ -132,7 +142,9 @@ impl Plan {
         plan
     }
 
-    /// A lost claim's pods must not fall back to their node's address. They call nobody outside until it is declared again.
+    /// Handles egress claims that nodes still have but that a recovery has lost from the ledger.
+    /// Their pods must not fall back to the node's address, so their outgoing connections stay
+    /// blocked until the claim is created again.
     fn keep_lost_claims(&mut self, input: &Input) {
         let ledger = input.ledger;
         for (node, report) in input.reports {
@@ -162,7 +174,8 @@ impl Plan {
         }
     }
 
-    /// What the node should do. None = it keeps what it has.
+    /// Returns the egress configuration that the node should apply. Returns `None` during a
+    /// recovery, when the node should keep its current one.
     pub fn orders(&self, node: NodeId) -> Option<NodeEgress> {
         let own = self
             .assignments
@@ -186,7 +199,8 @@ impl Plan {
         self.verdicts.get(&bind).cloned().unwrap_or(Verdict::Start)
     }
 
-    /// Whether a later plan may still need this report.
+    /// Returns true if the node's report must be kept for later plans: either it is recent, or
+    /// there are egress claims and the node still exists.
     pub(super) fn needs(&self, node: NodeId, report: &Report, now_ms: u64) -> bool {
         now_ms < report.heard_at_ms + CONNECTED_FOR_MS
             || !self.claims.is_empty() && self.nodes.contains(&node)
@@ -197,7 +211,8 @@ pub(super) fn recovered_revision(ledger: &Ledger) -> u64 {
     ledger.recovery().map_or(0, |row| row.began.0)
 }
 
-/// Whether the pod runs on the node, although a recovery could not adopt it.
+/// Returns true if the pod is a stray on this node: it is running, but a recovery could not add its
+/// allocation to the ledger.
 pub(super) fn is_stray(ledger: &Ledger, node: NodeId, pod: &EgressPod) -> bool {
     let mut strays = ledger.node_strays(node);
     strays.any(|row| row.key.container.as_str() == pod.container_id)

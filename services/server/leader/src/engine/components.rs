@@ -1,5 +1,6 @@
-//! The parts of a replica above raft: actors, journal, observer and backend. The engine runs them on threads and disks; the simulator
-//! runs the same parts on its own.
+//! The parts of a replica that sit on top of raft: the actors, the journal, the raft observer and
+//! the backend. The engine runs them with real threads and disks, and the simulator runs the same
+//! parts with simulated ones.
 
 use super::observer::RaftObserver;
 use super::{Registered, Revoked, Stopped};
@@ -34,55 +35,59 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{broadcast, mpsc, watch};
 
-/// The raft driver. Requests fail until it is set.
+/// The handle of the raft driver, which is set once the driver has started. Requests fail until
+/// then.
 pub type Raft = Arc<OnceLock<Handle>>;
 
-/// What the components need from the process, or from the simulation.
+/// The dependencies that a replica's components get from the real process or from the simulator.
 pub struct Environment {
     pub cluster: ClusterId,
-    /// This process start's uuid.
+    /// A UUID that identifies this run of the process.
     pub boot: [u8; 16],
-    /// Starts the actors; its clock is theirs.
+    /// Starts the actors, and provides the clock that they use.
     pub spawner: Spawner,
     pub wall: WallClock,
     pub aside: SpawnBlocking,
     pub raft: Raft,
-    /// Takes event groups.
+    /// Passes the events of applied changes to the history writer.
     pub feeder: Feeder,
-    /// How far they are durable.
+    /// Tracks how much of the history has been written durably.
     pub progress: Arc<Progress>,
-    /// Where members listen for clients, as far as is known before the ledger says it.
+    /// The members' client endpoints that are known at startup, before the ledger provides them.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
-    /// Told why the replica stopped by itself.
+    /// The channel on which a fault that stops the replica is reported.
     pub faults: mpsc::UnboundedSender<Stopped>,
     pub limits: Limits,
-    /// The version of a new cluster, if this replica is its first leader.
+    /// The cluster version that a new cluster starts with, if this replica becomes its first
+    /// leader.
     pub first_version: ClusterVersion,
     pub cloud: Option<Provision>,
     pub session_times: sessions::Times,
 }
 
-/// The sizes of queues.
+/// The capacities of a replica's queues.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     pub journal: journal::Limits,
     pub mailboxes: Mailboxes,
-    /// Requests on their way through the router: it passes each on within a microsecond.
+    /// The capacity of the router's mailbox. The router forwards each request within a microsecond.
     pub router: usize,
-    /// Commands that no entry has yet; the journal itself refuses earlier.
+    /// The capacity of the journal's mailbox, for commands that are not in a raft entry yet. The
+    /// journal's own limits refuse commands before this is reached.
     pub propositions: usize,
-    /// ADDs under way at the gate.
+    /// The number of calls in flight at which admission refuses ADDs.
     pub requests: usize,
 }
 
 pub struct Components {
     pub router: Address<Router>,
     pub journal: Address<Journal>,
-    /// Who leads; `ready` once the leader's actors are there.
+    /// This replica's raft role, including the current leader. Its `ready` flag is set once the
+    /// leader's actors have started.
     pub role: watch::Receiver<Role>,
     pub members: watch::Receiver<Registered>,
     pub revoked: watch::Receiver<Revoked>,
-    /// What is applied, for the nodes' stream.
+    /// Broadcasts the changes that this replica applies, for the streams that agents watch.
     pub applied: broadcast::Sender<Applied>,
     facts: Facts,
     sessions: Sessions,
@@ -111,7 +116,8 @@ impl Default for Limits {
 // === impl Components ===
 
 impl Components {
-    /// Starts the actors on the current `LocalSet`. Also returns the empty state machine for raft, and the sink for raft's events.
+    /// Starts the actors on the current `LocalSet`. Also returns the empty state machine and the
+    /// event sink, which the caller must pass to the raft driver.
     pub fn new(environment: Environment) -> (Self, LedgerMachine, Sink<LedgerMachine>) {
         let Environment {
             spawner,
@@ -190,7 +196,7 @@ impl Components {
         (components, machine, observer.sink())
     }
 
-    /// Call it once raft runs.
+    /// Builds the `Backend` that the API calls. Call this after the raft driver has started.
     pub fn backend(&self, handle: Handle, history: history::Reader, disk: Disk) -> Backend {
         let reads = Reads(Arc::new(Sources {
             handle,
@@ -273,7 +279,8 @@ fn offer(raft: &Raft) -> journal::Offer {
 fn ledger_reader(raft: &Raft, aside: SpawnBlocking) -> LedgerReader {
     let raft = Arc::clone(raft);
     LedgerReader::new(aside, move |look| {
-        // A look that finds no room is dropped, which whoever asked notices.
+        // If the raft thread's queue is full, the query is dropped. The caller notices this because
+        // its reply channel closes.
         let taken = raft
             .get()
             .map(|handle| handle.inspect(Box::new(move |machine, _| look(machine))));

@@ -1,5 +1,6 @@
-//! Receives raft's events on the raft thread. It passes event groups to the history and the nodes' stream, members to the peers,
-//! revocations to the listeners, and a leader's changes to the router.
+//! Receives raft's events on the raft thread, and distributes them. Applied changes go to the
+//! history and to the streams that agents watch, and on the leader also to the router. Member
+//! changes go to the connections between servers, and certificate revocations to the listeners.
 
 use super::{Registered, Revoked, Stopped as Fault};
 use crate::reads::ClientEndpoints;
@@ -19,12 +20,14 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 pub(super) struct RaftObserver {
     pub feeder: Feeder,
-    /// Sending fails only where nobody listens, as in the simulation.
+    /// Broadcasts the applied changes. Sending fails only if there is no subscriber, as in the
+    /// simulator.
     pub applied: broadcast::Sender<Applied>,
     pub router: Address<Router>,
-    /// The last restored snapshot, until it is published.
+    /// The data of the most recently restored snapshot. It is taken out of here when it is
+    /// published.
     pub restored: Arc<Mutex<Option<Restored>>>,
-    /// The revision of the members' last change.
+    /// The ledger revision at which the cluster members last changed.
     pub revision: Revision,
     pub members: BTreeMap<MemberId, Arc<Member>>,
     pub endpoints: ClientEndpoints,
@@ -32,7 +35,7 @@ pub(super) struct RaftObserver {
     pub revoked: watch::Sender<Revoked>,
     pub faults: mpsc::UnboundedSender<Fault>,
     pub is_first: bool,
-    /// As the router was last told.
+    /// True if this replica was the leader in the last role event passed to the router.
     pub leads: bool,
 }
 
@@ -44,7 +47,8 @@ impl RaftObserver {
     }
 
     fn on_events(&mut self, events: Vec<Event<LedgerMachine>>) {
-        // What was restored at the start comes before everything, and has no event.
+        // A snapshot that was restored at startup produces no event, so publish it before handling
+        // the first events.
         if std::mem::replace(&mut self.is_first, false) {
             let installed =
                 |event: &Event<LedgerMachine>| matches!(event, Event::SnapshotInstalled { .. });
@@ -74,8 +78,13 @@ impl RaftObserver {
         self.notify_router(events);
     }
 
-    /// A follower's router has no actors, and a term begins with a look at the ledger. The filter goes event by event, because
-    /// what was applied before a leader is deposed still settles its journal; the journal gives up the rest at that event.
+    /// Forwards raft events to the router, except for `Applied` events while this replica is not
+    /// the leader. A follower's router has no actors, and a new leader starts by reading the
+    /// ledger.
+    ///
+    /// The role is tracked event by event, because entries applied before a leader is deposed still
+    /// complete commands in its journal. The journal fails the remaining commands when it gets the
+    /// role change.
     fn notify_router(&mut self, mut events: Vec<Event<LedgerMachine>>) {
         events.retain(|event| {
             if let Event::Role(role) = event {
@@ -137,7 +146,9 @@ impl RaftObserver {
         }
     }
 
-    /// Every open connection wakes at a change, so a node's mere new certificate is none.
+    /// Updates the published certificate revocations after an identity has changed. Notifies
+    /// subscribers only if the revocations differ, because every open connection wakes up for a
+    /// notification. A node's new certificate alone triggers none.
     fn take_identity(&self, name: &Principal, row: Option<&Arc<Identity>>) {
         self.revoked.send_if_modified(|revoked| {
             let Some(row) = row.filter(|row| !row.revocations.is_empty()) else {
@@ -164,7 +175,8 @@ impl RaftObserver {
     }
 }
 
-/// Tells the engine's owner why the replica stopped: the error and its causes, in one line.
+/// Reports the error that stopped the replica to the engine's owner, as a single line that includes
+/// all its causes.
 pub(super) fn report_fault(faults: &mpsc::UnboundedSender<Fault>, error: &dyn Error) {
     let mut text = error.to_string();
     let mut cause = error.source();

@@ -1,4 +1,5 @@
-//! Checks the free disk space periodically. A leader that runs out of space hands over to another replica.
+//! Checks the free disk space periodically. A leader whose disk is nearly full transfers the
+//! leadership to another replica.
 
 use crate::disk::Disk;
 use crate::reads::Reads;
@@ -7,11 +8,14 @@ use berthd_replica::ticker;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// How often the free disk space is checked.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// If all disks are low the leadership must not go round in circles.
+/// The minimum time between two leadership transfers because of a full disk. Without it, the
+/// leadership would circulate constantly if all disks were nearly full.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 
-/// Until it is aborted.
+/// Checks the free disk space every second until the task is aborted, and stores the result in
+/// `disk`. Tries to transfer the leadership if the disk is nearly full.
 pub(super) async fn watch(directory: Directory, disk: Disk, reads: Reads) {
     let mut look = ticker::every(LOOK_EVERY);
     let mut handed_over: Option<Instant> = None;
