@@ -1,4 +1,5 @@
-//! The command line. Every option has a variable, for the service's unit.
+//! The agent's command line. The options can also be set through environment variables, for example
+//! in a systemd unit.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -8,16 +9,19 @@ use berth_datapath::{OverlaySettings, PolicyMode, Settings};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use ipnet::IpNet;
 
-/// Berth's node agent: runs on every node, gets pods' addresses from the servers, and sets up the pods' network.
+/// Berth's node agent: runs on every node, gets pods' addresses from the servers, and sets up the
+/// pods' network.
 ///
-/// To use it, name its socket in the CNI configuration: "ipam": {"type": "berth-cni", "endpoints": ["unix:///run/berth/agent.sock"]}
+/// To use it, name its socket in the CNI configuration: "ipam": {"type": "berth-cni", "endpoints":
+/// ["unix:///run/berth/agent.sock"]}
 #[derive(Clone, Debug, Parser)]
 #[command(name = "berth-agent", version, max_term_width = 110)]
 pub struct Arguments {
     /// Without a command, runs the agent
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// URL of a Berth server; repeat it, or separate by commas, to list several. The leader is found automatically
+    /// URL of a Berth server; repeat it, or separate by commas, to list several. The leader is
+    /// found automatically
     #[arg(
         long = "endpoint",
         visible_alias = "endpoints",
@@ -27,10 +31,12 @@ pub struct Arguments {
         default_value = "http://127.0.0.1:7400"
     )]
     pub endpoints: Vec<String>,
-    /// A file in /etc/hosts format that resolves the endpoints' host names; it is reread for each connection
+    /// A file in /etc/hosts format that resolves the endpoints' host names; it is reread for each
+    /// connection
     #[arg(long, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
     pub hosts_file: Option<PathBuf>,
-    /// The Unix socket on which the agent serves berth-cni; only root and the agent's own user may connect
+    /// The Unix socket on which the agent serves berth-cni; only root and the agent's own user may
+    /// connect
     #[arg(
         long,
         env = "BERTH_AGENT_SOCKET",
@@ -38,7 +44,8 @@ pub struct Arguments {
         default_value = "/run/berth/agent.sock"
     )]
     pub socket: PathBuf,
-    /// Directory for the agent's state: its pods, its warm addresses, and requests queued for the servers
+    /// Directory for the agent's state: its pods, its warm addresses, and requests queued for the
+    /// servers
     #[arg(
         long,
         global = true,
@@ -58,14 +65,16 @@ pub struct Arguments {
     /// This node's name, as registered [default: the host's name in lower case]
     #[arg(long, env = "BERTH_NODE", value_name = "NAME")]
     pub node: Option<String>,
-    /// This node's identity, as given to `berthctl node register --identity` [default: the machine ID, else the
-    /// node's name]
+    /// This node's identity, as given to `berthctl node register --identity` [default: the machine
+    /// ID, else the node's name]
     #[arg(long, env = "BERTH_NODE_IDENTITY", value_name = "ID")]
     pub identity: Option<String>,
-    /// Use Berth only for secondary networks: a node that registers itself needs no subnet yet, and keeps no warm addresses
+    /// Use Berth only for secondary networks: a node that registers itself needs no subnet yet, and
+    /// keeps no warm addresses
     #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
     pub secondary_only: bool,
-    /// How long to probe a routed network for another host that uses a new pod's address, in milliseconds; 0 turns the probe off
+    /// How long to probe a routed network for another host that uses a new pod's address, in
+    /// milliseconds; 0 turns the probe off
     #[arg(
         long,
         env = "BERTH_AGENT_PROBE_MS",
@@ -74,29 +83,33 @@ pub struct Arguments {
         value_parser = clap::value_parser!(u64).range(..=5_000)
     )]
     pub probe_ms: u64,
-    /// A subnet of routed or overlay pods, if berth-cni is the main plugin. The node keeps a route to it even without a local pod in it.
-    /// Repeat it, or separate by commas
+    /// A subnet of routed or overlay pods, if berth-cni is the main plugin. The node keeps a route
+    /// to it even without a local pod in it. Repeat it, or separate by commas
     #[arg(long = "pod-cidr", env = "BERTH_AGENT_POD_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = berth_address::parse::network)]
     pub pod_cidrs: Vec<IpNet>,
-    /// A pod range of another network plugin in this cluster, such as Flannel or Calico. Its pods and Berth's then reach each other under
-    /// their own addresses. Repeat it, or separate by commas
+    /// A pod range of another network plugin in this cluster, such as Flannel or Calico. Its pods
+    /// and Berth's then reach each other under their own addresses. Repeat it, or separate by
+    /// commas
     #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_delimiter = ',', value_name = "CIDR", value_parser = optional_network)]
     pub beside_cidrs: Vec<OptionalNetwork>,
-    /// The interface that leads to the other nodes, if berth-cni is the main plugin [default: the one that has --node-ip; else, with
-    /// an overlay, the one that leads to the servers; else that of the default route]
+    /// The interface that leads to the other nodes, if berth-cni is the main plugin [default: the
+    /// one that has --node-ip; else, with an overlay, the one that leads to the servers; else that
+    /// of the default route]
     #[arg(long, env = "BERTH_AGENT_UPLINK", value_name = "NAME")]
     pub uplink: Option<String>,
-    /// This node's IP addresses in Kubernetes, the primary one first. Repeat it, or separate by commas
+    /// This node's IP addresses in Kubernetes, the primary one first. Repeat it, or separate by
+    /// commas
     #[arg(long = "node-ip", env = "BERTH_AGENT_NODE_IPS", value_delimiter = ',', value_name = "ADDRESS", value_parser = optional_address)]
     pub node_ips: Vec<OptionalAddress>,
-    /// The cluster IP of the Service "kubernetes", which no subnet may make unreachable. With it, --pod-cidr gets its route only once
-    /// the servers have that subnet
+    /// The cluster IP of the Service "kubernetes", which no subnet may make unreachable. With it,
+    /// --pod-cidr gets its route only once the servers have that subnet
     #[arg(long, env = "BERTH_AGENT_API_SERVICE_IP", value_name = "ADDRESS")]
     pub api_service_ip: Option<String>,
     /// How to reach pods on other nodes, for networks whose CNI configuration has "mode": "overlay"
     #[arg(long, env = "BERTH_AGENT_OVERLAY", value_enum, ignore_case = true, default_value_t = Overlay::Off)]
     pub overlay: Overlay,
-    /// The name of a CNI network whose subnets the overlay carries, in addition to --pod-cidr. Repeat it, or separate by commas
+    /// The name of a CNI network whose subnets the overlay carries, in addition to --pod-cidr.
+    /// Repeat it, or separate by commas
     #[arg(
         long = "overlay-network",
         env = "BERTH_AGENT_OVERLAY_NETWORKS",
@@ -108,17 +121,19 @@ pub struct Arguments {
     /// The overlay's UDP port, the same on all nodes
     #[arg(long, env = "BERTH_AGENT_VXLAN_PORT", value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u16).range(1..))]
     pub vxlan_port: u16,
-    /// An unused kernel routing table into which the agent writes the routes that it announces by BGP, for a routing daemon on the node;
-    /// 0 turns this off
+    /// An unused kernel routing table into which the agent writes the routes that it announces by
+    /// BGP, for a routing daemon on the node; 0 turns this off
     #[arg(long, env = "BERTH_AGENT_BGP_ROUTE_TABLE", value_name = "NUMBER", default_value_t = 0, value_parser = berth_datapath::route_export::parse_table)]
     pub bgp_route_table: u32,
-    /// Whether to ping the next hop and the BGP peers from each announced address, to find out whether they reach it
+    /// Whether to ping the next hop and the BGP peers from each announced address, to find out
+    /// whether they reach it
     #[arg(long, env = "BERTH_AGENT_PROBE_ANNOUNCED", value_name = "BOOL", default_value_t = true, action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
     pub probe_announced: bool,
     /// Whether to enforce Kubernetes NetworkPolicies, for pods whose main plugin is berth-cni
     #[arg(long, env = "BERTH_AGENT_NETWORK_POLICY", value_enum, ignore_case = true, default_value_t = NetworkPolicy::Off)]
     pub network_policy: NetworkPolicy,
-    /// Whether to record who calls whom, for `berthctl flows`, `enrich` and `whohas`. The records stay in --state-dir
+    /// Whether to record who calls whom, for `berthctl flows`, `enrich` and `whohas`. The records
+    /// stay in --state-dir
     #[arg(long, env = "BERTH_AGENT_FLOWS", value_name = "BOOL", default_value_t = false, num_args = 0..=1, default_missing_value = "true", action = clap::ArgAction::Set, value_parser = clap::builder::BoolishValueParser::new())]
     pub flows: bool,
     /// The most disk space for those records, in MiB. The oldest are deleted first
@@ -133,7 +148,8 @@ pub struct Arguments {
     /// Another plugin than berth-cni is the main plugin, so --data-path auto means v1
     #[arg(long, env = "BERTH_AGENT_IPAM_ONLY")]
     pub ipam_only: bool,
-    /// A directory on a bpf file system, for the maps of DataPath V2. It must persist across restarts of the agent
+    /// A directory on a bpf file system, for the maps of DataPath V2. It must persist across
+    /// restarts of the agent
     #[arg(
         long,
         global = true,
@@ -145,7 +161,8 @@ pub struct Arguments {
     /// Removes the programs and maps of DataPath V2 from this node, and exits. Stop the agent first
     #[arg(long)]
     pub remove_data_path: bool,
-    /// The cgroup v2 directory for DataPath V2's Service load balancing. It must contain all pods and processes of the node, including the agent
+    /// The cgroup v2 directory for DataPath V2's Service load balancing. It must contain all pods
+    /// and processes of the node, including the agent
     #[arg(
         long,
         env = "BERTH_AGENT_CGROUP",
@@ -153,10 +170,12 @@ pub struct Arguments {
         default_value = "/sys/fs/cgroup"
     )]
     pub cgroup: PathBuf,
-    /// If the node shares its kernel, as in kind, uses only the node's own cgroup below --cgroup. For an agent in a pod with hostPID
+    /// If the node shares its kernel, as in kind, uses only the node's own cgroup below --cgroup.
+    /// For an agent in a pod with hostPID
     #[arg(long, env = "BERTH_AGENT_FIND_CGROUP")]
     pub find_cgroup: bool,
-    /// Terway's ConfigMap eni-config: its mounted directory, its JSON, or only its eni_conf. The log shows how each key is handled
+    /// Terway's ConfigMap eni-config: its mounted directory, its JSON, or only its eni_conf. The
+    /// log shows how each key is handled
     #[arg(long, env = "BERTH_AGENT_ENI_CONFIG", value_name = "PATH")]
     pub eni_config: Option<PathBuf>,
     /// Prints how each key of --eni-config is handled, and exits
@@ -182,14 +201,15 @@ pub struct Arguments {
         requires = "tls_cert"
     )]
     pub tls_key: Option<PathBuf>,
-    /// Address on which to serve /metrics. Unless it is a loopback address, TLS is used, and clients need a certificate signed by --tls-ca
-    /// [default: off]
+    /// Address on which to serve /metrics. Unless it is a loopback address, TLS is used, and
+    /// clients need a certificate signed by --tls-ca [default: off]
     #[arg(long, env = "BERTH_AGENT_LISTEN", value_name = "ADDRESS")]
     pub listen: Option<SocketAddr>,
     /// Serves /metrics without TLS or authentication, even if --listen is not a loopback address
     #[arg(long, env = "BERTH_AGENT_INSECURE_LISTEN")]
     pub insecure_listen: bool,
-    /// Where to send traces, as OTLP over gRPC: "http://127.0.0.1:4317", or https [default: from the OTEL_* variables, else off]
+    /// Where to send traces, as OTLP over gRPC: "http://127.0.0.1:4317", or https [default: from
+    /// the OTEL_* variables, else off]
     #[arg(long, env = "BERTH_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
     /// The format of log lines
@@ -200,12 +220,13 @@ pub struct Arguments {
     pub log_filter: Option<String>,
 }
 
-/// Kubernetes leaves the variable empty until it knows the node's address.
+/// An IP address option that may be empty, because Kubernetes leaves the environment variable empty
+/// until the node has an address.
 type OptionalAddress = Option<IpAddr>;
-/// A list may be empty, or end with a comma.
+/// A CIDR option that may be empty, so that a list can be empty or end with a comma.
 type OptionalNetwork = Option<IpNet>;
 
-/// See `--overlay`.
+/// The values of `--overlay`, which selects how the node reaches pods on other nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Overlay {
     /// No overlay
@@ -216,23 +237,26 @@ pub enum Overlay {
     Direct,
 }
 
-/// What the program does in place of running the agent.
+/// The subcommands, which run instead of the agent.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Shows DataPath V2 on this node: pods, Services and their backends, flows, and why packets missed the fast path or were dropped
+    /// Shows DataPath V2 on this node: pods, Services and their backends, flows, and why packets
+    /// missed the fast path or were dropped
     Inspect {
         /// List every pod, flow and Service, instead of a summary
         #[arg(long)]
         all: bool,
     },
-    /// Removes Berth's tunnel, routes, rules and eBPF programs from this node, except those that its running pods need. Stop the agent first
+    /// Removes Berth's tunnel, routes, rules and eBPF programs from this node, except those that
+    /// its running pods need. Stop the agent first
     CleanUp(CleanUp),
 }
 
 /// Options of `clean-up`.
 #[derive(Clone, Debug, Args)]
 pub struct CleanUp {
-    /// Also removes this CNI configuration, once no pod uses Berth or another plugin has a configuration beside it
+    /// Also removes this CNI configuration, once no pod uses Berth or another plugin has a
+    /// configuration beside it
     #[arg(long, env = "BERTH_AGENT_CONFLIST", value_name = "FILE")]
     pub conflist: Option<PathBuf>,
     /// Also removes berth-cni from this directory, unless another configuration may call it
@@ -243,11 +267,12 @@ pub struct CleanUp {
         requires = "conflist"
     )]
     pub cni_bin_dir: Option<PathBuf>,
-    /// Also removes every file that the chart has installed. All these paths are then the parent process', which for a container
-    /// with hostPID is the runtime's shim
+    /// Also removes every file that the chart has installed. All these paths are then the parent
+    /// process', which for a container with hostPID is the runtime's shim
     #[arg(long, env = "BERTH_AGENT_INSTALLED_FILES")]
     pub installed_files: bool,
-    /// Runs one stage, as the chart does on all nodes. It does nothing if an agent has started again [default: start, then finish]
+    /// Runs one stage, as the chart does on all nodes. It does nothing if an agent has started
+    /// again [default: start, then finish]
     #[arg(long, value_enum, ignore_case = true)]
     pub stage: Option<Stage>,
     /// The stage start writes the number of pods that still use Berth to this file
@@ -255,29 +280,31 @@ pub struct CleanUp {
     pub pod_count_file: Option<PathBuf>,
 }
 
-/// See `--stage`.
+/// The values of `clean-up --stage`, which splits the removal of Berth from a node into steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Stage {
     /// Removes DataPath V2, and what no running pod needs
     Start,
     /// Cleans up after each pod that ends, and exits after the node's last one
     Wait,
-    /// Removes the rest, unless the node has pods. It then no longer reaches Berth's pods on other nodes
+    /// Removes the rest, unless the node has pods. It then no longer reaches Berth's pods on other
+    /// nodes
     Finish,
 }
 
-/// See `--data-path`.
+/// The values of `--data-path`, which selects how the node forwards pods' packets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum DataPath {
     /// Kernel routes and nftables. Removes the eBPF programs of an earlier run with v2
     V1,
-    /// eBPF where possible, including Service load balancing at the socket. A node that cannot use it reports an error
+    /// eBPF where possible, including Service load balancing at the socket. A node that cannot use
+    /// it reports an error
     V2,
     /// As much of v2 as is safe on this node. A node that uses less is healthy, and says why
     Auto,
 }
 
-/// See `--network-policy`.
+/// The values of `--network-policy`, which selects whether NetworkPolicies are enforced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum NetworkPolicy {
     /// Ignores NetworkPolicies, and removes the rules of an earlier run
@@ -300,7 +327,7 @@ fn optional_network(text: &str) -> Result<OptionalNetwork, String> {
     parsed.map_err(|error| error.to_string())
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// Human-readable text.
@@ -310,7 +337,8 @@ pub enum LogFormat {
 }
 
 impl Arguments {
-    /// For the data path. It may look the servers' names up.
+    /// Builds the data path's settings from the options. May block to resolve the servers' host
+    /// names.
     pub fn settings(&self) -> Settings {
         let overlay = (self.overlay != Overlay::Off).then(|| OverlaySettings {
             direct_routes: self.overlay == Overlay::Direct,
@@ -332,7 +360,8 @@ impl Arguments {
             uplink: self.uplink.clone().filter(|name| !name.is_empty()),
             servers: endpoints.filter_map(|endpoint| resolve(endpoint)).collect(),
             node_ips,
-            // Some clusters put a host name into the variable from which the chart takes it.
+            // Ignore a value that is not an IP address. In some clusters, the variable from which
+            // the Helm chart copies it holds a host name.
             api_service_ip: self
                 .api_service_ip
                 .as_ref()
@@ -355,13 +384,14 @@ impl Arguments {
         }
     }
 
-    /// Whether /metrics is answered without TLS, if at all.
+    /// Returns true if /metrics is served without TLS, or not served at all.
     pub fn is_clear(&self) -> bool {
         let is_loopback = self.listen.is_none_or(|listen| listen.ip().is_loopback());
         is_loopback || self.insecure_listen
     }
 
-    /// How long the link is asked; none = it is not.
+    /// Returns how long to probe the network for another host that uses a new pod's address, or
+    /// `None` if probing is disabled.
     pub fn probe(&self) -> Option<Duration> {
         (self.probe_ms > 0).then(|| Duration::from_millis(self.probe_ms))
     }

@@ -1,4 +1,5 @@
-//! `berth-agent clean-up`: removes Berth from the node, except for what running pods need.
+//! Implements `berth-agent clean-up`, which removes Berth from the node, except for the parts that
+//! running pods still need.
 
 mod files;
 
@@ -20,6 +21,7 @@ use crate::pods::sandbox::{Sandbox, inside};
 use crate::{clock, features, state_dir};
 use files::Installed;
 
+/// How often the stage `wait` checks whether pods have ended.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const INSTALLED_AGAIN: &str = "Nothing is removed, because Berth is installed on this node again.";
 
@@ -35,22 +37,23 @@ pub enum Error {
     System(#[from] io::Error),
 }
 
-/// One attachment, as the last agent recorded it.
+/// A pod's interface, as recorded in the state that the last agent left on disk.
 struct Recorded {
     sandbox: Sandbox,
     interface: String,
-    /// Empty if another plugin has made the link.
+    /// The interface's addresses. Empty if another plugin created the interface.
     addresses: Vec<IpAddr>,
     veth: Option<String>,
 }
 
-/// What decides how much can be removed.
+/// Describes what still depends on Berth on this node, which determines how much can be removed.
 #[derive(PartialEq, Eq)]
 struct Usage {
     pod_count: usize,
-    /// The addresses of the pods that have ended.
+    /// The addresses of pods that have ended, unless a running pod also has them.
     ended: BTreeSet<IpAddr>,
-    /// Berth's configurations that another plugin's would follow.
+    /// Berth's conflists that can be removed, because the runtime would fall back to another
+    /// plugin's configuration.
     succeeded: Vec<PathBuf>,
 }
 
@@ -61,7 +64,8 @@ struct Cleaner<'a> {
     files: Installed,
 }
 
-/// Returns what to tell the user.
+/// Runs the requested stage of the clean-up, or `start` and `finish` if none is given. Returns a
+/// message for the user.
 pub fn run(arguments: &Arguments, options: &CleanUp) -> Result<String, Error> {
     let state_dir = &arguments.state_dir;
     let lock = match options.stage {
@@ -112,7 +116,8 @@ fn recorded(state_dir: &Path) -> io::Result<Vec<Recorded>> {
 }
 
 impl Cleaner<'_> {
-    /// Removes what goes wrong without an agent.
+    /// Removes the parts that would misbehave without a running agent, such as the eBPF fast path
+    /// and the fences that need renewal. Also removes whatever no running pod needs.
     fn start(&self, bpf_dir: &Path) -> Result<String, Error> {
         berth_datapath::remove_fast_path(bpf_dir)?;
         self.lift_fences()?;
@@ -125,7 +130,8 @@ impl Cleaner<'_> {
         Ok(format!("Pods that still use Berth on this node: {count}."))
     }
 
-    /// It holds the lock only while it changes something, so a new agent can start.
+    /// Cleans up after each pod that ends, until none is left. The state folder is locked only
+    /// during a change, so that a new agent can start in the meantime.
     fn wait(&self, lock: File) -> Result<String, Error> {
         drop(lock);
         let mut last = None;
@@ -155,12 +161,14 @@ impl Cleaner<'_> {
         features::remove_all()?;
         berth_datapath::ReversePathFilters::open(self.state_dir, &clock::boot_id()?).restore()?;
         self.files.remove_all()?;
-        // A later installation has nothing to recover.
+        // Remove the node's saved ledger position, so that a later installation does not try to
+        // recover from it.
         files::remove(&self.state_dir.join(crate::session::ledger::FILE))?;
         Ok("Removed Berth's network from this node.".into())
     }
 
-    /// The veths also show the pods whose records or paths were lost.
+    /// Determines which pods still use Berth. The node's veths are checked too, because a running
+    /// pod's record or namespace path may have been lost.
     fn usage(&self) -> Result<Usage, Error> {
         let veths = cleanup::veths()?;
         let (running, ended): (Vec<&Recorded>, Vec<&Recorded>) =
@@ -180,7 +188,8 @@ impl Cleaner<'_> {
 
     fn shrink(&self, usage: &Usage) -> Result<(), Error> {
         cleanup::shrink(&usage.ended)?;
-        // A runtime without any configuration cannot end a pod.
+        // Keep Berth's conflist while pods use Berth and no other network would take over. A
+        // runtime without any CNI configuration cannot tear down a pod.
         for conflist in &self.files.conflists {
             if usage.pod_count == 0 || usage.succeeded.contains(conflist) {
                 files::remove_conflist(conflist)?;
@@ -189,7 +198,9 @@ impl Cleaner<'_> {
         Ok(())
     }
 
-    /// Nobody renews the leases any more. An address whose lease has expired may be on another node, and stays silent.
+    /// Removes the fences that would block pods' static addresses when their leases expire, because
+    /// no agent will renew those leases. An address whose lease has already expired stays blocked,
+    /// since it may have moved to another node.
     fn lift_fences(&self) -> Result<(), Error> {
         let mut are_all_lifted = true;
         for one in self

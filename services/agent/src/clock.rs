@@ -1,4 +1,4 @@
-//! The node's clocks, and the id of its boot.
+//! Reads the node's clocks and its boot ID.
 
 use std::fs;
 use std::io;
@@ -6,10 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// A new value at each boot of the kernel.
+/// The file with the kernel's boot ID, which changes at every boot.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
-/// CLOCK_BOOTTIME, ms: what shims stamp their calls with, and what a session counts by.
+/// Returns the time since boot in ms (CLOCK_BOOTTIME). The CNI plugin timestamps its calls with
+/// this clock, and the session's expiry is measured on it.
 pub fn boot_time_ms() -> u64 {
     let now = clock_gettime(ClockId::Boottime);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0); // the boot-time clock is never negative
@@ -17,7 +18,7 @@ pub fn boot_time_ms() -> u64 {
     seconds * 1_000 + milliseconds
 }
 
-/// The wall clock, in ms since 1970.
+/// Returns the wall-clock time in ms since the Unix epoch.
 pub fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.unwrap_or_default().as_millis() as u64

@@ -1,10 +1,12 @@
-//! The node's agent: it answers the CNI plugin, keeps the node's session and its pods' links, routes to other nodes' pods, and fences
-//! addresses that may have moved to another node.
+//! The agent that runs on every node. It serves the CNI plugin, renews the node's session with the
+//! servers, and maintains the pods' interfaces and the routes to pods on other nodes. It also
+//! fences (blocks) addresses that may have moved to another node.
 //!
-//! Knows nothing of Kubernetes, of clouds, or of which addresses are free: the servers decide, the kernel enforces. Read `OVERVIEW.md`
+//! The agent knows nothing of Kubernetes, of clouds, or of which addresses are free. The servers
+//! make those decisions, and the agent configures the kernel to enforce them. Read `OVERVIEW.md`
 //! first.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output pipe is closed. See berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod arguments;
@@ -13,7 +15,7 @@ pub use arguments::Arguments;
 mod start;
 pub use start::{Error, run};
 
-// The pure parts that the simulation runs.
+// These types do no I/O, and are exported so that the cluster simulation can run them.
 pub use cluster::mirror::Mirror;
 pub use keepalive::report::Survey;
 pub use pods::attachments::Attachments;
@@ -24,18 +26,18 @@ mod cleanup;
 mod cni;
 mod metrics;
 
-// Tasks that combine several parts.
+// Background tasks that use several of the shared components below.
 mod delivery;
 mod fencing;
 mod keepalive;
 mod scan;
 mod terway;
 
-// What the agent keeps in the kernel, and the runner that paces it.
+// The kernel state that the agent maintains, and the runner that schedules its repair.
 mod features;
 mod runner;
 
-// The parts.
+// The components that the tasks share.
 mod cluster;
 mod kernel;
 mod pods;

@@ -1,6 +1,7 @@
-//! `berth-agent`: parses, runs, prints why it could not.
+//! The entry point of `berth-agent`. It parses the command line, runs the agent, and prints any
+//! fatal error.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output pipe is closed. See berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 use berth_conventions::output::note;
@@ -25,8 +26,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// glibc gives each thread a heap, and each heap keeps the memory of its largest job. Without unsafe code, only the environment at the
-/// program's start can change that. If the restart fails, the agent merely needs more memory.
+/// Re-executes the program with `MALLOC_ARENA_MAX=1`, unless that variable is already set.
+///
+/// By default glibc gives each thread its own heap, and each heap retains its peak memory. Without
+/// unsafe code, this can only be changed through the environment at program start. If the exec
+/// fails, the agent continues and just uses more memory.
 fn share_one_heap() {
     if env::var_os(ARENAS).is_none()
         && let Ok(program) = env::current_exe()

@@ -1,4 +1,5 @@
-//! DEL: the attachment holds nothing any more, however often it is said, with or without a network namespace.
+//! Handles the CNI command DEL, which releases an interface's addresses. A DEL may be repeated, and
+//! works even if the network namespace is gone.
 
 use berth_client::{Client, Error};
 use berth_conventions::output::note;
@@ -9,8 +10,11 @@ use crate::error;
 use crate::request::{self, Request};
 use crate::{host_local, spool};
 
-/// Needs neither `CNI_NETNS` nor `prevResult`. What Berth never had is a success; a server that is away is not:
-/// the runtime asks again. Only an agent that is away finds the DEL when it is back.
+/// Releases the interface's addresses, without needing `CNI_NETNS` or `prevResult`. Succeeds if
+/// nothing was allocated.
+///
+/// If the agent is unreachable, the DEL is queued on disk until the agent is back. If the plugin
+/// calls the servers directly and they are unreachable, the DEL fails, and the runtime retries it.
 pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error> {
     let Request {
         config,
@@ -26,7 +30,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     host_local::release(request);
     let mut attachment = request.attachment();
     if config.beyond_limits.is_some() {
-        // The network was called otherwise at the ADD.
+        // The network's name is too long to have been used in the ADD, so the network was renamed
+        // since. Leave the name out, so that the servers find the sandbox by its ID.
         attachment.network.clear();
     }
     let release = ReleaseRequest {
@@ -35,7 +40,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         boot_id: request::boot_id()?,
         machine_id: berth_conventions::machine::lasting_id(),
         invoked_at_ms: request.invoked_at_ms,
-        // Key and invoked_at_ms are the shim's generation; the client sets the deadline; the session is the agent's.
+        // The key and `invoked_at_ms` are enough to order this DEL relative to ADDs. The client
+        // fills in the deadline, and the agent adds its session.
         ..ReleaseRequest::default()
     };
     let (container, interface) = (&environment.container_id, &environment.interface);
@@ -44,7 +50,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
         Ok(_) => note(&format!(
             "berth-cni: nothing to release: interface {interface} of container {container} has no allocated address; no action is needed"
         )),
-        // A runtime repeats a DEL until it succeeds, and no pod of that name ends before.
+        // Treat an invalid request as a success. Otherwise the runtime would repeat the DEL
+        // forever, and the pod could never terminate.
         Err(Error::Refused(refusal)) if refusal.code() == RefusalCode::Invalid => note(&format!(
             "berth-cni: ignoring a DEL with invalid parameters; no action is needed, because no address can have been allocated with them: {}",
             refusal.message
@@ -57,7 +64,8 @@ pub async fn run(request: &Request, client: &Client) -> Result<(), error::Error>
     Ok(())
 }
 
-/// Whether nobody has said anything. A refusal is the agent's own word.
+/// Returns true if the call got no response at all. A refusal counts as a response, because it
+/// shows that the agent is running.
 fn is_silence(error: &Error) -> bool {
     match error {
         Error::Unreachable { .. } => true,
@@ -66,6 +74,7 @@ fn is_silence(error: &Error) -> bool {
     }
 }
 
+/// Queues the DEL on disk for the unreachable agent. If that fails too, returns the original error.
 fn leave(socket: &str, release: &ReleaseRequest, silence: Error) -> Result<(), error::Error> {
     match spool::leave(socket, release) {
         Ok(()) => {

@@ -1,4 +1,5 @@
-//! What the runtime says by environment variables (CNI spec 1.1 §2), checked before anything is asked of anybody.
+//! Reads and validates the environment variables of a CNI call (CNI spec 1.1 §2), before any
+//! request is sent.
 
 use std::env;
 use std::ffi::OsString;
@@ -8,55 +9,60 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::error::{Code, Error};
 
-/// Linux's IFNAMSIZ less the final zero.
+/// The maximum length of an interface name: Linux's IFNAMSIZ without the terminating zero.
 const INTERFACE_BYTES_MAX: usize = 15;
-/// What Berth keeps of a container id; runtimes use 64.
+/// The maximum length of a container ID that Berth can store. Real runtimes use 64 bytes.
 const CONTAINER_ID_BYTES_MAX: usize = 128;
-/// A W3C trace context has 55; a longer one is not sent on.
+/// The maximum length of a `TRACEPARENT` value that is forwarded. A W3C trace context normally has
+/// 55 bytes.
 const TRACE_PARENT_BYTES_MAX: usize = 128;
 
-/// What is asked (CNI spec 1.1 §2, `CNI_COMMAND`).
+/// The CNI command, from `CNI_COMMAND` (CNI spec 1.1 §2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
-    /// Give the attachment its addresses.
+    /// Allocates addresses to a container's interface.
     Add,
-    /// Take them back.
+    /// Releases the interface's addresses.
     Del,
-    /// Say whether it has them still.
+    /// Verifies that the interface still has its addresses.
     Check,
-    /// Take back what no listed attachment has.
+    /// Releases the addresses of all attachments that the runtime does not list as valid.
     Gc,
-    /// Say whether an ADD would be served.
+    /// Reports whether the plugin is ready to serve an ADD.
     Status,
-    /// Say which versions of the specification are spoken.
+    /// Reports the supported versions of the CNI specification.
     Version,
 }
 
-/// The environment of one call.
+/// The parsed environment variables of one CNI call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Environment {
-    /// `CNI_COMMAND`
+    /// The command, from `CNI_COMMAND`.
     pub verb: Verb,
-    /// `CNI_CONTAINERID`; empty for the verbs that name no attachment.
+    /// The sandbox's ID, from `CNI_CONTAINERID`. Empty for GC, STATUS and VERSION.
     pub container_id: String,
-    /// `CNI_IFNAME`; empty likewise, and where a DEL is for the whole sandbox.
+    /// The interface's name, from `CNI_IFNAME`. Empty for GC, STATUS and VERSION, and for a DEL
+    /// that covers all interfaces of the sandbox.
     pub interface: String,
-    /// `CNI_NETNS`, for the node's agent; empty if the runtime has none any more.
+    /// The path of the pod's network namespace, from `CNI_NETNS`. Empty if the namespace no longer
+    /// exists.
     pub sandbox: String,
-    /// `CNI_ARGS`, not taken apart.
+    /// The unparsed value of `CNI_ARGS`.
     pub arguments: String,
-    /// `TRACEPARENT` (W3C trace context), if the runtime takes part in a trace.
+    /// The W3C trace context from `TRACEPARENT`, if the runtime is tracing this call.
     pub trace_parent: Option<String>,
-    /// No ADD can have named this attachment, since it is longer than what Berth takes: why, if so.
+    /// An error message if the container ID is longer than Berth allows. No ADD can have succeeded
+    /// with such an ID.
     pub beyond_limits: Option<String>,
 }
 
-/// When this program started, by two clocks.
+/// The time at which this process started, read from two clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Started {
-    /// CLOCK_BOOTTIME, ms: the moment by which an ADD and a DEL of one boot are told apart.
+    /// The start time in ms since boot (CLOCK_BOOTTIME). It determines the order of an ADD and a
+    /// DEL within one boot.
     pub boot_time_ms: u64,
-    /// For the deadline.
+    /// The start time on the monotonic clock, from which the call's deadline is computed.
     pub at: Instant,
 }
 
@@ -70,7 +76,7 @@ fn boot_time_ms() -> u64 {
 // === impl Started ===
 
 impl Started {
-    /// To be called first of all.
+    /// Reads both clocks. Call this at the very start of `main`.
     pub fn now() -> Self {
         Self {
             boot_time_ms: boot_time_ms(),
@@ -99,11 +105,12 @@ impl Verb {
         })
     }
 
-    /// The variables that must be set and not empty. `CNI_PATH` is not among them: only another network's pods need it.
+    /// Returns the environment variables that must be non-empty for this command. `CNI_PATH` is not
+    /// required, because it is needed only to run another network's plugins.
     fn required(self) -> &'static [&'static str] {
         match self {
             Self::Add | Self::Check => &["CNI_CONTAINERID", "CNI_NETNS", "CNI_IFNAME"],
-            // Without an interface it is all that the sandbox has.
+            // A DEL without `CNI_IFNAME` releases all interfaces of the sandbox.
             Self::Del => &["CNI_CONTAINERID"],
             Self::Gc | Self::Status | Self::Version => &[],
         }
@@ -113,12 +120,13 @@ impl Verb {
 // === impl Environment ===
 
 impl Environment {
-    /// The environment of this process.
+    /// Reads and validates this process's environment variables.
     pub fn of_process() -> Result<Self, Error> {
         Self::read(|name| env::var_os(name))
     }
 
-    /// Refuses with code 4 and the names of the variables at fault.
+    /// Reads and validates the variables that `get` returns. Fails with CNI error code 4, and names
+    /// the missing or invalid variables.
     pub fn read(get: impl Fn(&str) -> Option<OsString>) -> Result<Self, Error> {
         let text = |name: &str| -> Result<String, Error> {
             let value = get(name).unwrap_or_default();
@@ -178,7 +186,8 @@ fn missing(names: &[&str]) -> Error {
     Error::new(Code::BadEnvironment, message)
 }
 
-/// CNI spec 1.1 §2: alphanumeric, then alphanumerics and `_ . -`.
+/// Returns true if the text is a valid CNI name: a letter or digit, followed by letters, digits,
+/// `_`, `.` and `-` (CNI spec 1.1 §2).
 pub fn is_plain_name(text: &str) -> bool {
     let alphanumeric_first = text.starts_with(|c: char| c.is_ascii_alphanumeric());
     let rest = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');
@@ -217,7 +226,8 @@ fn check_interface(text: &str) -> Result<(), Error> {
     Err(Error::new(Code::BadEnvironment, message))
 }
 
-/// A trace is a help, never a reason to fail: what cannot be a gRPC header is left out.
+/// Returns the trace context if it is valid as a gRPC header. An invalid value is dropped, because
+/// tracing must never make a call fail.
 fn trace_parent(value: Option<OsString>) -> Option<String> {
     let text = value?.into_string().ok()?;
     let sound = !text.is_empty()

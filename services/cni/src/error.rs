@@ -1,11 +1,13 @@
-//! What the shim answers when it cannot do what was asked: the CNI code table, and the way from a refusal to a code.
+//! The plugin's errors: the table of CNI error codes, and the mapping from a server's refusal to a
+//! code.
 
 use std::fmt;
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use serde_json::{Value, json};
 
-/// 0 to 99 are the specification's (CNI spec 1.1 §5 and STATUS), from 100 on they are Berth's.
+/// The CNI error codes. Codes 0 to 99 are defined by the specification (CNI spec 1.1 §5 and
+/// STATUS). Codes from 100 on are Berth's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Code {
@@ -43,9 +45,11 @@ pub enum Code {
     DeadlineTooShort = 109,
     /// A DEL or a later ADD for the same container and interface has superseded this call.
     Stale = 110,
-    /// This container and interface already have an address that was requested with different parameters.
+    /// This container and interface already have an address that was requested with different
+    /// parameters.
     ParametersChanged = 111,
-    /// Returned by CHECK: the addresses in `prevResult` are not allocated to this container and interface.
+    /// Returned by CHECK: the addresses in `prevResult` are not allocated to this container and
+    /// interface.
     NotHeld = 112,
     /// The caller is not allowed to make this request.
     Denied = 113,
@@ -55,23 +59,26 @@ pub enum Code {
     Internal = 999,
 }
 
-/// One answer that is not a success.
+/// A failed CNI call, as it is reported to the runtime.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Error {
-    /// For the runtime.
+    /// The CNI error code that the runtime receives.
     pub code: Code,
-    /// Another plugin's code, which the runtime gets in place of `code`.
+    /// The error code of another plugin that we called. If set, the runtime receives it instead of
+    /// `code`.
     pub foreign_code: Option<u32>,
-    /// One sentence for people: what, the limit, what to do next. The kubelet shows it in the pod's events.
+    /// A message for people, which the kubelet shows in the pod's events. It states the problem,
+    /// any relevant limit, and what to do next.
     pub message: String,
-    /// For programs, as JSON: reason, field, holder, retry_after_ms, causes. Empty if there is no more to say.
+    /// Optional machine-readable details, as JSON with the keys reason, field, holder,
+    /// retry_after_ms and causes.
     pub details: Option<Value>,
 }
 
 // === impl Error ===
 
 impl Error {
-    /// An error with nothing more to say than its sentence.
+    /// Creates an error with a code and a message, but no details.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Self {
             code,
@@ -81,12 +88,12 @@ impl Error {
         }
     }
 
-    /// Something is wrong in the network configuration.
+    /// Creates an error for an invalid network configuration.
     pub fn config(message: impl Into<String>) -> Self {
         Self::new(Code::BadConfig, message)
     }
 
-    /// The code, sentence and details of a server's refusal.
+    /// Converts a server's refusal into a CNI error.
     pub fn refused(refusal: &Refusal) -> Self {
         Self {
             code: code_of(refusal),
@@ -100,7 +107,8 @@ impl Error {
         self.foreign_code.unwrap_or(self.code as u32)
     }
 
-    /// The error result (CNI spec 1.1 §5). `details` is a string there, so ours is JSON in a string.
+    /// Formats the error as a CNI error result (CNI spec 1.1 §5). The spec defines `details` as a
+    /// string, so our JSON details are serialized into one.
     pub fn to_json(&self, cni_version: &str) -> Value {
         let mut object = json!({
             "cniVersion": cni_version,
@@ -125,7 +133,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Never 3: it would tell the runtime that there is nothing to clean up, and after an ADD there may be.
+/// Maps a server's refusal to a CNI error code. Code 3 (container unknown) is never used: it tells
+/// the runtime that no cleanup is needed, but a failed ADD may have allocated an address.
 fn code_of(refusal: &Refusal) -> Code {
     match refusal.code() {
         RefusalCode::Invalid => invalid(&refusal.field),
@@ -161,7 +170,8 @@ fn code_of(refusal: &Refusal) -> Code {
     }
 }
 
-/// What came from the environment is its fault; the rest came from the configuration.
+/// Returns the error code for an invalid request field, depending on whether the field came from
+/// the environment or from the configuration.
 fn invalid(field: &str) -> Code {
     let from_environment = ["attachment.container_id", "attachment.interface", "pod."];
     if from_environment
@@ -174,7 +184,7 @@ fn invalid(field: &str) -> Code {
     }
 }
 
-/// The chain of reasons, outermost first.
+/// Joins the messages of a refusal and of its causes into one line, outermost first.
 fn sentence(refusal: &Refusal) -> String {
     let mut text = if refusal.message.is_empty() {
         refusal.code().as_str_name().to_owned()

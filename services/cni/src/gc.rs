@@ -1,4 +1,5 @@
-//! GC: what this node holds in this network for attachments that are gone is taken back.
+//! Handles the CNI command GC, which releases the addresses of this node's attachments that no
+//! longer exist.
 
 use berth_client::Client;
 use berth_conventions::output::note;
@@ -11,8 +12,9 @@ use crate::request::{self, Request};
 
 const KEY: &str = "cni.dev/valid-attachments";
 
-/// Only this node's attachments of this network. An empty list means that none is valid; a missing one is an error,
-/// for to read it as empty would take every address away.
+/// Releases all of this node's attachments in this network, except those that the runtime lists as
+/// valid. An empty list releases all of them. A missing list is an error, because treating it as
+/// empty would release the addresses of running pods.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let Request { config, .. } = request;
     config.version.must_have("GC", SpecVersion::V1_1_0)?;

@@ -1,5 +1,6 @@
-//! Without an agent, `host-local`'s files are the only sign of the pods that it has served. Each is named by its address, and has the
-//! container's id and the interface in it.
+//! Reads and removes the lease files of the `host-local` IPAM plugin. On a node without an agent,
+//! these files are the only evidence of pods that got their addresses from `host-local`. Each file
+//! is named after its address, and contains the container ID and the interface name.
 
 use std::fs::{self, DirEntry};
 use std::net::IpAddr;
@@ -13,10 +14,11 @@ use crate::config::Server;
 use crate::request::Request;
 
 const DIRECTORY: &str = "/var/lib/cni/networks";
-/// An ADD has room for so many.
+/// The maximum number of `host-local` leases that are sent with one ADD.
 const LEASES_MAX: usize = 1_000;
 
-/// The addresses that were leased in this boot; none = the node's agent looks at the pods themselves.
+/// Returns the addresses that `host-local` has leased since the node booted. Returns `None` if the
+/// request goes to an agent, because the agent inspects the pods itself.
 pub fn leases(request: &Request) -> Option<HostLocalLeases> {
     let uptime = Duration::from_millis(request.invoked_at_ms);
     let is_of_this_boot = |file: &DirEntry| {
@@ -31,7 +33,8 @@ pub fn leases(request: &Request) -> Option<HostLocalLeases> {
     })
 }
 
-/// Ends the attachment's leases, as `host-local` would if it still got the DELs.
+/// Deletes the `host-local` lease files of this attachment. `host-local` cannot do that itself,
+/// because it no longer receives the DELs.
 pub fn release(request: &Request) {
     let (container, interface) = (
         &request.environment.container_id,

@@ -1,4 +1,5 @@
-//! The plugin `loopback`, which containerd runs for every pod. A node that has none gets this program under that name.
+//! A built-in implementation of the `loopback` CNI plugin, which containerd runs for every pod. If
+//! a node lacks that plugin, this binary is installed under its name.
 
 use std::fs::File;
 use std::io;
@@ -16,15 +17,17 @@ use crate::error::{Code, Error};
 
 const LINK: &str = "lo";
 
-/// Whether the configuration is for this plugin.
+/// Returns true if the configuration is for the `loopback` plugin.
 pub fn is_asked(input: &Value) -> bool {
     input["type"] == "loopback"
 }
 
-/// Any verb but VERSION. This process stays in the pod's namespace.
+/// Handles any CNI command except VERSION. ADD and CHECK move this process into the pod's network
+/// namespace for the rest of its life.
 pub fn run(environment: &Environment, input: &Value) -> Result<Option<Value>, Error> {
     let version = SpecVersion::read(input)?;
-    // The link goes with its namespace.
+    // Only ADD and CHECK have work to do, because the loopback interface disappears with its
+    // namespace.
     if !matches!(environment.verb, Verb::Add | Verb::Check) {
         return Ok(None);
     }
@@ -62,19 +65,21 @@ fn enter(sandbox: &str) -> io::Result<()> {
     Ok(move_into_link_name_space(namespace.as_fd(), kind)?)
 }
 
-/// One rtnetlink message, written out: a library for it would slow down every start of this program.
+/// Brings the loopback interface up. The rtnetlink message is built by hand, because a netlink
+/// library would slow down every start of this program.
 fn set_up() -> io::Result<()> {
     const RTM_SETLINK: u16 = 19;
     const NLM_F_REQUEST_AND_ACK: u16 = 1 | 4;
     const LOOPBACK_INDEX: u32 = 1;
     const IFF_UP: u32 = 1;
     let message = [
-        // nlmsghdr: length, type, flags, then sequence number and port.
+        // The struct nlmsghdr: length, type and flags, then a zero sequence number and port.
         &32_u32.to_ne_bytes()[..],
         &RTM_SETLINK.to_ne_bytes(),
         &NLM_F_REQUEST_AND_ACK.to_ne_bytes(),
         &[0; 8],
-        // ifinfomsg: family and type, then index, flags, and the flags to change.
+        // The struct ifinfomsg: a zero family and type, then the interface index, the new flags,
+        // and the mask of flags to change.
         &[0; 4],
         &LOOPBACK_INDEX.to_ne_bytes(),
         &IFF_UP.to_ne_bytes(),
@@ -82,7 +87,7 @@ fn set_up() -> io::Result<()> {
     ];
     let socket = net::socket(AddressFamily::NETLINK, SocketType::RAW, None)?;
     net::send(&socket, &message.concat(), SendFlags::empty())?;
-    // After its header the answer has 0, or a negative errno.
+    // The kernel's reply is a header, followed by 0 on success or by a negative errno.
     let mut answer = [0; 20];
     net::recv(&socket, &mut answer, RecvFlags::empty())?;
     let [.., a, b, c, d] = answer;
@@ -92,7 +97,8 @@ fn set_up() -> io::Result<()> {
     }
 }
 
-/// As the reference plugin answers. `::1` is missing where IPv6 is off.
+/// Builds the same result as the reference `loopback` plugin. `::1` is left out if IPv6 is
+/// disabled.
 fn result(version: SpecVersion, sandbox: &str, found: &[InterfaceAddress]) -> Value {
     let ip = |found: &InterfaceAddress| {
         let address = found.address?;

@@ -1,4 +1,4 @@
-//! One call's own words, put together from the environment, the arguments and the configuration.
+//! Combines the environment, `CNI_ARGS` and the configuration of a CNI call into one request.
 
 use std::fs;
 use std::net::IpAddr;
@@ -12,27 +12,29 @@ use crate::config::{Above, Config, Requested, Server};
 use crate::environment::{Environment, Started, Verb};
 use crate::error::{Code, Error};
 
-/// A new value at each boot of the kernel.
+/// The file with the kernel's boot ID, which changes at every boot.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Everything that one verb needs, checked.
+/// The validated input of one CNI call.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// What the runtime's environment says.
+    /// The CNI environment variables that the runtime set.
     pub environment: Environment,
-    /// What the network's configuration says.
+    /// The network configuration from stdin.
     pub config: Config,
-    /// Whom the sandbox is for.
+    /// The pod that the sandbox belongs to.
     pub pod: PodIdentity,
-    /// Addresses asked for, IPv4 first, at most one per family.
+    /// The specific addresses that the caller requested, if any: at most one per IP family, IPv4
+    /// first.
     pub addresses: Vec<IpAddr>,
-    /// When this program started, boot-time clock, ms.
+    /// The time at which this process started, in ms since boot.
     pub invoked_at_ms: u64,
-    /// The same moment, from which the deadline counts.
+    /// The time at which this process started, on the monotonic clock. The deadline counts from it.
     pub started: Instant,
 }
 
-/// The kernel's boot id. Together with `invoked_at_ms` it says which of two calls came later.
+/// Returns the kernel's boot ID. Together with `invoked_at_ms`, it lets the servers determine which
+/// of two calls came later.
 pub fn boot_id() -> Result<String, Error> {
     let read = fs::read_to_string(BOOT_ID_FILE);
     let text = read.map_err(|error| Error::new(Code::Io, format!("{BOOT_ID_FILE}: {error}")))?;
@@ -42,7 +44,8 @@ pub fn boot_id() -> Result<String, Error> {
 // === impl Request ===
 
 impl Request {
-    /// Takes the arguments apart; everything else is checked already. A DEL needs none of them.
+    /// Builds the request by parsing `CNI_ARGS` and the requested addresses. A DEL skips both,
+    /// because it does not need them.
     pub fn new(environment: Environment, config: Config, started: Started) -> Result<Self, Error> {
         if environment.verb == Verb::Del {
             return Ok(Self {
@@ -55,7 +58,8 @@ impl Request {
             });
         }
         let arguments = Arguments::parse(&environment.arguments)?;
-        // Conventions: IP= is ignored if the same is given through args.
+        // As the CNI conventions require, the deprecated `IP=` is ignored if the configuration also
+        // requests addresses.
         let deprecated = (!arguments.addresses.is_empty()).then_some(Requested {
             key: "IP in CNI_ARGS",
             texts: arguments.addresses,
@@ -72,7 +76,8 @@ impl Request {
         })
     }
 
-    /// The key of the allocation.
+    /// Returns the key that identifies this interface's allocation: cluster, network, container ID
+    /// and interface name.
     pub fn attachment(&self) -> AttachmentKey {
         AttachmentKey {
             cluster: self.config.ipam.cluster.clone(),
@@ -82,7 +87,7 @@ impl Request {
         }
     }
 
-    /// Why Berth cannot hold anything under this key; None = it can.
+    /// Returns an error if the container ID or the network's name is too long for Berth to store.
     pub fn beyond_limits(&self) -> Option<Error> {
         let of_environment = self.environment.beyond_limits.as_ref();
         let of_config = self.config.beyond_limits.as_ref();
@@ -91,7 +96,7 @@ impl Request {
             .or_else(|| of_config.map(Error::config))
     }
 
-    /// The words of an ADD; how long it may take is the client's to say.
+    /// Builds the gRPC request for an ADD.
     pub fn allocate(&self) -> Result<AllocateRequest, Error> {
         Ok(AllocateRequest {
             attachment: Some(self.attachment()),
@@ -106,12 +111,14 @@ impl Request {
             main_plugin: self.config.above.as_ref().map(Above::to_wire),
             link: self.link().map(Box::new),
             definition: self.config.ipam.definition.wire.clone().map(Box::new),
-            // How long it may take, the client says; the session is the agent's.
+            // The client fills in the deadline, and the agent adds its session.
             ..AllocateRequest::default()
         })
     }
 
-    /// An IPAM result has no place for a VLAN id, so the agent makes a trunk member's VLAN under any main plugin.
+    /// Returns the options with which the agent sets up the pod's interface. Even if another plugin
+    /// is the main one, the agent must create the VLAN of a pod on a trunk ENI, because an IPAM
+    /// result cannot carry a VLAN ID.
     fn link(&self) -> Option<LinkOptions> {
         let has_agent = matches!(self.config.ipam.server, Server::Socket(_));
         let vlan_only = has_agent.then(|| LinkOptions {
@@ -122,7 +129,8 @@ impl Request {
     }
 }
 
-/// "10.0.3.7" or "10.0.3.7/24": the prefix is the vSwitch's affair and is not looked at.
+/// Parses the requested addresses, such as "10.0.3.7" or "10.0.3.7/24". A prefix length is ignored,
+/// because the vSwitch determines it.
 fn addresses(requested: &Requested) -> Result<Vec<IpAddr>, Error> {
     let texts = requested.texts.iter().map(String::as_str);
     parse::addresses(texts).map_err(|error| Error::config(format!("{}: {error}", requested.key)))

@@ -1,4 +1,4 @@
-//! The success result of an ADD in the shape of each version (CNI spec 1.1 §5).
+//! Builds the result of a successful ADD in the format of each CNI version (CNI spec 1.1 §5).
 
 use std::net::IpAddr;
 
@@ -10,7 +10,8 @@ use crate::config::{Route, SpecVersion};
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// No `interfaces`, and no `interface` inside `ips`: those are the main plugin's. IPv4 stands first.
+/// Builds the result for berth-cni as an IPAM plugin, with IPv4 first. It has no `interfaces`, and
+/// no `interface` index in `ips`, because the main plugin adds those.
 pub fn success(
     version: SpecVersion,
     addresses: &[AssignedAddress],
@@ -30,7 +31,8 @@ pub fn success(
     Ok(object)
 }
 
-/// The main plugin's: it adds to what the plugins before it have made.
+/// Builds the result for berth-cni as the main plugin. The pod's interfaces, addresses and routes
+/// are appended to the previous plugins' result.
 pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
     let (version, environment) = (request.config.version, &request.environment);
     let mut result = request
@@ -67,11 +69,12 @@ pub fn with_link(request: &Request, link: &PodLink) -> Result<Value, Error> {
     Ok(result)
 }
 
-/// Another network's result, an object, in the version that the runtime asked for.
+/// Converts another network's ADD result to the CNI version that the runtime requested. `result`
+/// must be a JSON object.
 pub fn convert(mut result: Value, version: SpecVersion) -> Value {
     let [mut ips, mut routes] =
         ["ips", "routes"].map(|key| result[key].as_array().cloned().unwrap_or_default());
-    // Versions before 0.3.0 have one object for each family.
+    // Results before version 0.3.0 have one object per IP family, instead of the list `ips`.
     for key in ["ip4", "ip6"] {
         let old = result.as_object_mut().and_then(|all| all.remove(key));
         if let Some(old) = old.filter(Value::is_object) {

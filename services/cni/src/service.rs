@@ -1,4 +1,5 @@
-//! The way to Berth: a client made from the configuration, and what its failures mean to a runtime.
+//! Creates the Berth client from the CNI configuration, and converts the client's errors into CNI
+//! errors.
 
 use std::time::Duration;
 
@@ -12,15 +13,18 @@ use crate::error::{Code, Error};
 use crate::request::Request;
 use crate::spool;
 
-/// A runtime asks for STATUS all the time and waits for it: a server that is away is news, not a reason to wait.
+/// The time limit for STATUS. The runtime calls STATUS frequently and blocks on it, so an
+/// unreachable server must be reported quickly.
 const STATUS_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Connects to nobody yet. All calls end by the deadline, counted from the start of this program.
+/// Creates the client, without connecting yet. All of its calls end by the configured deadline,
+/// which counts from the start of this process.
 pub fn open(request: &Request) -> Result<Client, Error> {
     let ipam = &request.config.ipam;
     let mut options = match &ipam.server {
         Server::Socket(path) => Options {
-            // A DEL need not wait for an agent that is down.
+            // A DEL does not wait for an agent that is down, provided that it can be queued on disk
+            // instead.
             wait_for_server: request.environment.verb != Verb::Del || !spool::is_there(path),
             ..Options::socket(path)
         },
@@ -71,7 +75,8 @@ impl From<berth_client::Error> for Error {
         let message = format!("{error}{next}");
         let (code, details) = match &error {
             E::Refused(refusal) => return Self::refused(refusal),
-            // What the servers said last says more than that time is up.
+            // If a server refused the request before the deadline passed, report that refusal. It
+            // is more informative than the timeout.
             E::DeadlineExceeded {
                 refusal: Some(refusal),
                 ..

@@ -1,7 +1,8 @@
-//! DELs for an agent that does not answer: left in a folder of its own, where it finds them when it is back.
+//! Queues DELs on disk while the agent is not responding. The agent processes them when it is back,
+//! and the addresses stay allocated until it has forwarded the DELs to the servers.
 //!
-//! Its addresses stay the pod's until the agent has told the servers. The agent names the folder beside its socket; where it does not, or
-//! nothing can be written, the DEL fails, and the runtime repeats it.
+//! The agent provides the queue's folder next to its socket. If the folder is missing or cannot be
+//! written, the DEL fails, and the runtime retries it.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,23 +11,26 @@ use std::path::PathBuf;
 use berth_proto::v1::ReleaseRequest;
 use prost::Message;
 
-/// Where the agent of this socket looks.
+/// Returns the folder in which DELs are queued for the agent with this socket.
 fn folder(socket: &str) -> PathBuf {
     format!("{socket}.dels").into()
 }
 
-/// Whether that agent takes what is left for it.
+/// Returns true if the agent with this socket has created a folder for queued DELs.
 pub fn is_there(socket: &str) -> bool {
     folder(socket).is_dir()
 }
 
-/// On the disk when this returns. A later DEL of the same attachment replaces it.
+/// Writes a DEL to the queue and syncs it to disk. A later DEL for the same attachment replaces the
+/// file.
 pub fn leave(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
     let folder = folder(socket);
     let attachment = release.attachment.clone().unwrap_or_default();
-    // Neither of the two has a colon, or a dot at its beginning.
+    // The file name is unambiguous and not hidden, because neither part contains a colon, and a
+    // container ID cannot start with a dot.
     let name = format!("{}:{}", attachment.container_id, attachment.interface);
-    // The agent does not look at hidden files: this one is not whole yet.
+    // Write to a hidden file first and then rename it. The agent ignores hidden files, so it never
+    // reads a partial DEL.
     let fresh = folder.join(format!(".{}", std::process::id()));
     let mut file = File::create(&fresh)?;
     let written = file
@@ -35,7 +39,7 @@ pub fn leave(socket: &str, release: &ReleaseRequest) -> io::Result<()> {
         .and_then(|()| fs::rename(&fresh, folder.join(name)))
         .and_then(|()| File::open(&folder)?.sync_all());
     if written.is_err() {
-        // On a full disk it would only be in the way.
+        // Remove the partial file, so that it does not waste space on a disk that may be full.
         let _ = fs::remove_file(&fresh);
     }
     written

@@ -1,4 +1,4 @@
-//! STATUS: whether an ADD would be served now.
+//! Handles the CNI command STATUS, which reports whether an ADD could be served now.
 
 use berth_client::Client;
 use berth_conventions::output::note;
@@ -8,7 +8,9 @@ use crate::config::SpecVersion;
 use crate::error::{Code, Error};
 use crate::request::Request;
 
-/// Silent if so, else code 50 with the reason. Never 51: pods that run do not need Berth.
+/// Succeeds without output if Berth can serve an ADD, and otherwise fails with code 50 and the
+/// reason. Code 51 (existing pods are affected too) is never used, because running pods do not
+/// depend on Berth being available.
 pub async fn run(request: &Request, client: &Client) -> Result<(), Error> {
     let Request { config, .. } = request;
     config.version.must_have("STATUS", SpecVersion::V1_1_0)?;

@@ -1,4 +1,5 @@
-//! The files that the installer has written. Without `--conflist` or `--installed-files` none is removed.
+//! Finds and removes the files that Berth's installer wrote on the node. Nothing is removed unless
+//! `--conflist` or `--installed-files` is given.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -15,23 +16,27 @@ use serde_json::{Value, json};
 use crate::arguments::CleanUp;
 use crate::journal::{FileError, at};
 
-/// The plugin `loopback` stays, because containerd needs it whatever the main plugin is.
+/// The name of the plugin binary to remove. Its copy named `loopback` is kept, because containerd
+/// needs that with any main plugin.
 const PLUGIN: &str = "berth-cni";
-/// CRI-O ends a pod with the conflist that began it, so it still calls berth-cni for the pods that were handed to another plugin.
+/// The socket whose presence shows that the runtime is CRI-O. CRI-O tears a pod down with the
+/// conflist that created it, so it still needs berth-cni for pods that Berth delegated to another
+/// plugin.
 const CRIO_SOCKET: &str = "/run/crio/crio.sock";
-/// `berth-operator install` lists its files there, one path a line.
+/// The file in which `berth-operator install` lists the files that it wrote, one path per line.
 const LIST: &str = "/var/lib/cni/berth-files";
 
-/// Berth's files in every folder that it has used.
+/// The files that Berth's installer wrote on this node, across all folders that it has used.
 pub struct Installed {
     pub conflists: BTreeSet<PathBuf>,
     plugins: BTreeSet<PathBuf>,
     list: Option<PathBuf>,
-    /// The folder that the paths lead through.
+    /// Keeps the host's root directory open, because the paths above are resolved through this file
+    /// descriptor.
     _root: Option<File>,
 }
 
-/// Another file in the folder of Berth's conflist.
+/// Another CNI configuration file in the same folder as Berth's conflist.
 struct Configuration {
     path: PathBuf,
     text: String,
@@ -42,7 +47,9 @@ impl Installed {
         if !options.installed_files {
             return Ok(Self::below("/".as_ref(), None, options));
         }
-        // A volume of the whole root would keep the node's other mounts busy. A hook's first parent is runc, which ends at once.
+        // Reach the host's files through the parent process's root, because mounting the whole root
+        // as a volume would keep the node's other mounts busy. Try twice: in a container hook the
+        // first parent is runc, which exits immediately.
         let open = || File::open(format!("/proc/{}/root", parent_id()));
         let root = open().or_else(|_| open()).map_err(at("/proc".as_ref()))?;
         let path = PathBuf::from(format!("/proc/self/fd/{}", root.as_raw_fd()));
@@ -78,7 +85,8 @@ impl Installed {
         }
     }
 
-    /// The conflists after which the runtime would go on with another network plugin.
+    /// Returns Berth's conflists whose folder also has another network plugin's configuration,
+    /// which the runtime would use next.
     pub fn succeeded(&self) -> Vec<PathBuf> {
         let all = self.conflists.iter();
         all.filter(|path| successor(path).is_some())
@@ -86,7 +94,8 @@ impl Installed {
             .collect()
     }
 
-    /// The plugin stays while another configuration may call it.
+    /// Removes Berth's conflists. Also removes the plugin binary, unless a remaining configuration
+    /// may still call it.
     pub fn remove_all(&self) -> Result<(), FileError> {
         self.conflists
             .iter()
@@ -104,7 +113,8 @@ impl Installed {
 }
 
 pub fn remove_conflist(path: &Path) -> Result<(), FileError> {
-    // The next plugin may have written its own file under this name.
+    // Check the content first, because another network plugin may have written its own file under
+    // this name.
     if fs::read_to_string(path).is_ok_and(|text| text.contains(PLUGIN)) {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_named = others(path)
@@ -119,15 +129,19 @@ pub fn remove_conflist(path: &Path) -> Result<(), FileError> {
     remove(&path.with_added_extension("own"))
 }
 
-/// Multus reads the file that it chose at its start for every pod, so that name must go on working.
+/// Replaces Berth's conflist with a symlink to the next network's configuration, or with a copy of
+/// it. The file cannot just be deleted, because Multus chose it at startup and reads it again for
+/// every pod.
 fn redirect(path: &Path, next: &Configuration) -> std::io::Result<()> {
     let fresh = path.with_added_extension("new");
-    // An interrupted run's. If it stays, the next step fails and says why.
+    // Remove the temporary file of an interrupted run. If that fails, the next step reports the
+    // error.
     drop(fs::remove_file(&fresh));
     if next.path.extension() == path.extension() {
         symlink(next.path.file_name().unwrap_or_default(), &fresh)?;
     } else {
-        // The ending tells Multus to expect a list.
+        // Wrap the single plugin's configuration in a list, because Multus expects a list in a
+        // `.conflist` file.
         let plugin: Value = serde_json::from_str(&next.text)?;
         let list = json!({"cniVersion": plugin["cniVersion"], "name": plugin["name"], "plugins": [plugin]});
         fs::write(&fresh, list.to_string())?;
@@ -148,13 +162,15 @@ fn successor(conflist: &Path) -> Option<Configuration> {
 }
 
 impl Configuration {
-    /// Multus and a mesh's copy may only wrap Berth.
+    /// Returns true if this configuration may lead to berth-cni. Multus' configuration, or a
+    /// service mesh's copy of Berth's, may be just a wrapper around Berth.
     fn may_call_berth(&self) -> bool {
         self.text.contains(PLUGIN) || self.text.contains("multus")
     }
 }
 
-/// The other files, in the runtime's order.
+/// Returns the other CNI configurations in the conflist's folder, in the order in which the runtime
+/// considers them.
 fn others(conflist: &Path) -> Vec<Configuration> {
     let mut paths = conflist.parent().map(configurations).unwrap_or_default();
     paths.retain(|path| path != conflist);
@@ -165,7 +181,8 @@ fn others(conflist: &Path) -> Vec<Configuration> {
     paths.into_iter().filter_map(read).collect()
 }
 
-/// A read-only folder refuses even the removal of a missing file, so this looks first.
+/// Removes a file if it exists. Existence is checked first, because on a read-only file system even
+/// removing a missing file fails.
 pub fn remove(path: &Path) -> Result<(), FileError> {
     match path.symlink_metadata().and_then(|_| fs::remove_file(path)) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(at(path)(error)),

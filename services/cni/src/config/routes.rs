@@ -1,4 +1,5 @@
-//! `ipam.routes`: routes that the answer hands to the main plugin, as with other address plugins.
+//! Parses `ipam.routes`. As with other IPAM plugins, these routes are passed on to the main plugin
+//! in the ADD's result.
 
 use std::net::IpAddr;
 
@@ -11,10 +12,12 @@ use super::section::Section;
 use super::spelling;
 use crate::error::{Code, Error};
 
-/// More is a mistake: a pod wants its default route and a few others.
+/// The maximum number of routes. A pod needs only a default route and a few others, so a longer
+/// list is probably a mistake.
 const ROUTES_MAX: usize = 64;
 const KEYS: [&str; 7] = ["dst", "gw", "mtu", "advmss", "priority", "table", "scope"];
-/// What a route may say beside its way (CNI spec 1.1 §5), and the most that the kernel takes.
+/// The optional numeric fields of a route (CNI spec 1.1 §5), each with the largest value that the
+/// kernel accepts.
 const NUMBERS: [(&str, u64); 5] = [
     ("mtu", u32::MAX as u64),
     ("advmss", u32::MAX as u64),
@@ -23,21 +26,23 @@ const NUMBERS: [(&str, u64); 5] = [
     ("scope", u8::MAX as u64),
 ];
 
-/// One route; the main plugin sets it in the pod.
+/// A route that the main plugin adds inside the pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// "0.0.0.0/0"
+    /// The destination network, such as "0.0.0.0/0".
     destination: IpNet,
-    /// None = the address's own gateway.
+    /// The next hop. If `None`, the route uses the gateway of the pod's address.
     gateway: Option<IpAddr>,
-    /// Those of [`NUMBERS`] that were given.
+    /// The optional numeric fields that the configuration sets. [`NUMBERS`] lists the possible
+    /// keys.
     numbers: Vec<(&'static str, u64)>,
 }
 
 // === impl Route ===
 
 impl Route {
-    /// `[{"dst": "0.0.0.0/0", "gw": "10.0.3.1", "mtu": 1400}]`; all but `dst` may be left out.
+    /// Parses `ipam.routes`, a list such as `[{"dst": "0.0.0.0/0", "gw": "10.0.3.1", "mtu":
+    /// 1400}]`. Only `dst` is required.
     pub fn read_all(ipam: &Section<'_>) -> Result<Vec<Self>, Error> {
         let path = ipam.path_of("routes");
         let items = match ipam.value("routes") {
@@ -92,7 +97,8 @@ impl Route {
         })
     }
 
-    /// For the node's agent, which knows the next hop itself.
+    /// Converts the route for the node's agent. Only `dst` and `priority` are supported, because
+    /// the agent chooses the next hop itself.
     pub fn to_wire(&self) -> Result<PodRoute, Error> {
         let metric = match (self.gateway, self.numbers.as_slice()) {
             (None, []) => 0,
@@ -111,7 +117,8 @@ impl Route {
         })
     }
 
-    /// The same in every version of the specification: the numbers came with 1.1.0, and a plugin that does not know them leaves them out.
+    /// Formats the route for a CNI result. The format is the same for every spec version: the
+    /// numeric fields were added in 1.1.0, but older plugins just ignore them.
     pub fn to_json(&self) -> Value {
         let mut route = Map::new();
         route.insert("dst".to_owned(), self.destination.to_string().into());

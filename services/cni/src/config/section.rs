@@ -1,13 +1,15 @@
-//! One object of the configuration, read key by key, so that an error can name the key by its whole path.
+//! Reads typed values from one JSON object of the configuration. Errors name the invalid key by its
+//! full path.
 
 use serde_json::{Map, Value};
 
 use crate::error::Error;
 
-/// Above it not every whole number can be written with a fraction.
+/// The largest float that is accepted as an integer. Above 2^53, an `f64` cannot represent every
+/// integer exactly.
 const MOST: f64 = 9_007_199_254_740_992.0;
 
-/// An object, and where it stands: "ipam.tls".
+/// A JSON object of the configuration, together with its key path, such as "ipam.tls".
 pub struct Section<'a> {
     path: String,
     object: &'a Map<String, Value>,
@@ -16,7 +18,8 @@ pub struct Section<'a> {
 // === impl Section ===
 
 impl<'a> Section<'a> {
-    /// The object at a path; "" is the whole configuration.
+    /// Wraps the JSON object at `path`, or fails if the value is not an object. An empty path means
+    /// the whole configuration.
     pub fn new(path: &str, value: &'a Value) -> Result<Self, Error> {
         let name = if path.is_empty() {
             "the configuration"
@@ -35,7 +38,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// The whole path of a key: "ipam.node".
+    /// Returns the full path of a key, such as "ipam.node".
     pub fn path_of(&self, key: &str) -> String {
         if self.path.is_empty() {
             key.to_owned()
@@ -44,17 +47,17 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// All keys, sorted.
+    /// Returns the object's keys in sorted order.
     pub fn keys(&self) -> impl Iterator<Item = &'a str> {
         self.object.keys().map(String::as_str)
     }
 
-    /// What stands there; `null` is as good as nothing.
+    /// Returns the value of a key. A JSON `null` counts as a missing key.
     pub fn value(&self, key: &str) -> Option<&'a Value> {
         self.object.get(key).filter(|value| !value.is_null())
     }
 
-    /// An object.
+    /// Returns the nested object under a key. Fails if the value is not an object.
     pub fn section(&self, key: &str) -> Result<Option<Section<'a>>, Error> {
         let value = self.value(key);
         value
@@ -70,7 +73,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// A list of texts.
+    /// Returns the list of strings under a key. Fails if the value has another type.
     pub fn texts(&self, key: &str) -> Result<Option<Vec<String>>, Error> {
         let Some(value) = self.value(key) else {
             return Ok(None);
@@ -88,12 +91,13 @@ impl<'a> Section<'a> {
         Ok(Some(texts))
     }
 
-    /// A whole number that is not negative.
+    /// Returns the non-negative integer under a key. Fails if the value is anything else.
     pub fn number(&self, key: &str) -> Result<Option<u64>, Error> {
         let Some(value) = self.value(key) else {
             return Ok(None);
         };
-        // Programs whose numbers all have a fraction write 30000 as 30000.0.
+        // Also accept a float without a fractional part, because some programs write 30000 as
+        // 30000.0.
         let whole = |number: &f64| number.fract() == 0.0 && (0.0..=MOST).contains(number);
         let number =
             { value.as_u64() }.or_else(|| value.as_f64().filter(whole).map(|number| number as u64));
@@ -102,7 +106,7 @@ impl<'a> Section<'a> {
             .ok_or_else(|| self.wrong(key, value, "a whole number"))
     }
 
-    /// `true` or `false`.
+    /// Returns the boolean under a key. Fails if the value has another type.
     pub fn truth(&self, key: &str) -> Result<Option<bool>, Error> {
         let Some(value) = self.value(key) else {
             return Ok(None);

@@ -1,14 +1,15 @@
-//! Whether a key that nobody knows is one of ours misspelt.
+//! Detects unknown configuration keys that are probably misspellings of Berth's keys.
 
 use super::section::Section;
 use crate::error::Error;
 
-/// Shorter keys have too many neighbours that mean something else: "mode" is not "node".
+/// The minimum key length at which one typo is tolerated. Shorter keys are too similar to unrelated
+/// words: "mode" is not a misspelling of "node".
 const ONE_SLIP_FROM_BYTES: usize = 6;
-/// From this length on two slips are still the same word.
+/// The minimum key length at which a key with two typos still counts as a misspelling.
 const TWO_SLIPS_FROM_BYTES: usize = 9;
 
-/// Refuses the first key that is none of `ours` but looks like one.
+/// Fails on the first key that is not in `ours`, but looks like a misspelling of a key in it.
 pub fn check(section: &Section<'_>, ours: &[&str]) -> Result<(), Error> {
     for key in section.keys().filter(|key| !ours.contains(key)) {
         if let Some(meant) = ours.iter().find(|known| looks_like(key, known)) {
@@ -22,7 +23,8 @@ pub fn check(section: &Section<'_>, ours: &[&str]) -> Result<(), Error> {
     Ok(())
 }
 
-/// The same but for case, `_`, `-` and a plural, or a slip or two away from it.
+/// Returns true if `key` is probably a misspelling of `known`. Differences in case, `_`, `-` and a
+/// plural "s" are ignored. Longer keys may also have one or two typos, or swapped letters.
 pub(super) fn looks_like(key: &str, known: &str) -> bool {
     let (key, known) = (plain(key), plain(known));
     let slips = match known.len() {
@@ -35,7 +37,7 @@ pub(super) fn looks_like(key: &str, known: &str) -> bool {
     plural(&key) == plural(&known) || swapped || distance(&key, &known) <= slips
 }
 
-/// In order, so that two that changed places make no difference.
+/// Returns the text's letters in sorted order, so that words with swapped letters compare equal.
 fn letters(text: &str) -> Vec<char> {
     let mut letters: Vec<char> = text.chars().collect();
     letters.sort_unstable();
@@ -47,7 +49,8 @@ fn plain(text: &str) -> String {
     letters.map(|c| c.to_ascii_lowercase()).collect()
 }
 
-/// Levenshtein: letters to insert, drop or replace.
+/// Returns the Levenshtein distance: the number of letters to insert, delete or replace to turn one
+/// text into the other.
 fn distance(left: &str, right: &str) -> usize {
     let right: Vec<char> = right.chars().collect();
     let mut row: Vec<usize> = (0..=right.len()).collect();

@@ -1,26 +1,26 @@
-//! The versions of the CNI specification, and what changed between them that matters here.
+//! The supported versions of the CNI specification, and the differences between them that affect
+//! this plugin.
 
 use serde_json::Value;
 
 use crate::error::{Code, Error};
 
-/// Oldest first.
+/// The supported CNI spec versions, oldest first.
 pub const SUPPORTED: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
-/// Spoken when the input names none that can be read.
+/// The version used in the output if the input has no readable `cniVersion`.
 pub const NEWEST: &str = "1.1.0";
 
-/// A version that is spoken.
+/// A supported version of the CNI specification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpecVersion {
-    /// 0.3.0
+    /// Version 0.3.0, the oldest supported one.
     V0_3_0,
-    /// 0.3.1
     V0_3_1,
-    /// 0.4.0: CHECK
+    /// Version 0.4.0, which added CHECK.
     V0_4_0,
-    /// 1.0.0: `ips[].version` is gone
+    /// Version 1.0.0, which removed `ips[].version` from results.
     V1_0_0,
-    /// 1.1.0: GC and STATUS
+    /// Version 1.1.0, which added GC and STATUS.
     V1_1_0,
 }
 
@@ -35,7 +35,8 @@ const ALL: [SpecVersion; 5] = [
 // === impl SpecVersion ===
 
 impl SpecVersion {
-    /// Of the configuration. One without `cniVersion` is of a version too old to have it (0.1.0).
+    /// Reads the configuration's `cniVersion`, and fails if it is unsupported. A missing key means
+    /// version 0.1.0, which is unsupported.
     pub fn read(input: &Value) -> Result<Self, Error> {
         let stated = match input.get("cniVersion") {
             None => "0.1.0",
@@ -55,17 +56,17 @@ impl SpecVersion {
         })
     }
 
-    /// The version with this number, if it is spoken.
+    /// Parses a version number. Returns `None` if the version is not supported.
     pub fn parse(text: &str) -> Option<Self> {
         ALL.into_iter().find(|known| known.as_str() == text)
     }
 
-    /// "1.0.0"
+    /// Returns the version number, such as "1.0.0".
     pub fn as_str(self) -> &'static str {
         SUPPORTED[self as usize]
     }
 
-    /// Refuses a verb that this version does not have.
+    /// Fails if this version is older than `since`, the version that introduced the command `verb`.
     pub fn must_have(self, verb: &str, since: Self) -> Result<(), Error> {
         if self >= since {
             return Ok(());
