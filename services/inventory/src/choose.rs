@@ -1,4 +1,5 @@
-//! Chooses the data that a cluster goes on with after a disaster. Pure.
+//! Chooses the data directory or backup that a cluster is restored from after a disaster. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,21 +7,22 @@ use berth_proto::v1::LedgerPosition;
 
 use crate::Summary;
 
-/// A server's data, or a backup.
+/// A server's data directory or a backup that the cluster could be restored from.
 #[derive(Clone, Debug, Default)]
 pub struct Candidate {
-    /// The candidate in words, such as "the backup NAME".
+    /// A description of the candidate for messages, such as "the backup NAME".
     pub label: String,
     pub summary: Summary,
-    /// The term of the log's last entry, if the revision counts entries that may not be committed. Otherwise 0.
+    /// The raft term of the log's last entry, if the summary's revision includes entries that may
+    /// not be committed. Otherwise 0.
     pub last_term: u64,
     pub is_backup: bool,
-    /// Why the caller cannot use the candidate.
+    /// The reason why the caller cannot use this candidate, or `None` if it is usable.
     pub obstacle: Option<String>,
 }
 
 impl Candidate {
-    /// A server's data.
+    /// Creates a candidate for a server's data directory.
     pub fn data(label: String, summary: &Summary) -> Self {
         Self {
             label,
@@ -29,7 +31,7 @@ impl Candidate {
         }
     }
 
-    /// A scheduled backup, as its name describes it.
+    /// Creates a candidate for a scheduled backup, from the values in the backup's file name.
     pub fn backup(label: String, cluster_id: &str, revision: u64, saved_wall_ms: u64) -> Self {
         let summary = Summary {
             cluster_id: cluster_id.to_owned(),
@@ -45,11 +47,13 @@ impl Candidate {
     }
 }
 
-/// The installation that is to go on, as Kubernetes' copy of the claims describes it.
+/// Identifies the Berth installation to restore. The values come from the copy of the ledger's
+/// claims that the operator keeps in Kubernetes.
 #[derive(Clone, Debug, Default)]
 pub struct Lineage {
     pub summary: Summary,
-    /// The ids that the cluster had between its first and its present one, as far as they are known.
+    /// The known cluster ids between the installation's first id and its current one. Each recovery
+    /// gives the cluster a new id.
     pub former_ids: Vec<String>,
 }
 
@@ -69,18 +73,21 @@ impl From<LedgerPosition> for Lineage {
     }
 }
 
-/// The choice, as positions among the candidates.
+/// The result of [`choose`]. Candidates are identified by their index in the input slice.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The voters of the newest membership, if they can elect a leader. The cluster then needs no rebuild, and loses nothing.
+    /// The usable voters of the newest raft membership, if they are enough to elect a leader.
+    /// Otherwise empty. With such a majority, the cluster needs no rebuild and loses no data.
     pub majority: Vec<usize>,
-    /// The source with which a rebuild loses least. None = only the copy is left.
+    /// The candidate from which a rebuild loses the least data. `None` means that only the
+    /// operator's copy of the claims in Kubernetes is left.
     pub source: Option<usize>,
-    /// Describes the candidates that are newer than the source, and why each is not used.
+    /// One message for each candidate that is newer than `source`, explaining why it is not used.
     pub unused: Vec<String>,
 }
 
-/// Without a lineage, the installation that changed last goes on.
+/// Chooses the data to restore the cluster from. Only candidates of the installation that `lineage`
+/// identifies are considered. Without a `lineage`, the most recently changed installation is used.
 pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     let summary = |at: &usize| &candidates[*at].summary;
     let related = related(candidates, lineage);
@@ -91,7 +98,7 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     let Some(latest) = known.max_by_key(|summary| summary.revision) else {
         return Plan::default();
     };
-    // As in an election, a later term wins over a longer log.
+    // Rank candidates as a raft election does: a later term wins over a longer log.
     let progress = |at: &usize| {
         let own = summary(at);
         let term = (own.cluster_id == latest.cluster_id).then_some(candidates[*at].last_term);
@@ -102,7 +109,8 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     folders.sort_by_key(progress);
     let newest = folders.last().map(summary);
     let newest = newest.filter(|newest| newest.cluster_id == latest.cluster_id);
-    // Only a member's newest folder counts, because an older one has forgotten its votes.
+    // If a raft member has several folders, count only the newest. An older folder lacks the votes
+    // that the member has cast since.
     let mut voters = BTreeMap::new();
     for at in &folders {
         if newest.is_some_and(|newest| newest.has_voter(summary(at))) {
@@ -137,7 +145,9 @@ pub fn choose(candidates: &[Candidate], lineage: Option<&Lineage>) -> Plan {
     }
 }
 
-/// The candidates of the installation that goes on. A backup's name has only a cluster's id, which may be that of a drill.
+/// Returns the indexes of the candidates that belong to the installation being restored. A backup's
+/// name contains only a cluster id, which could come from a recovery drill. So a backup counts only
+/// if its id is known to belong to this installation.
 fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
     let summaries = || candidates.iter().map(|candidate| &candidate.summary);
     let last_changed = summaries().max_by_key(|summary| summary.changed_wall_ms);
@@ -150,7 +160,8 @@ fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
     ids.extend(relatives.map(|summary| &summary.cluster_id));
     let is_related = |own: &Summary| {
         if own.first_cluster_id.is_empty() || reference.first_cluster_id.is_empty() {
-            // A backup's name has a dash in place of each underscore.
+            // Backup names replace each underscore in the cluster id with a dash, so compare the
+            // ids in that form.
             let plain = |id: &str| id.replace('_', "-");
             ids.iter().any(|id| plain(id) == plain(&own.cluster_id))
         } else {
@@ -160,6 +171,8 @@ fn related(candidates: &[Candidate], lineage: Option<&Lineage>) -> Vec<usize> {
     Vec::from_iter((0..candidates.len()).filter(|at| is_related(&candidates[*at].summary)))
 }
 
+/// Returns a message for each candidate that is newer than `source`, explaining why it was not
+/// chosen.
 fn unused(candidates: &[Candidate], related: &[usize], source: Option<usize>) -> Vec<String> {
     let chosen = source.map(|at| &candidates[at].summary);
     let describe = |(at, candidate): (usize, &Candidate)| {

@@ -1,4 +1,4 @@
-//! A server's answer to the call GetDisk.
+//! The response to the `GetDisk` call, in which a server describes the data on its node.
 
 use std::fmt;
 
@@ -6,17 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::Folder;
 
-/// What a server and its node have.
+/// Describes a server's data directory and the other Berth volumes on the same node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Disk {
     pub server: String,
     pub state: State,
-    /// The error that keeps the replica from running.
+    /// The error that prevents the server's raft replica from running, if there is one.
     pub cause: String,
-    /// The data directory. It has a name only if it is among the node's volumes.
+    /// The server's own data directory. Its `name` is set only if the directory is one of the
+    /// volumes that the operator provisioned on this node.
     pub own: Folder,
-    /// The node's other volumes.
+    /// The other volumes with Berth data on the same node.
     pub others: Vec<Folder>,
 }
 
@@ -27,13 +28,15 @@ pub enum State {
     /// The server has not read the directory yet.
     #[default]
     Starting,
-    /// The directory holds no log.
+    /// The directory contains no raft log.
     Empty,
-    /// The directory may hold data, so this is no proof of their loss.
+    /// The server cannot read the directory. It may still contain data, so this state does not
+    /// prove that the data is lost.
     Unreadable,
-    /// The data are sound, but their member was removed or refused, or their cluster was replaced.
+    /// The data is intact but no longer in use. Either its raft member was removed or rejected, or
+    /// a recovery replaced its cluster.
     Retired,
-    /// A replica runs on the data, with or without a leader.
+    /// A raft replica is running on this data, whether or not the cluster has a leader.
     Running,
 }
 

@@ -1,4 +1,5 @@
-//! The folders of one node's volumes. Each has its summary in a file, so a reader opens no database and takes no lock.
+//! Lists the folders of the servers' volumes on one node. Each folder has a summary file, so a
+//! reader does not need to open the database or take its lock.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -9,26 +10,28 @@ use serde::{Deserialize, Serialize};
 use crate::Summary;
 
 const SUMMARY: &str = "summary.json";
-/// The files of a data directory on which a replica has run.
+/// The files that are present in every data directory on which a raft replica has run.
 const MARKS: [&str; 2] = ["identity", "note"];
 
-/// A folder with a server's data.
+/// A folder that contains a server's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Folder {
     pub name: String,
-    /// None = a release before 0.8.0 left the folder, and no server has read it since.
+    /// A summary of the folder's data. It is `None` if a release before 0.8.0 wrote the folder and
+    /// no server has read it since.
     pub summary: Option<Summary>,
 }
 
-/// Whether the operator gives a volume such a name. A person's copy of a folder must never vote.
+/// Returns true if `name` has the form that the operator gives to volumes, `pvc-UID`. Other folders
+/// are ignored, because a manual copy of a data directory must never be started as a raft voter.
 pub fn is_volume(name: &str) -> bool {
     let is_uid =
         |uid: &str| uid.len() == 36 && uid.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
     name.strip_prefix("pvc-").is_some_and(is_uid)
 }
 
-/// The volumes that hold data, by name.
+/// Returns the volumes in `parent` that contain server data, sorted by name.
 pub fn list(parent: &Path) -> io::Result<Vec<Folder>> {
     let mut folders = Vec::new();
     if !parent.try_exists()? {
@@ -46,12 +49,12 @@ pub fn list(parent: &Path) -> io::Result<Vec<Folder>> {
     Ok(folders)
 }
 
-/// None if the file is missing or damaged.
+/// Reads the folder's summary file. Returns `None` if the file is missing or damaged.
 pub fn read_summary(folder: &Path) -> Option<Summary> {
     serde_json::from_slice(&fs::read(folder.join(SUMMARY)).ok()?).ok()
 }
 
-/// Replaces the file in one step.
+/// Atomically replaces the folder's summary file.
 pub fn write_summary(folder: &Path, summary: &Summary) -> io::Result<()> {
     let temporary = folder.join(SUMMARY).with_extension("new");
     let mut file = File::create(&temporary)?;

@@ -1,6 +1,8 @@
-//! What the servers' disks hold, and which of those data a cluster goes on with. berthd, the operator and berthctl share it.
+//! Describes the data on the servers' disks, and chooses which data a cluster continues with after
+//! a disaster. berthd, the operator and berthctl all use this crate.
 //!
-//! Knows nothing of raft's log, the ledger or Kubernetes' API. Only `folder` reads files.
+//! It knows nothing of the raft log, the ledger or the Kubernetes API. Only the `folder` module
+//! accesses files.
 
 mod choose;
 mod disk;

@@ -1,27 +1,31 @@
-//! The ConfigMap in which the operator says what it has found. berthctl can read it while no server answers.
+//! Defines the ConfigMap in which the operator publishes the server data that it has found on the
+//! nodes. berthctl can read this ConfigMap even when no server is reachable.
 
 use serde::{Deserialize, Serialize};
 
 use crate::Summary;
 
-/// The ConfigMap's name.
+/// The name of the ConfigMap that lists the server data found on the nodes.
 pub const CONFIG_MAP: &str = "berth-disks";
-/// The key with a JSON list of [`Location`].
+/// The ConfigMap key that holds a JSON list of [`Location`].
 pub const FOLDERS: &str = "folders";
-/// The key that says why there is no leader, and what to do.
+/// The ConfigMap key whose text explains why the cluster has no leader, and what to do about it.
 pub const WAITING: &str = "waiting";
-/// The key with one word for each other ledger that a person must decide about.
+/// The ConfigMap key that lists the other ledgers found on disk that an administrator must decide
+/// about. Each ledger is identified by one word.
 pub const UNDECIDED: &str = "undecided";
-/// The key to which berthctl adds those words.
+/// The ConfigMap key to which berthctl adds a ledger's identifier once an administrator has decided
+/// about that ledger.
 pub const DECIDED: &str = "decided";
 
-/// A folder with data, on some node.
+/// The node and path of a folder that contains server data.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Location {
     pub node: String,
     pub path: String,
     pub summary: Option<Summary>,
-    /// The data belong to an earlier installation, or to a cluster that has replaced the running one.
+    /// True if the data belongs to an earlier installation, or to a cluster that has replaced the
+    /// running one.
     pub is_other_ledger: bool,
 }

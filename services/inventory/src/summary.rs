@@ -1,37 +1,43 @@
-//! The description of one server's data. It is stored as JSON, so a field keeps its name.
+//! Describes the data of one server. The description is stored on disk as JSON, so its fields must
+//! not be renamed.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A point of a ledger, with the members at that point. A backup or a copy has no members.
+/// Identifies a ledger, how far it has advanced, and its raft members at that point. The member
+/// fields are empty for a backup and for the operator's copy in Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Summary {
     pub cluster_id: String,
-    /// The cluster's id before all recoveries. Empty = unknown.
+    /// The cluster's original id, before any recovery gave it a new one. Empty if unknown.
     pub first_cluster_id: String,
-    /// Tells installations with one first id apart. 0 = unknown.
+    /// The time at which the installation was created, or 0 if unknown. It distinguishes
+    /// installations that have the same `first_cluster_id`.
     pub founded_wall_ms: u64,
-    /// The revision of the last recovery. 0 = there was none.
+    /// The ledger revision of the last recovery, or 0 if there has been none.
     pub recovered_revision: u64,
-    /// A recovery makes the revision jump ahead, so it also orders the clusters of one installation.
+    /// The ledger's revision. A recovery makes the revision jump ahead, so it also orders the
+    /// successive clusters of one installation.
     pub revision: u64,
-    /// The last applied entry of the log. A change of the voters raises it, but not the revision.
+    /// The index of the last applied raft log entry. A membership change increases the index but
+    /// not the revision.
     pub index: u64,
     pub changed_wall_ms: u64,
     pub has_whole_history: bool,
     pub member_id: u64,
-    /// The name of the server that last ran on these data.
+    /// The name of the server that last ran on this data.
     pub server: String,
     pub voters: Vec<u64>,
-    /// The former voters, while a change needs a majority of both sets.
+    /// The previous set of voters during a joint-consensus membership change, which needs a
+    /// majority of both sets.
     pub voters_outgoing: Vec<u64>,
     pub learners: Vec<u64>,
 }
 
 impl Summary {
-    /// Whether both descend from one installation.
+    /// Returns true if both summaries descend from the same installation.
     pub fn is_related_to(&self, other: &Self) -> bool {
         let founded = [self.founded_wall_ms, other.founded_wall_ms];
         !self.first_cluster_id.is_empty()
@@ -39,26 +45,27 @@ impl Summary {
             && (founded[0] == founded[1] || founded.contains(&0))
     }
 
-    /// Whether a recovery has put this cluster in the place of the other one.
+    /// Returns true if this cluster has replaced the cluster of `other` through a recovery.
     pub fn supersedes(&self, other: &Self) -> bool {
         self.is_related_to(other)
             && self.cluster_id != other.cluster_id
             && self.revision > other.revision
     }
 
-    /// Whether the other data belong to a voter of this membership.
+    /// Returns true if `other` describes the data of a member that this summary lists as a voter.
     pub fn has_voter(&self, other: &Self) -> bool {
         let mut voters = self.voters.iter().chain(&self.voters_outgoing);
         self.cluster_id == other.cluster_id && voters.any(|id| *id == other.member_id)
     }
 
-    /// Whether the other data belong to a voter or a learner of this membership.
+    /// Returns true if `other` describes the data of a member that this summary lists as a voter or
+    /// learner.
     pub fn has_member(&self, other: &Self) -> bool {
         self.has_voter(other)
             || self.cluster_id == other.cluster_id && self.learners.contains(&other.member_id)
     }
 
-    /// Whether the members that pass the test could elect a leader.
+    /// Returns true if the voters for which `counts` returns true are enough to elect a leader.
     pub fn has_majority(&self, counts: impl Fn(u64) -> bool) -> bool {
         let is_majority =
             |ids: &[u64]| ids.iter().filter(|id| counts(**id)).count() * 2 > ids.len();

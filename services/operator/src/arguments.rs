@@ -1,4 +1,5 @@
-//! The command line. Every flag has an environment variable, because a pod's manifest is easier to change there.
+//! Defines the command line. Flags can also be set by environment variables, which are easier to
+//! change in a pod's manifest.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -30,14 +31,16 @@ Examples:
 The operator exits with status 1 if it loses the Lease or cannot reach Kubernetes for a minute, and expects to be
 restarted. Berth's servers keep using its last report for two minutes.";
 
-/// Report a Kubernetes cluster's nodes, pods, namespaces, workloads, NetworkPolicies and Services to Berth's servers.
+/// Report a Kubernetes cluster's nodes, pods, namespaces, workloads, NetworkPolicies and Services
+/// to Berth's servers.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "berth-operator", version, after_help = EXAMPLES, max_term_width = 110)]
 pub struct Arguments {
-    /// None = tell Berth about Kubernetes.
+    /// The subcommand to run. Without one, the operator reports the state of Kubernetes to Berth's
+    /// servers.
     #[command(subcommand)]
     pub command: Option<Command>,
-    /// Who is told.
+    /// Options for connecting to Berth's servers.
     #[command(flatten)]
     pub berth: Berth,
     /// Name of this Kubernetes cluster; must match `cluster` in the nodes' CNI configuration
@@ -52,8 +55,9 @@ pub struct Arguments {
     /// Path of the kubeconfig file [default: KUBECONFIG, else the pod's service account]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Kubernetes")]
     pub kubeconfig: Option<PathBuf>,
-    /// Act as the CA for this many servers (berth-0, berth-1, ...), and for nodes and administrators. Its Secrets are stored in the
-    /// Lease's namespace, and the operator writes the files --tls-ca, --tls-cert and --tls-key itself [default: issue no certificates]
+    /// Act as the CA for this many servers (berth-0, berth-1, ...), and for nodes and
+    /// administrators. Its Secrets are stored in the Lease's namespace, and the operator writes the
+    /// files --tls-ca, --tls-cert and --tls-key itself [default: issue no certificates]
     #[arg(
         long,
         env = "BERTH_AUTHORITY_FOR",
@@ -62,8 +66,9 @@ pub struct Arguments {
         value_parser = value_parser!(u32).range(1..=9)
     )]
     pub authority_for: Option<u32>,
-    /// With --authority-for: sign with the CAs in the TLS Secrets NAME-client and NAME-peer, for example from cert-manager
-    /// [default: the Secret berth-authority, which is created if it is missing]
+    /// With --authority-for: sign with the CAs in the TLS Secrets NAME-client and NAME-peer, for
+    /// example from cert-manager [default: the Secret berth-authority, which is created if it is
+    /// missing]
     #[arg(
         long,
         env = "BERTH_AUTHORITY_SECRETS",
@@ -72,8 +77,8 @@ pub struct Arguments {
         help_heading = "Kubernetes"
     )]
     pub authority_secrets: Option<String>,
-    /// The --network-policy mode that the agents run with. While no mode is set, each NetworkPolicy gets a warning event
-    /// [default: the mode from the --network ConfigMap]
+    /// The --network-policy mode that the agents run with. While no mode is set, each NetworkPolicy
+    /// gets a warning event [default: the mode from the --network ConfigMap]
     #[arg(
         long,
         env = "BERTH_NETWORK_POLICY",
@@ -83,19 +88,21 @@ pub struct Arguments {
         help_heading = "Kubernetes"
     )]
     pub network_policy: Option<PolicyMode>,
-    /// Report Services and EndpointSlices, for DataPath V2 and announced subnets; requires permission to list and watch both
+    /// Report Services and EndpointSlices, for DataPath V2 and announced subnets; requires
+    /// permission to list and watch both
     #[arg(long, env = "BERTH_SERVICES", value_parser = BoolishValueParser::new(), help_heading = "Kubernetes")]
     pub services: bool,
-    /// Who else gets certificates.
+    /// The ServiceAccounts, besides the agents', that get client certificates automatically.
     #[command(flatten)]
     pub clients: Clients,
-    /// Configuration as custom resources.
+    /// Options for applying Berth's custom resources.
     #[command(flatten)]
     pub objects: Objects,
-    /// What a new cluster needs.
+    /// Options that the Helm chart sets so that the operator creates and manages parts of the
+    /// installation.
     #[command(flatten)]
     pub chart: Chart,
-    /// Who leads.
+    /// Options for leader election among the operator's replicas.
     #[command(flatten)]
     pub lease: Lease,
     /// Address on which to serve /metrics and /healthz [default: not served]
@@ -106,49 +113,57 @@ pub struct Arguments {
         help_heading = "Telemetry"
     )]
     pub listen: Option<SocketAddr>,
-    /// What is said.
+    /// Options for logging and tracing.
     #[command(flatten)]
     pub telemetry: Telemetry,
 }
 
-/// What else it does.
+/// The helper commands that the binary can run instead of the operator itself.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Run next to a node's agent: request and renew the node's certificate, and install berth-cni and the CNI configuration
+    /// Run next to a node's agent: request and renew the node's certificate, and install berth-cni
+    /// and the CNI configuration
     ///
-    /// The certificate is written to --tls-cert and --tls-key, which the agent reads. It is requested through Kubernetes and signed by
-    /// an operator that runs with --authority-for. Neither has to be up while the existing certificate is valid.
+    /// The certificate is written to --tls-cert and --tls-key, which the agent reads. It is
+    /// requested through Kubernetes and signed by an operator that runs with --authority-for.
+    /// Neither has to be up while the existing certificate is valid.
     Node {
         #[command(flatten)]
         node: Node,
-        /// Only request a certificate if the node has no valid one, then exit; for an init container that runs before the agent
+        /// Only request a certificate if the node has no valid one, then exit; for an init
+        /// container that runs before the agent
         #[arg(long)]
         certificate_only: bool,
     },
-    /// Install berth-cni and the CNI configuration in the folders that the node's container runtime names, and keep them there.
-    /// For a privileged container that sees the node's processes
+    /// Install berth-cni and the CNI configuration in the folders that the node's container runtime
+    /// names, and keep them there. For a privileged container that sees the node's processes
     Install(Node),
-    /// Write the node's other pod network, routes and tunnel ports to the container's termination log, for an install without
-    /// subnets. For a privileged init container that sees the node's processes
+    /// Write the node's other pod network, routes and tunnel ports to the container's termination
+    /// log, for an install without subnets. For a privileged init container that sees the node's
+    /// processes
     Survey(Node),
     /// Run in the pod of a shim or a read-only client: request and renew its certificate
     ///
-    /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses (hosts), and keeps them up to date.
+    /// Writes tls.crt, tls.key, ca.crt, the servers' URLs (endpoints) and their nodes' addresses
+    /// (hosts), and keeps them up to date.
     Credentials(Credentials),
-    /// Remove Berth's finalizer from all objects, so that they can be deleted. Run this after the last operator has stopped
+    /// Remove Berth's finalizer from all objects, so that they can be deleted. Run this after the
+    /// last operator has stopped
     RemoveFinalizers,
-    /// Print a warning if Berth still had ENIs when the last operator stopped; used by a hook of `helm uninstall`
+    /// Print a warning if Berth still had ENIs when the last operator stopped; used by a hook of
+    /// `helm uninstall`
     WarnOfEnis {
         /// The namespace in which Berth was installed
         namespace: String,
     },
-    /// Make the node's /run a shared mount, and mount a bpffs for DataPath V2 if it has none. For a privileged init container that
-    /// sees the node's processes
+    /// Make the node's /run a shared mount, and mount a bpffs for DataPath V2 if it has none. For a
+    /// privileged init container that sees the node's processes
     PrepareNode(DataPath),
-    /// Give the container the node's machine ID and cgroups, then run berth-agent. Needs the node's /etc and /sys/fs below /host
+    /// Give the container the node's machine ID and cgroups, then run berth-agent. Needs the node's
+    /// /etc and /sys/fs below /host
     RunAgent(DataPath),
-    /// Mount a bpffs on the host if it has none, mount cgroup v2 at /host/cgroup, then run a program. For the chart of 0.4.0,
-    /// with the host's /sys/fs mounted at /host/sys/fs
+    /// Mount a bpffs on the host if it has none, mount cgroup v2 at /host/cgroup, then run a
+    /// program. For the chart of 0.4.0, with the host's /sys/fs mounted at /host/sys/fs
     MountBpf {
         /// The program to run, such as berth-agent
         program: OsString,
@@ -161,17 +176,20 @@ pub enum Command {
     Wait(Awaited),
 }
 
-/// Whether and how custom resources are applied.
+/// Options that control whether and how the operator applies Berth's custom resources.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Configuration objects")]
 pub struct Objects {
-    /// Apply VSwitch, IPClaim, IPClaimTemplate, IPQuota, NodePool, PodNetworking and BGPPeer objects; requires the chart's CRDs and RBAC rules
+    /// Apply VSwitch, IPClaim, IPClaimTemplate, IPQuota, NodePool, PodNetworking and BGPPeer
+    /// objects; requires the chart's CRDs and RBAC rules
     #[arg(long = "objects", env = "BERTH_OBJECTS", value_parser = BoolishValueParser::new())]
     pub enabled: bool,
-    /// How often to compare the objects with Berth's settings; edits to an object are applied immediately
+    /// How often to compare the objects with Berth's settings; edits to an object are applied
+    /// immediately
     #[arg(long, env = "BERTH_RESYNC_SECONDS", value_name = "SECONDS", default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
     pub resync_seconds: u16,
-    /// How long the finalizer holds a deleted object while its subnet, claim or other setting cannot be deleted from Berth
+    /// How long the finalizer holds a deleted object while its subnet, claim or other setting
+    /// cannot be deleted from Berth
     #[arg(
         long,
         env = "BERTH_FINALIZER_SECONDS",
@@ -181,28 +199,34 @@ pub struct Objects {
     pub finalizer_seconds: u32,
 }
 
-/// What the Helm chart wants made; all in the Lease's namespace.
+/// Options with which the Helm chart makes the operator create and manage parts of the
+/// installation. The namespaced objects are all in the namespace of the operator's Lease.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Kubernetes")]
 pub struct Chart {
-    /// Maintain a VSwitch object for each subnet in this file; implies --objects. The file is a JSON list of VSwitch specs, each with a "name"
+    /// Maintain a VSwitch object for each subnet in this file; implies --objects. The file is a
+    /// JSON list of VSwitch specs, each with a "name"
     #[arg(long, env = "BERTH_SUBNETS", value_name = "FILE")]
     pub subnets: Option<PathBuf>,
-    /// Maintain a NodePool object for each pool in this file, and note for warn-of-enis whether Berth has ENIs. The file is a JSON list of
-    /// NodePool specs, each with a "name"
+    /// Maintain a NodePool object for each pool in this file, and note for warn-of-enis whether
+    /// Berth has ENIs. The file is a JSON list of NodePool specs, each with a "name"
     #[arg(long, env = "BERTH_POOLS", value_name = "FILE", requires = "subnets")]
     pub pools: Option<PathBuf>,
-    /// Generate the nodes' network configuration (the ConfigMap berth-node) from network.json and subnets.json in this ConfigMap
+    /// Generate the nodes' network configuration (the ConfigMap berth-node) from network.json and
+    /// subnets.json in this ConfigMap
     #[arg(long, env = "BERTH_NETWORK", value_name = "CONFIGMAP")]
     pub network: Option<String>,
-    /// Serve the admission webhook on this address, and keep the nodes' extended resources, if the --network ConfigMap turns scheduling on
+    /// Serve the admission webhook on this address, and keep the nodes' extended resources, if the
+    /// --network ConfigMap turns scheduling on
     #[arg(long, env = "BERTH_ADMISSION_LISTEN", value_name = "ADDRESS", requires_all = ["network", "authority_for"])]
     pub admission_listen: Option<SocketAddr>,
-    /// Provision volumes for StorageClasses with the provisioner berth.io/host-path, in this directory on the nodes
+    /// Provision volumes for StorageClasses with the provisioner berth.io/host-path, in this
+    /// directory on the nodes
     #[arg(long, env = "BERTH_VOLUMES", value_name = "FOLDER")]
     pub volumes: Option<PathBuf>,
-    /// Manage the server pods that match this label selector: publish their addresses in the ConfigMap berth-hosts and in --hosts-file,
-    /// choose the first one, move their votes as nodes come and go, and keep a copy of their claims and settings
+    /// Manage the server pods that match this label selector: publish their addresses in the
+    /// ConfigMap berth-hosts and in --hosts-file, choose the first one, move their votes as nodes
+    /// come and go, and keep a copy of their claims and settings
     #[arg(
         long,
         env = "BERTH_SERVERS",
@@ -210,10 +234,12 @@ pub struct Chart {
         requires = "subnets"
     )]
     pub servers: Option<String>,
-    /// Rebuild the cluster without a person, once the Nodes of a majority of those servers have been deleted
+    /// Rebuild the cluster without a person, once the Nodes of a majority of those servers have
+    /// been deleted
     #[arg(long, env = "BERTH_AUTO_REBUILD", requires = "servers")]
     pub auto_rebuild: bool,
-    /// Also publish the cluster IP of this Service there, so that traces reach their collector without the cluster's DNS
+    /// Also publish the cluster IP of this Service there, so that traces reach their collector
+    /// without the cluster's DNS
     #[arg(
         long,
         env = "BERTH_COLLECTOR_SERVICE",
@@ -223,11 +249,12 @@ pub struct Chart {
     pub collector_service: Option<String>,
 }
 
-/// How to reach Berth; the same words as berthctl's.
+/// Options for connecting to Berth's servers. The flags have the same names as those of berthctl.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Berth")]
 pub struct Berth {
-    /// Client URL of a Berth server; repeat the flag or use commas for several. The leader is found automatically
+    /// Client URL of a Berth server; repeat the flag or use commas for several. The leader is found
+    /// automatically
     #[arg(
         long = "endpoint",
         visible_alias = "endpoints",
@@ -237,7 +264,8 @@ pub struct Berth {
         default_value = "http://127.0.0.1:7400"
     )]
     pub endpoints: Vec<String>,
-    /// File in /etc/hosts format with the servers' current addresses. `node` and --servers write it from the ConfigMap berth-hosts
+    /// File in /etc/hosts format with the servers' current addresses. `node` and --servers write it
+    /// from the ConfigMap berth-hosts
     #[arg(long, global = true, env = "BERTH_HOSTS_FILE", value_name = "FILE")]
     pub hosts_file: Option<PathBuf>,
     /// PEM file of the CA that signed the servers' certificates; required for https
@@ -263,7 +291,7 @@ pub struct Berth {
     pub tls_key: Option<PathBuf>,
 }
 
-/// Which Lease decides between replicas.
+/// Options for the Kubernetes Lease that elects the active replica of the operator.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Leader election")]
 pub struct Lease {
@@ -302,18 +330,20 @@ pub struct Lease {
     pub name: String,
 }
 
-/// Log lines and traces, as berthd has them.
+/// Options for logging and tracing. They match those of berthd.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Telemetry")]
 pub struct Telemetry {
-    /// OTLP/gRPC endpoint for traces, such as "http://127.0.0.1:4317" [default: from the OTEL_* variables, else no traces]
+    /// OTLP/gRPC endpoint for traces, such as "http://127.0.0.1:4317" [default: from the OTEL_*
+    /// variables, else no traces]
     #[arg(long, env = "BERTH_OTLP_ENDPOINT", value_name = "URL")]
     pub otlp_endpoint: Option<String>,
     /// Format of log lines
     #[arg(long, env = "BERTH_LOG_FORMAT", value_enum, default_value_t = LogFormat::Human)]
     pub log_format: LogFormat,
     /// Log level or filter, such as "info" or "berth_operator=debug,warn"
-    // kube's client calls an error what is tried again here, and said here.
+    // The default turns off `kube_client`, which logs errors for requests that the operator retries
+    // and logs itself.
     #[arg(
         long,
         env = "BERTH_LOG_FILTER",
@@ -323,7 +353,7 @@ pub struct Telemetry {
     pub log_filter: String,
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     /// Human-readable text.
@@ -335,7 +365,8 @@ pub enum LogFormat {
 // === impl Berth ===
 
 impl Berth {
-    /// For the client.
+    /// Converts the flags into options for the Berth client. Fails if a client certificate is given
+    /// without a CA.
     pub fn options(&self) -> Result<Options, Error> {
         let identity = self.tls_cert.clone().zip(self.tls_key.clone());
         let tls = match (&self.tls_ca, identity) {
@@ -354,7 +385,9 @@ impl Berth {
         })
     }
 
-    /// To write; `what` needs them.
+    /// Returns the paths to which the CA, the certificate and the key are to be written. Fails if
+    /// one of the three flags is missing. `what` names the feature that needs them, for the error
+    /// message.
     pub fn own_files(&self, what: &'static str) -> Result<OwnFiles, Error> {
         match (&self.tls_ca, &self.tls_cert, &self.tls_key) {
             (Some(authority), Some(certificate), Some(key)) => Ok(OwnFiles {
@@ -370,8 +403,9 @@ impl Berth {
 // === impl Lease ===
 
 impl Lease {
-    /// With an identity that no process has had before: a container that was started again may not take its former
-    /// self's lease for its own, because that one's facts may still be under way.
+    /// Returns the leader election options, with an identity that is unique to this process. A
+    /// restarted container must not treat its predecessor's Lease as its own, because the
+    /// predecessor's reports may still be in flight to the servers.
     pub fn options(&self) -> lease::Options {
         lease::Options {
             namespace: self.lease_namespace.clone(),
@@ -385,7 +419,7 @@ impl Lease {
 // === impl Telemetry ===
 
 impl Telemetry {
-    /// For the start of `main`.
+    /// Converts the flags into options for `berth_telemetry::init`.
     pub fn options(&self) -> berth_telemetry::Options {
         berth_telemetry::Options {
             filter: Some(self.log_filter.clone()),

@@ -1,4 +1,5 @@
-//! Copies of Kubernetes objects, which kube's watcher keeps current. A copy may lag, so deletions and proofs read afresh.
+//! Caches Kubernetes objects, and keeps them current with kube's watcher. A cache may be out of
+//! date, so read from the API server before deleting something or relying on an object as proof.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -22,13 +23,15 @@ use crate::failure::Failure;
 use crate::pauses::Pauses;
 use crate::runner::Runner;
 
-/// Watches are short unless the `Config` says otherwise, because only its end tells a quiet watch from a dead one.
+/// The timeout of each watch, unless the caller's `Config` sets one. It is short because an idle
+/// watch and a dead connection look the same until the watch times out.
 const WATCH_SECONDS: u32 = 10;
+/// The longest time to wait for the next page of a list.
 const PAGE_WITHIN: Duration = Duration::from_secs(20);
-/// A new list repairs what a watch has missed without any sign.
+/// How often a cache lists all objects again, to pick up changes that a watch has silently missed.
 const RELIST_EVERY: Duration = Duration::from_secs(30 * 60);
 
-/// A kind that can be cached.
+/// The trait bounds that a Kubernetes resource type needs to be stored in a [`Cache`].
 pub trait Cached:
     Resource<DynamicType: Clone + Eq + Hash + Send + Sync>
     + Clone
@@ -53,20 +56,21 @@ impl<K> Cached for K where
 {
 }
 
-/// Gets the name of each object that appears, changes or goes.
+/// A channel that receives a reference to each cached object that is added, changed or deleted.
 pub type ChangeQueue<K> = mpsc::UnboundedSender<ObjectRef<K>>;
 
-/// The outcome of the last list; none = the first is under way.
+/// The result of the last list request, or `None` while the first one is still running.
 type Listed = Option<Result<(), Arc<Failure>>>;
 
-/// The objects that a [`Reflector`] has seen. Dropping the cache ends the watch.
+/// A local copy of Kubernetes objects of one kind, kept current by a [`Reflector`]. Dropping the
+/// cache stops the watch.
 pub struct Cache<K: Cached> {
     store: Store<K>,
     listed: watch::Receiver<Listed>,
     _reflector: JoinSet<()>,
 }
 
-/// Fills a [`Cache`].
+/// Lists and watches Kubernetes objects, and writes them to a [`Cache`].
 pub struct Reflector<K: Cached> {
     kind: K::DynamicType,
     trim: fn(&mut K),
@@ -78,19 +82,22 @@ pub struct Reflector<K: Cached> {
 // === impl Cache ===
 
 impl<K: Cached<DynamicType = ()>> Cache<K> {
-    /// Follows the objects that `config` selects by labels and fields. `trim` removes the fields whose changes need no round.
+    /// Starts caching the objects that match the selectors in `config`. `trim` removes the fields
+    /// that the caller does not need, so that changes to them do not trigger its task.
     pub fn start(runner: &Runner, api: Api<K>, config: Config, trim: fn(&mut K)) -> Self {
         Reflector::new((), trim, None).start(runner, api, config)
     }
 }
 
 impl<K: Cached> Cache<K> {
-    /// A task's trigger: it fires when a trimmed object has changed, and when lists begin to work or to fail.
+    /// Returns a receiver for triggering a task. It is notified when a cached object changes, and
+    /// when list requests start to succeed or to fail.
     pub fn changes(&self) -> watch::Receiver<Listed> {
         self.listed.clone()
     }
 
-    /// Waits for the first list. Fails while lists fail, so that no task works with outdated objects.
+    /// Waits for the first list, then returns the store. Returns an error if the last list failed,
+    /// so that no task works with outdated objects.
     pub async fn store(&self) -> Result<&Store<K>, Failure> {
         let mut listed = self.listed.clone();
         if let Ok(Some(Err(failure))) = listed.wait_for(Option::is_some).await.as_deref() {
@@ -133,7 +140,8 @@ impl<K: Cached> Reflector<K> {
         }
     }
 
-    /// Lists again after any error. So a role that allows only lists still works, a few seconds late.
+    /// Lists and watches the objects forever, and lists again after any error. So the cache also
+    /// works if RBAC allows only `list`, although changes then arrive a few seconds late.
     async fn run(mut self, api: Api<K>, config: Config, mut relists: watch::Receiver<()>) {
         let mut pauses = Pauses::new();
         loop {
@@ -171,10 +179,11 @@ impl<K: Cached> Reflector<K> {
         }
     }
 
-    /// Updates the store, and announces the objects that differ afterwards.
+    /// Applies a watcher event to the store, and notifies the subscribers about each object that it
+    /// changed.
     fn apply(&mut self, event: Event<K>) {
         let event = event.modify(|object| {
-            // The managed fields are most of an object's bytes.
+            // Drop the managed fields, which make up most of an object's size.
             object.meta_mut().managed_fields = None;
             (self.trim)(object);
         });
@@ -203,7 +212,8 @@ impl<K: Cached> Reflector<K> {
     }
 }
 
-/// Ignores the resource version, which also changes with the trimmed fields.
+/// Returns true if the objects differ in anything but the resource version. The version is ignored
+/// because it also changes when only trimmed fields change.
 fn differs<K: Cached>(old: Arc<K>, new: &K) -> bool {
     let mut old = Arc::unwrap_or_clone(old);
     old.meta_mut()

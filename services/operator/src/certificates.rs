@@ -1,5 +1,6 @@
-//! Certificates without hands: the authority and the replicas' certificates, kept in Kubernetes, and those that nodes,
-//! clients and administrators ask for. Only the operator that leads writes; whatever it finds right it leaves alone.
+//! Manages certificates automatically. It keeps the CAs and the servers' certificates in Kubernetes
+//! Secrets, and signs requests from nodes, clients and administrators. Only the leading operator
+//! writes, and it does not touch objects that are already correct.
 
 mod authority;
 mod clients;

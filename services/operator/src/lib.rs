@@ -1,11 +1,14 @@
-//! Follows Kubernetes and tells Berth what it sees: nodes, pods, namespaces, workloads, NetworkPolicies, Services.
+//! Watches Kubernetes and reports its nodes, pods, namespaces, workloads, NetworkPolicies and
+//! Services to Berth's servers.
 //!
-//! It also applies Berth's custom resources, can be the cluster's certificate authority, and gets a node its certificate.
-//! Knows nothing of which addresses are free: it says what is, and the servers draw the conclusions.
-//! It is the only crate that speaks Kubernetes' API. Read `OVERVIEW.md` for who leads, and for what is told when
-//! something breaks.
+//! The operator also applies Berth's custom resources, can act as the cluster's certificate
+//! authority, and requests each node's certificate. It knows nothing of which addresses are free:
+//! it only reports the state of Kubernetes, and the servers make the decisions. Berth's other
+//! services do not call the Kubernetes API. `OVERVIEW.md` explains leader election and what is
+//! reported after a failure.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// `println!` and `eprintln!` panic if their pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod arguments;
@@ -20,7 +23,7 @@ pub mod run;
 mod error;
 pub use error::{Error, chain};
 
-// The pure parts that the simulation runs.
+// These parts do no I/O. They are exported so that the deterministic simulation can run them.
 pub use known::Known;
 pub use objects::{NetworkPolicy, Object, Pod};
 

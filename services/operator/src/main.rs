@@ -1,6 +1,8 @@
-//! The operator's binary: flags in, exit code out.
+//! The entry point of `berth-operator`. It parses the flags, runs the subcommand and sets the exit
+//! code.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// `println!` and `eprintln!` panic if their pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 use berth_conventions::output::note;
@@ -22,11 +24,13 @@ fn main() -> ExitCode {
 }
 
 fn start(arguments: &Arguments) -> Result<(), Error> {
-    // Before any thread starts.
+    // `prepare-node` enters another mount namespace, which only a single-threaded process can do.
+    // So run it before any thread starts.
     if let Some(Command::PrepareNode(options)) = &arguments.command {
         data_path::prepare_node(options);
     }
-    // Before the runtime, which is dropped first: sending the last spans may take a while.
+    // Create the telemetry guard before the runtime, so that it is dropped after the runtime.
+    // Dropping it sends the last spans, which may take a while.
     let _telemetry = berth_telemetry::init(berth_telemetry::Options {
         hosts_file: arguments.berth.hosts_file.clone(),
         ..arguments.telemetry.options()

@@ -1,4 +1,5 @@
-//! A certificate authority: makes certificates, and says which of them are still good. No network, no files.
+//! Issues X.509 certificates and checks whether existing ones are still usable. This module does
+//! not access the network or files.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,58 +13,66 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
-/// Longer than a cluster lives, because whoever replaces an authority replaces everything that it has signed.
+/// The lifetime of a CA certificate. It is meant to outlast the cluster, because replacing a CA
+/// means replacing every certificate that it has signed.
 const AUTHORITY_LIVES: Duration = Duration::from_secs(10 * 365 * DAY.as_secs());
-/// For machines whose clocks are late.
+/// How far in the past a new certificate's validity starts, so that machines with a slow clock
+/// accept it.
 const BACKDATED: Duration = Duration::from_secs(3_600);
-/// X.509's limit for a common name. The servers read the URI name, which has none.
+/// The X.509 length limit for a common name. Longer names can be truncated safely, because the
+/// servers read the URI in the subject alternative name instead.
 const COMMON_NAME_CHARS: usize = 64;
 
-/// A certificate and its key, as PEM files have them.
+/// A certificate and its private key, both in PEM format.
 #[derive(Clone, Debug)]
 pub struct Identity {
     pub certificate: String,
     pub key: String,
 }
 
-/// Whom a certificate is for.
+/// The names for which a certificate is issued.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
-    /// A role and a name, as the servers read them: "node/worker-1".
+    /// The role and name by which the servers identify the caller, such as "node/worker-1".
     pub name: String,
-    /// Host names and addresses that others call it by; none = it serves nobody.
+    /// The host names and IP addresses for which the certificate is valid as a server certificate.
+    /// Empty for a client-only certificate.
     pub hosts: Vec<String>,
 }
 
-/// Whether a certificate can go on being used.
+/// The result of checking whether a certificate is still usable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     Good,
-    /// In the last third of its life, or of an authority that is being replaced: good, and time for another.
+    /// The certificate is valid but should be renewed. It is in the last third of its lifetime, or
+    /// its CA is being replaced.
     Old,
-    /// Its issuer's clock was ahead, or this machine's is slow.
+    /// The certificate's validity starts in the future. Either the issuer's clock was ahead, or
+    /// this machine's clock is slow.
     NotYetValid,
-    /// Nobody would take it, because of this.
+    /// The certificate is unusable, for the given reason.
     Bad(&'static str),
 }
 
 /// A certificate authority with its key, which signs Berth's certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate, and during a rotation that of its successor or predecessor behind it.
+    /// The CA's certificate in PEM format. During a CA rotation, it is followed by the certificate
+    /// of the next or previous CA.
     pub pem: String,
 }
 
 // === impl Authority ===
 
 impl Authority {
-    /// A new one, which nobody trusts yet.
+    /// Generates a key and a self-signed certificate for a new CA.
     pub fn make(name: &str) -> Result<Identity, rcgen::Error> {
         self_signed(name, &KeyPair::generate()?, since_1970())
     }
 
-    /// New dates for one that [`Authority::make`] made with this name; none for any other. Key and name stay, so all that it has
-    /// signed stays valid, and nobody has to be told first.
+    /// Reissues a CA certificate with new validity dates. Returns `None` unless [`Authority::make`]
+    /// created `old` with this name. The key and name stay the same, so everything that the CA has
+    /// signed stays valid, and the new certificate need not be distributed first.
     pub fn renew(name: &str, old: &Identity) -> Result<Option<Identity>, rcgen::Error> {
         let is_ours = |certificate: X509Certificate<'_>| {
             certificate.issuer() == certificate.subject()
@@ -75,7 +84,7 @@ impl Authority {
         self_signed(name, &KeyPair::from_pem(&old.key)?, since_1970()).map(Some)
     }
 
-    /// From what was kept; else what is wrong with it.
+    /// Loads a CA from its stored certificate and key. The error describes why they cannot be used.
     pub fn read(identity: &Identity) -> Result<Self, String> {
         let Identity { certificate, key } = identity;
         let key = KeyPair::from_pem(key).map_err(|error| {
@@ -97,7 +106,7 @@ impl Authority {
         })
     }
 
-    /// A certificate for whoever has this key, in PEM.
+    /// Signs a certificate for the given subject and public key, and returns it in PEM format.
     pub fn sign(
         &self,
         subject: &Subject,
@@ -116,7 +125,7 @@ impl Authority {
         Ok(parameters.signed_by(key, &self.issuer)?.pem())
     }
 
-    /// A certificate with a new key.
+    /// Generates a new key and signs a certificate for it.
     pub fn issue(&self, subject: &Subject, lives: Duration) -> Result<Identity, rcgen::Error> {
         let key = KeyPair::generate()?;
         Ok(Identity {
@@ -128,7 +137,8 @@ impl Authority {
 
 fn self_signed(name: &str, key: &KeyPair, now: Duration) -> Result<Identity, rcgen::Error> {
     let mut parameters = parameters(name, Vec::new(), now, AUTHORITY_LIVES)?;
-    // The default follows from the key, which a renewal keeps.
+    // Use the current time as the serial number. The default is derived from the key, so it would
+    // not change when the certificate is renewed.
     parameters.serial_number = Some(now.as_nanos().to_be_bytes().to_vec().into());
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -172,7 +182,8 @@ impl Subject {
 // === impl Identity ===
 
 impl Identity {
-    /// Whether others take it as this one's, who trust these authorities. The first is the one that signs now.
+    /// Checks whether a peer that trusts the CAs in `trusted` would accept this certificate for
+    /// `subject`. `trusted` is a PEM bundle whose first entry is the CA that currently signs.
     pub fn standing(&self, subject: &Subject, trusted: &str) -> Standing {
         self.standing_at(subject, trusted, since_1970())
     }
@@ -208,7 +219,9 @@ impl Identity {
 }
 
 impl Standing {
-    /// A machine whose clock is slow would replace good certificates with worse ones.
+    /// Returns true if the certificate should be replaced. A certificate that is not valid yet is
+    /// kept if the local clock is slow, because this machine would replace it with one that has
+    /// wrong dates.
     pub fn needs_renewal(self, is_clock_slow: bool) -> bool {
         match self {
             Self::Good => false,
@@ -222,7 +235,8 @@ impl Standing {
     }
 }
 
-/// Of the first certificate in a PEM text, whoever has signed it.
+/// Checks only the validity dates of the first certificate in a PEM text. The signature is not
+/// verified.
 pub fn standing_by_dates(text: &str) -> Standing {
     let standing =
         first(text).and_then(|pem| Some(by_dates(&pem.parse_x509().ok()?, since_1970())));
@@ -244,7 +258,8 @@ fn by_dates(certificate: &X509Certificate<'_>, now: Duration) -> Standing {
     }
 }
 
-/// The first of a file's; those behind it are of who signed it.
+/// Returns the first block of a PEM text. In a certificate chain, the later blocks belong to the
+/// issuers.
 fn first(text: &str) -> Option<Pem> {
     Pem::iter_from_buffer(text.as_bytes()).next()?.ok()
 }
@@ -253,7 +268,8 @@ fn belongs_to(certificate: &X509Certificate<'_>, key: &KeyPair) -> bool {
     *certificate.public_key().subject_public_key.data == *key.public_key_raw()
 }
 
-/// Its place among the trusted.
+/// Returns the position of the CA in the PEM bundle `trusted` that signed the certificate, or
+/// `None` if none of them did.
 fn signer(certificate: &X509Certificate<'_>, trusted: &str) -> Option<usize> {
     let mut authorities = Pem::iter_from_buffer(trusted.as_bytes()).flatten();
     authorities.position(|pem| {
@@ -265,7 +281,7 @@ fn signer(certificate: &X509Certificate<'_>, trusted: &str) -> Option<usize> {
     })
 }
 
-/// All but the common name, as [`Subject::names`] has them.
+/// Returns the certificate's subject alternative names, in the same form as [`Subject::names`].
 fn names(certificate: &X509Certificate<'_>) -> BTreeSet<String> {
     let extension = certificate.subject_alternative_name().ok().flatten();
     let names = extension

@@ -1,14 +1,17 @@
-//! The ServiceAccounts that get certificates without anybody's approval, besides the agents'.
+//! Lists the ServiceAccounts, besides the agents', whose certificate requests are approved
+//! automatically.
 
 use std::str::FromStr;
 
 use clap::Args;
 
-/// The chart's value `clients`.
+/// The ServiceAccounts listed in the Helm value `clients`, whose pods get a client certificate
+/// automatically.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Kubernetes")]
 pub struct Clients {
-    /// With --authority-for: ServiceAccounts whose pods get the certificate of the node that they run on
+    /// With --authority-for: ServiceAccounts whose pods get the certificate of the node that they
+    /// run on
     #[arg(
         long,
         env = "BERTH_SHIMS",
@@ -28,7 +31,7 @@ pub struct Clients {
     pub observers: Vec<ServiceAccount>,
 }
 
-/// Written as NAMESPACE/NAME.
+/// A reference to a Kubernetes ServiceAccount, parsed from `NAMESPACE/NAME`.
 #[derive(Clone, Debug)]
 pub struct ServiceAccount {
     namespace: String,
@@ -36,12 +39,13 @@ pub struct ServiceAccount {
 }
 
 impl ServiceAccount {
-    /// Whether Kubernetes calls it by this user name.
+    /// Returns true if `user` is the Kubernetes user name of this ServiceAccount.
     pub fn is(&self, user: &str) -> bool {
         user == format!("system:serviceaccount:{}:{}", self.namespace, self.name)
     }
 
-    /// What follows `observer/` in its certificate. With a slash, a namespace called admin would read as the role.
+    /// Returns the name that follows `observer/` in this account's certificate. The separator is a
+    /// colon, because with a slash a namespace called `admin` would be read as the admin role.
     pub fn observer_name(&self) -> String {
         format!("{}:{}", self.namespace, self.name)
     }

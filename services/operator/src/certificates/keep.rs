@@ -1,5 +1,5 @@
-//! Makes the replicas' certificates and our own, and renews them long before they expire: berthd waits for the first, and
-//! loads the others by itself.
+//! Issues the certificates of the servers and of the operator, and renews them long before they
+//! expire. berthd waits for its first certificate, and reloads renewed ones by itself.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,16 +16,19 @@ use crate::clock;
 use crate::files::OwnFiles;
 use crate::runner::Runner;
 
-/// Of the replicas' and our own. Two thirds pass before there are new ones.
+/// The lifetime of the servers' and the operator's certificates. They are renewed after two thirds
+/// of it.
 const LIVES: Duration = Duration::from_secs(90 * 24 * 3_600);
-/// What somebody deletes is missed by no running program.
+/// How often the certificates are checked, and reissued if they are old or missing. This is often
+/// enough, because running programs are not affected when a Secret is deleted.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
-/// Every replica's certificate also has these names, for callers on its own machine.
+/// The loopback names that every server certificate includes, for clients on the same machine.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
-/// What the servers' history calls us.
+/// The name in the operator's own certificate. The servers record it as the author of the
+/// operator's changes.
 const OURSELVES: &str = "operator/berth-operator";
 
-/// All of a cluster's.
+/// Issues and renews all certificates of one Berth cluster.
 pub struct Certificates {
     kubernetes: kube::Client,
     secrets: Secrets,
@@ -35,8 +38,9 @@ pub struct Certificates {
     own: OwnFiles,
 }
 
-/// The authorities that this operator has given to everybody. A new operator begins a rotation's step anew, so no clock can
-/// shorten one.
+/// The CA bundles that this operator has distributed, and when it did so. This is kept only in
+/// memory: a new operator restarts the current step of a CA rotation, so a wrong clock cannot
+/// shorten a step.
 struct Published {
     trusted: [String; 2],
     since: Instant,
@@ -46,7 +50,8 @@ struct Published {
 // === impl Certificates ===
 
 impl Certificates {
-    /// For so many replicas: berth-0, berth-1, …
+    /// Creates the certificate manager for `replicas` servers, which are named berth-0, berth-1 and
+    /// so on.
     pub fn new(
         kubernetes: &kube::Client,
         namespace: &str,
@@ -65,7 +70,7 @@ impl Certificates {
         }
     }
 
-    /// Until we have a certificate ourselves.
+    /// Issues the operator's own certificate, and retries until that succeeds.
     pub async fn begin(&self, runner: &Runner) {
         let task = runner.task("issue its own certificate");
         task.until(async || self.get_own().await.map(|()| true))
@@ -78,7 +83,8 @@ impl Certificates {
         self.renew_own(&authorities.client)
     }
 
-    /// Keeps everything as new as it should be, and signs what is asked for.
+    /// Runs forever, renewing certificates when they are due and answering
+    /// CertificateSigningRequests.
     pub async fn run(&self, runner: &Runner) -> Infallible {
         let mut published = None;
         let task = runner.task("check and renew certificates");
@@ -88,6 +94,8 @@ impl Certificates {
         }
     }
 
+    /// Runs one round: distributes changed CAs, renews certificates, and advances a CA rotation
+    /// whose current step has lasted long enough.
     async fn look(&self, published: &mut Option<Published>) -> Result<(), Trouble> {
         self.secrets.begin_rotation().await?;
         let authorities = self.renewed_authorities().await?;
@@ -168,7 +176,7 @@ impl Certificates {
         renew_files(&self.own, &subject, authority)
     }
 
-    /// By which others call a Service.
+    /// Returns the DNS names and cluster IPs by which clients reach the given Service.
     async fn hosts(&self, service: &str) -> Result<Vec<String>, Trouble> {
         let namespace = &self.namespace;
         let mut hosts = vec![
@@ -181,7 +189,8 @@ impl Certificates {
     }
 }
 
-/// Leaves files alone that are still good.
+/// Writes the CA bundle to `files`, and issues a new certificate into them unless the existing one
+/// is still good.
 pub fn renew_files(
     files: &OwnFiles,
     subject: &Subject,
@@ -194,7 +203,8 @@ pub fn renew_files(
     }
 }
 
-/// One of a replica's two certificates, and whom it is to trust there. Whether something is new.
+/// Updates one of a server's two certificates ("client" or "peer") and its CA bundle in the
+/// Secret's `data`. Returns true if anything changed.
 fn renew(
     part: &str,
     data: &mut Data,

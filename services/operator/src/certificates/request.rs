@@ -1,4 +1,6 @@
-//! A node's or an observer's certificate, as Kubernetes vouches for the pod that asks for it. Files of last time are good without anybody.
+//! Requests and renews the client certificate of a node or an observer (a read-only client) through
+//! a CertificateSigningRequest, in which Kubernetes identifies the requesting pod. While the saved
+//! certificate is valid, neither Kubernetes nor the operator has to be up.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -24,23 +26,28 @@ use crate::files::{OwnFiles, read};
 use crate::pauses::Pauses;
 use crate::{Error, chain, clock, cluster};
 
-/// At the files.
+/// How often the certificate files are checked. This is also the timeout of a revocation check.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Whether the servers have revoked it. The agent passes the question on to the leader.
+/// How often to ask the agent whether the servers have revoked the certificate. The agent forwards
+/// the request to the leader.
 const ASK_EVERY: Duration = Duration::from_secs(20);
-/// Without an agent, each question costs the servers a TLS handshake.
+/// How often to ask the servers directly whether the certificate is revoked, if there is no agent.
+/// The interval is longer because each request costs the servers a TLS handshake.
 const ASK_SERVERS_EVERY: Duration = Duration::from_secs(60);
-/// What everybody trusts may come a minute after what was signed.
+/// How long to wait after a renewal before checking the certificate again. The updated CA bundle
+/// may arrive up to a minute later than a certificate signed by a new CA.
 const AFTER_RENEWAL: Duration = Duration::from_secs(60);
-/// Each try leaves an object in Kubernetes for an hour.
+/// How long to wait after a denied request. The wait is long because each attempt leaves a
+/// CertificateSigningRequest in Kubernetes for an hour.
 const AFTER_DENIAL: Duration = Duration::from_secs(600);
-/// Names of objects end at 253; some of it is for the rest.
+/// The most characters of the subject's name that go into the request's object name. Kubernetes
+/// allows 253, and the rest is left for the prefix and suffix.
 const NAME_CHARS: usize = 200;
 
-/// Where to ask whether a node's certificate is revoked.
+/// Selects where to check whether a node's certificate has been revoked.
 #[derive(Clone, Copy)]
 pub enum Probe<'a> {
-    /// At its socket.
+    /// Ask the node's agent, through its Unix socket at this path.
     Agent(&'a Path),
     Servers {
         endpoints_file: &'a Path,
@@ -48,9 +55,9 @@ pub enum Probe<'a> {
     },
 }
 
-/// Gets and renews one certificate.
+/// Requests one client certificate from Kubernetes, saves it to files, and renews it.
 pub struct ClientCertificate {
-    /// With its role: "node/worker-1".
+    /// The name in the certificate, including the role, such as "node/worker-1".
     name: String,
     files: OwnFiles,
     kubeconfig: Option<PathBuf>,
@@ -65,7 +72,8 @@ impl ClientCertificate {
         }
     }
 
-    /// Until there is one that servers take. An error if it was denied.
+    /// Requests a certificate unless a valid one is already saved, and retries until there is one.
+    /// Returns an error if the request is denied.
     pub async fn get(&self) -> Result<(), Error> {
         let mut pauses = Pauses::new();
         while let Standing::Bad(reason) = self.standing().await {
@@ -81,8 +89,8 @@ impl ClientCertificate {
         Ok(())
     }
 
-    /// Keeps it good, and replaces it when the probe says that it is revoked: Berth has removed the node, and
-    /// its machine is back.
+    /// Runs forever, and renews the certificate when it is due or when `probe` reports that it is
+    /// revoked. Revocation happens if Berth has removed the node and its machine later comes back.
     pub async fn keep(&self, probe: Probe<'_>) -> Infallible {
         let ask_every = match probe {
             Probe::Agent(_) => ASK_EVERY,
@@ -101,7 +109,8 @@ impl ClientCertificate {
             }
             match self.renew().await {
                 Ok(()) => {
-                    // If the node's whole identity is revoked, no new one helps.
+                    // Delay the next revocation check. If the node's name itself is revoked,
+                    // further new certificates would not help.
                     if is_revoked {
                         ask_at = Instant::now() + AFTER_DENIAL;
                     }
@@ -158,7 +167,8 @@ impl ClientCertificate {
         sleep(pause).await;
     }
 
-    /// No new certificate helps a node whose own clock is slow.
+    /// Checks the saved certificate. A certificate that is not valid yet counts as good if this
+    /// node's clock is slow, because a new one would have the same problem.
     async fn standing(&self) -> Standing {
         let identity = self.files.identity();
         let standing = identity.standing(&self.subject(), &self.files.trusted());
@@ -192,7 +202,8 @@ impl ClientCertificate {
         Ok(())
     }
 
-    /// Waits for as long as nobody has answered: the operator may come later than the node.
+    /// Creates a CertificateSigningRequest for `key`, and returns the signed certificate. There is
+    /// no timeout, because the operator may start later than this node.
     async fn ask(&self, key: &KeyPair) -> Result<String, Trouble> {
         let client = cluster::client(self.kubeconfig.as_deref()).await;
         let client = client.map_err(|error| Trouble::Unconfigured(chain(&error)))?;
@@ -204,7 +215,8 @@ impl ClientCertificate {
             name,
             "waiting for berth-operator to sign the CertificateSigningRequest"
         );
-        // The operator answers at once, or is not there yet.
+        // Poll with a growing delay, because the operator either answers at once or is not running
+        // yet.
         let mut pauses = Pauses::new();
         loop {
             sleep(pauses.after(Duration::ZERO)).await;
@@ -213,7 +225,8 @@ impl ClientCertificate {
                 Err(Failure::Refused(status)) if status.code < 500 => {
                     return Err(Failure::Refused(status).into());
                 }
-                // Kubernetes is away for a moment: the request stays.
+                // The API server is temporarily unavailable. The request still exists, so keep
+                // polling.
                 Err(_) => continue,
             };
             if has(&request, "Denied") || has(&request, "Failed") {

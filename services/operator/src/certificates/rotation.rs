@@ -1,12 +1,13 @@
-//! Replaces the authorities so that no call fails. The state is in the authority's Secret, so another operator can go on.
+//! Rotates the certificate authorities without making any call fail. The state is stored in the
+//! CAs' Secret, so another operator can continue a rotation.
 //!
-//! | step | the Secret has, beside `client-ca` | signs | trusted |
+//! | step | extra entry beside `client-ca` | signing CA | trusted CAs |
 //! |---|---|---|---|
-//! | 1 | `next-client-ca` | the old one | both |
-//! | 2 | `previous-client-ca` | the new one, and everybody renews | both |
-//! | done | | the new one | the new one |
+//! | 1 | `next-client-ca` | old | both |
+//! | 2 | `previous-client-ca` | new; all certificates are renewed | both |
+//! | done | | new | new |
 //!
-//! The same holds for `peer-ca`. No network.
+//! `peer-ca` is rotated in the same way. This module does not access the network.
 
 use std::time::Duration;
 
@@ -15,14 +16,18 @@ use berth_conventions::input::length_of_time;
 use super::authority::Identity;
 use super::secrets::{Data, identity, keep, set};
 
-/// On the authority's Secret: replaces the authorities. The value is the wait after each step, such as "10m".
+/// The annotation on the CAs' Secret that starts a rotation. Its value is the time to wait after
+/// each step, such as "10m".
 pub const ANNOTATION: &str = "berth.io/rotate";
-/// The two authorities, as the Secret names them.
+/// The names of the two CAs in the Secret: one for client connections, and one for connections
+/// between servers.
 pub const PARTS: [&str; 2] = ["client-ca", "peer-ca"];
-/// A kubelet needs up to two minutes to update a mounted Secret or ConfigMap, and then all nodes ask for certificates.
+/// The default length of each step of a CA rotation. A kubelet needs up to two minutes to update a
+/// mounted Secret or ConfigMap, and after that all nodes must request new certificates.
 pub const STEP: Duration = Duration::from_secs(600);
 
-/// The length of each step, or why the annotation says none.
+/// Parses the value of the rotation annotation into the length of each step. An empty value or
+/// "true" selects the default.
 pub fn step(annotation: &str) -> Result<Duration, String> {
     match annotation.trim() {
         text if text.is_empty() || text.eq_ignore_ascii_case("true") => Ok(STEP),
@@ -30,19 +35,20 @@ pub fn step(annotation: &str) -> Result<Duration, String> {
     }
 }
 
-/// Whether one of the two steps is under way.
+/// Returns true if the Secret's data shows that a CA rotation is in progress.
 pub fn is_running(data: &Data) -> bool {
     data.contains_key("next-client-ca.pem") || data.contains_key("previous-client-ca.pem")
 }
 
-/// Step 1, with a successor for each of [`PARTS`].
+/// Starts a CA rotation by storing a successor for each CA in [`PARTS`].
 pub fn begin(data: &mut Data, successors: &[Identity; 2]) {
     for (part, successor) in PARTS.iter().zip(successors) {
         keep(data, &format!("next-{part}"), successor);
     }
 }
 
-/// The next step.
+/// Moves a CA rotation to its next step: either the new CAs take over signing, or the old CAs are
+/// removed.
 pub fn advance(data: &mut Data) {
     for part in PARTS {
         let (current, next) = (
@@ -57,7 +63,8 @@ pub fn advance(data: &mut Data) {
     }
 }
 
-/// The certificates that everybody is to trust, that of the signer first.
+/// Returns the PEM bundle of CAs to trust for `part`. The signing CA comes first, followed by the
+/// next or previous CA during a rotation.
 pub fn trusted(data: &Data, part: &str) -> String {
     let mut all = identity(data, part).certificate;
     for other in ["next", "previous"] {
@@ -69,8 +76,9 @@ pub fn trusted(data: &Data, part: &str) -> String {
     all
 }
 
-/// Whether a replica, by its Secret, trusts the signers and predecessors here. If not, these are a forgotten copy, perhaps of a
-/// stolen authority.
+/// Returns true if the server Secret `replica` trusts the current and previous CAs in `data`. If it
+/// does not, `data` is a stale copy, which could even hold a CA that was replaced because it was
+/// stolen.
 pub fn is_trusted_by(data: &Data, replica: &Data) -> bool {
     PARTS.iter().all(|part| {
         let trusted = identity(replica, part).certificate;

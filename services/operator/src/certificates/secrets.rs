@@ -1,4 +1,5 @@
-//! The objects that certificates are kept in: the Secret of the authority, one for each replica, and what everybody may read.
+//! Reads and writes the Kubernetes objects that hold certificates: the CAs' Secret, one Secret for
+//! each server, and the public ConfigMap with the client CA.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -19,37 +20,40 @@ use super::trouble::Trouble;
 use crate::failure::{CONFLICT, within};
 
 const AUTHORITY: &str = "berth-authority";
-/// The ConfigMap with the authorities that everybody may read.
+/// The name of the publicly readable ConfigMap that holds the client CA certificates.
 pub const PUBLIC: &str = "berth-ca";
 
-/// Both that sign for a cluster: for who calls the servers, and for the servers among themselves.
+/// The two CAs of a cluster. `client` signs certificates for connections to the servers, and `peer`
+/// for connections between the servers.
 pub struct Authorities {
     pub client: Authority,
     pub peer: Authority,
-    /// During a rotation, how long each of its steps lasts.
+    /// The length of each step of the current CA rotation, or `None` if no rotation is in progress.
     pub step: Option<Duration>,
 }
 
-/// The user's own authorities, from two TLS Secrets.
+/// The CAs that the user provides in two TLS Secrets.
 struct Provided {
-    /// As the Secret of ours would have them.
+    /// The CAs' certificates and keys, in the layout of the `berth-authority` Secret.
     data: Data,
-    /// If a change is to be a rotation: the annotation.
+    /// The value of the rotation annotation, if one of the Secrets has it. A change of the CAs is
+    /// then rolled out as a gradual rotation.
     rotate: Option<String>,
 }
 
-/// Keeps the authorities and the replicas' certificates in the objects of one namespace.
+/// Stores the CAs and the servers' certificates in the Secrets and ConfigMaps of one namespace.
 pub struct Secrets {
     secrets: Api<Secret>,
     public: Api<ConfigMap>,
     services: Api<Service>,
-    /// The stem of the names of two TLS Secrets with the user's own authorities.
+    /// The common name prefix of the two TLS Secrets that hold the user's own CAs, if the user
+    /// provides them.
     provided: Option<String>,
 }
 
-/// As Secrets have it.
+/// The `data` field of a Kubernetes Secret.
 pub type Data = BTreeMap<String, ByteString>;
-/// Whether there is something to write.
+/// The result of editing an object in memory: true if it changed and must be written back.
 pub type Changed = Result<bool, Trouble>;
 
 // === impl Secrets ===
@@ -64,7 +68,8 @@ impl Secrets {
         }
     }
 
-    /// Made if there are none. Kubernetes makes an object only once, so there are never two.
+    /// Returns the cluster's CAs, and creates them if they do not exist. Kubernetes lets only one
+    /// creation of the Secret succeed, so two operators never use different CAs.
     pub async fn authorities(&self) -> Result<Authorities, Trouble> {
         let Some(provided) = self.provided().await? else {
             let secret = match within(self.secrets.get_opt(AUTHORITY)).await? {
@@ -97,7 +102,8 @@ impl Secrets {
             rotate = rotate.or(secret.annotations().get(ANNOTATION).cloned());
             let data = secret.data.unwrap_or_default();
             let (chain, key) = (text(&data, "tls.crt"), text(&data, "tls.key"));
-            // cert-manager appends the issuers. Trusting those would let in all that they sign.
+            // Keep only the first certificate. cert-manager appends the issuers, and trusting them
+            // would admit every certificate that they sign.
             let own = chain.split_inclusive("-----END CERTIFICATE-----").next();
             let certificate = format!("{}\n", own.unwrap_or_default());
             let own = Identity { certificate, key };
@@ -107,7 +113,7 @@ impl Secrets {
         Ok(Some(Provided { data: all, rotate }))
     }
 
-    /// Begins a rotation if one is asked for, and none is under way.
+    /// Starts a CA rotation if the annotation requests one and none is in progress.
     pub async fn begin_rotation(&self) -> Result<(), Trouble> {
         if let Some(provided) = self.provided().await? {
             return self.follow(provided).await;
@@ -127,7 +133,9 @@ impl Secrets {
         put(&self.secrets, AUTHORITY, change).await
     }
 
-    /// The user's Secrets lose the old authority when they change, so a rotation works on a copy in the Secret of ours.
+    /// Starts a rotation when the user-provided CAs change. The user's Secrets no longer contain
+    /// the old CAs at that point, so the operator keeps a copy in its own Secret and rotates that
+    /// copy.
     async fn follow(&self, provided: Provided) -> Result<(), Trouble> {
         let Some(rotate) = &provided.rotate else {
             return Ok(());
@@ -149,7 +157,7 @@ impl Secrets {
         self.put(AUTHORITY, change).await
     }
 
-    /// The rotation's next step, or its end.
+    /// Moves the current CA rotation to its next step, or finishes it.
     pub async fn advance_rotation(&self) -> Result<(), Trouble> {
         let change = |secret: &mut Secret| {
             let data = secret.data.as_mut();
@@ -168,8 +176,9 @@ impl Secrets {
         put(&self.secrets, AUTHORITY, change).await
     }
 
-    /// Gives Berth's own authorities new dates, if a wrong clock made theirs or they near their end. Berth ignores an
-    /// authority's dates, but the API server and other clients do not.
+    /// Gives the CAs that Berth generated new validity dates, if they are about to expire or were
+    /// created with a wrong clock. Berth ignores a CA's dates, but the API server and other clients
+    /// check them.
     pub async fn renew_authorities(&self, is_clock_slow: bool) -> Result<(), Trouble> {
         if self.provided.is_some() {
             return Ok(());
@@ -211,7 +220,7 @@ impl Secrets {
         }
     }
 
-    /// What everybody trusts.
+    /// Writes the client CA bundle to the public ConfigMap, from which all clients read it.
     pub async fn publish(&self, authority: &str) -> Result<(), Trouble> {
         let change = |map: &mut ConfigMap| {
             let data = map.data.get_or_insert_default();
@@ -221,7 +230,8 @@ impl Secrets {
         put(&self.public, PUBLIC, change).await
     }
 
-    /// Writes what `change` makes of the Secret's data, if it changes something.
+    /// Applies `change` to the named Secret's data, and writes the Secret back if `change` returns
+    /// true.
     pub async fn put(
         &self,
         name: &str,
@@ -231,7 +241,7 @@ impl Secrets {
         put(&self.secrets, name, change).await
     }
 
-    /// Where the Service is reached inside the cluster.
+    /// Returns the cluster IPs of the named Service.
     pub async fn addresses(&self, service: &str) -> Result<Vec<String>, Trouble> {
         let found = within(self.services.get_opt(service)).await?;
         let spec = found.and_then(|found| found.spec);
@@ -241,7 +251,7 @@ impl Secrets {
             .into_iter()
             .flatten()
             .chain(spec.cluster_ip);
-        // A headless one has the word "None".
+        // Skip values that are not IP addresses. A headless Service has the cluster IP "None".
         let addresses: BTreeSet<IpAddr> = all.filter_map(|text| text.parse().ok()).collect();
         Ok(addresses.iter().map(IpAddr::to_string).collect())
     }
@@ -251,7 +261,7 @@ fn common_name(part: &str) -> String {
     format!("Berth {part}")
 }
 
-/// One for each of [`PARTS`].
+/// Generates a new CA for each entry of [`PARTS`].
 fn make() -> Result<[Identity; 2], Trouble> {
     let [client, peer] = PARTS.map(|part| Authority::make(&common_name(part)));
     Ok([client?, peer?])
@@ -283,7 +293,8 @@ fn read(data: &Data, rotate: Option<String>) -> Result<Authorities, Trouble> {
     })
 }
 
-/// In place of exactly what was found, or not at all: then it is looked at again.
+/// Reads an object, applies `change`, and creates or replaces the object if it changed. The write
+/// fails if another client modified the object in between, and the caller's next round tries again.
 async fn put<K>(api: &Api<K>, name: &str, change: impl Fn(&mut K) -> Changed) -> Result<(), Trouble>
 where
     K: Resource + Clone + Debug + Default + DeserializeOwned + Serialize,
@@ -304,7 +315,7 @@ where
     Ok(())
 }
 
-/// Of "client": `client.pem` and `client.key`.
+/// Reads the certificate `{part}.pem` and the key `{part}.key` from a Secret's data.
 pub fn identity(data: &Data, part: &str) -> Identity {
     Identity {
         certificate: text(data, &format!("{part}.pem")),
@@ -317,13 +328,13 @@ fn text(data: &Data, name: &str) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// See [`identity`].
+/// Stores a certificate as `{part}.pem` and its key as `{part}.key` in a Secret's data.
 pub fn keep(data: &mut Data, part: &str, identity: &Identity) {
     set(data, &format!("{part}.pem"), &identity.certificate);
     set(data, &format!("{part}.key"), &identity.key);
 }
 
-/// Whether it was another text before.
+/// Sets one entry of a Secret's data, and returns true if its value changed.
 pub fn set(data: &mut Data, name: &str, text: &str) -> bool {
     let text = ByteString(text.as_bytes().to_owned());
     data.insert(name.to_owned(), text.clone()) != Some(text)

@@ -1,4 +1,5 @@
-//! Answers CertificateSigningRequests as [`super::verdict`] says.
+//! Approves, signs or denies CertificateSigningRequests, according to the decision of
+//! [`super::verdict`].
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -23,12 +24,13 @@ use crate::events::warning;
 use crate::failure::{FORBIDDEN, Failure, within};
 use crate::runner::Runner;
 
-/// A request whose update Kubernetes has rejected is tried again this often.
+/// How often all pending requests are processed again, which retries those whose update Kubernetes
+/// rejected.
 const RETRY_EVERY: Duration = Duration::from_secs(240);
-/// Where Kubernetes keeps the events of what is in no namespace.
+/// The namespace in which Kubernetes keeps the events of cluster-scoped objects.
 const EVENTS: &str = "default";
 
-/// For one cluster.
+/// Handles the CertificateSigningRequests that are addressed to Berth's signer.
 pub struct Signer {
     requests: Api<CertificateSigningRequest>,
     events: Api<Event>,
@@ -39,7 +41,7 @@ pub struct Signer {
 // === impl Signer ===
 
 impl Signer {
-    /// The agents' pods are in this namespace.
+    /// Creates a signer. `namespace` is the namespace in which the agents' pods run.
     pub fn new(kubernetes: &kube::Client, namespace: &str, clients: Clients) -> Self {
         Self {
             requests: Api::all(kubernetes.clone()),
@@ -49,12 +51,12 @@ impl Signer {
         }
     }
 
-    /// Answers every request, for ever.
+    /// Watches Berth's CertificateSigningRequests forever, and handles each of them.
     pub async fn run(&self, secrets: &Secrets, runner: &Runner) -> Infallible {
         let ours = Config::default().fields(&format!("spec.signerName={SIGNER}"));
         let requests = Cache::start(runner, self.requests.clone(), ours, |_| {});
         let round = async || {
-            // One request's failure must not hold up the others.
+            // Continue after an error, so that one failing request does not block the others.
             let mut outcome = Ok(());
             for request in requests.list().await? {
                 outcome = outcome.and(self.answer(request, secrets).await);
@@ -84,7 +86,8 @@ impl Signer {
             Err(Trouble::Kubernetes(Failure::Refused(status)))
                 if status.code < 500 && status.code != FORBIDDEN =>
             {
-                // Somebody else changed or deleted it: the watch shows that, if there is anything left to do.
+                // Another client probably changed or deleted the request. If it still needs
+                // handling, the watch triggers another round.
                 let reason = status.message;
                 info!(
                     name,
@@ -122,7 +125,7 @@ impl Signer {
         Ok(())
     }
 
-    /// Denied, or failed if somebody has approved it.
+    /// Marks the request as `Denied`, or as `Failed` if it has already been approved.
     async fn refuse(
         &self,
         request: CertificateSigningRequest,
@@ -138,7 +141,8 @@ impl Signer {
         let event = event(&request, refusal);
         self.conclude(request, denied, (*reason, message.as_str()))
             .await?;
-        // `kubectl describe csr` shows events alone.
+        // Also create an event, because `kubectl describe csr` shows events but not the condition's
+        // message.
         within(self.events.create(&PostParams::default(), &event)).await?;
         Ok(())
     }
