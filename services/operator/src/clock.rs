@@ -1,4 +1,4 @@
-//! The API server's clock, as a second opinion on this machine's.
+//! Reads the API server's clock, to detect whether this machine's clock is wrong.
 
 use std::error::Error;
 
@@ -9,9 +9,11 @@ use kube::core::Request;
 
 use crate::failure::within;
 
-/// Well below the hour by which certificates are backdated.
+/// The clock difference from which this machine's clock counts as wrong. It is well below the one
+/// hour by which certificates are backdated.
 pub const TOLERATED_MINUTES: i64 = 5;
 
+/// Returns the API server's current time, from the `Date` header of a response.
 pub async fn of_api_server(kubernetes: &kube::Client) -> Result<Timestamp, Box<dyn Error>> {
     let request = Request::new("").get("version", &GetParams::default())?;
     let answer = within(kubernetes.send(request.map(Into::into))).await?;
@@ -19,7 +21,9 @@ pub async fn of_api_server(kubernetes: &kube::Client) -> Result<Timestamp, Box<d
     Ok(DateTimeParser::new().parse_timestamp(date.ok_or("the answer has no date")?)?)
 }
 
-/// Whether this machine's clock is known to be slow. Good certificates then seem not to be valid yet.
+/// Returns true if this machine's clock is at least `TOLERATED_MINUTES` behind the API server's.
+/// Valid certificates can then appear to be not valid yet. Returns false if the API server cannot
+/// be reached.
 pub async fn is_slow(kubernetes: &kube::Client) -> bool {
     let theirs = of_api_server(kubernetes).await;
     theirs

@@ -1,4 +1,4 @@
-//! Where Kubernetes is, and who we are to it.
+//! Creates the Kubernetes client from a kubeconfig or from the pod's service account.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,10 +8,12 @@ use kube::{Client, Config};
 
 use crate::Error;
 
-/// The API server is near; one that does not even take a connection by then is asked again.
+/// The timeout for connecting to the API server. It is short because the API server is close by,
+/// and callers retry.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 
-/// From this file, else from `KUBECONFIG`, else as the pod's service account. Connects to nobody yet.
+/// Creates a Kubernetes client from the given file, or else from `KUBECONFIG`, or else from the
+/// pod's service account. It does not connect yet.
 pub async fn client(kubeconfig: Option<&Path>) -> Result<Client, Error> {
     let mut config = match kubeconfig {
         Some(file) => from_file(file).await.map_err(Box::from),
@@ -19,7 +21,8 @@ pub async fn client(kubeconfig: Option<&Path>) -> Result<Client, Error> {
     }
     .map_err(Error::Kubernetes)?;
     config.connect_timeout = Some(CONNECT_WITHIN);
-    // Every caller here has its own pauses, and wants to know how long there was no answer.
+    // Turn off kube's retries. Callers have their own backoff, and need to measure how long the API
+    // server has been unreachable.
     config.default_retry = false;
     Client::try_from(config).map_err(|error| Error::Kubernetes(Box::new(error)))
 }

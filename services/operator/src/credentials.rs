@@ -1,4 +1,6 @@
-//! `berth-operator credentials`: in the pod of a shim or a read-only client, keeps a folder with all that it needs to call Berth.
+//! Implements `berth-operator credentials`, which runs in the pod of a shim (a third-party CNI
+//! integration) or a read-only client. It maintains a folder with the certificates and addresses
+//! that the pod needs to call Berth.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -15,7 +17,7 @@ use crate::files::{OwnFiles, update};
 use crate::run::stopped;
 use crate::servers::{HOSTS, hosts_text, watch_config_map};
 
-/// Of the chart's Services.
+/// The client port of the servers' Services in the Helm chart.
 const PORT: u16 = 7400;
 
 /// Options of `credentials`.
@@ -25,10 +27,12 @@ pub struct Credentials {
     /// The directory to write into
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
-    /// For a shim: the node that this pod runs on. Its ServiceAccount must be in the Helm value clients.shims
+    /// For a shim: the node that this pod runs on. Its ServiceAccount must be in the Helm value
+    /// clients.shims
     #[arg(long, group = "role", value_name = "NAME")]
     node: Option<String>,
-    /// For a read-only client: this pod's ServiceAccount, which must be in the Helm value clients.observers
+    /// For a read-only client: this pod's ServiceAccount, which must be in the Helm value
+    /// clients.observers
     #[arg(long, group = "role", value_name = "NAMESPACE/NAME")]
     observer: Option<ServiceAccount>,
     /// The namespace in which Berth is installed
@@ -39,7 +43,8 @@ pub struct Credentials {
     once: bool,
 }
 
-/// Runs until a signal stops it. The files stay, because a shim needs them for its DELs.
+/// Keeps the credential files current until a signal arrives. The files are not removed on exit,
+/// because a CNI shim still needs them for its DEL calls.
 pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Error> {
     let stopped = stopped()?;
     let files = OwnFiles {
@@ -73,7 +78,8 @@ pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Err
     };
     let certificate = ClientCertificate::new(name, files.clone(), arguments.kubeconfig.clone());
     let certify = async {
-        // The folder may have the files of an earlier installation.
+        // Wait until the CA and the server addresses have been refreshed, because the folder may
+        // contain files from an earlier installation.
         has_authority.notified().await;
         has_servers.notified().await;
         if options.once {
@@ -94,7 +100,8 @@ pub async fn run(arguments: &Arguments, options: &Credentials) -> Result<(), Err
     }
 }
 
-/// As `BERTH_ENDPOINTS` takes them. They are the Services' addresses, because a node cannot resolve the cluster's names.
+/// Converts a hosts file into the comma-separated URLs that `BERTH_ENDPOINTS` expects. The URLs use
+/// the Services' IP addresses, because a node cannot resolve cluster DNS names.
 fn endpoints(hosts: &str) -> String {
     let services = hosts
         .lines()

@@ -1,4 +1,5 @@
-//! What the chart needs around the agent: mounts before it starts, and an order for `helm uninstall`.
+//! Helper commands that the Helm chart runs around the agent. They set up mounts before the agent
+//! starts, and order the steps of `helm uninstall`.
 
 mod cleanup;
 mod leftovers;
@@ -13,7 +14,7 @@ pub use mounts::{mount_and_run, run_agent};
 pub use prepare::prepare_node;
 pub use wait::{Awaited, wait};
 
-/// The agent's options that decide its data path.
+/// The agent's options that determine which data path it uses.
 #[derive(Clone, Debug, Args)]
 pub struct DataPath {
     /// The --data-path value that the agent runs with

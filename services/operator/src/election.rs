@@ -1,44 +1,49 @@
-//! Who leads: decides from what stands in the Lease and what time it is. Asks and writes nothing itself.
+//! Decides which operator leads, given the contents of the Lease and the current time. This module
+//! does no I/O.
 //!
-//! The holder is safe from the others for the lease's duration after each renewal, which they measure from when they see
-//! it. It counts itself from before it asked, and gives up earlier. A machine that was stopped in between may still be
-//! wrong about itself for a moment: that is what the token is for.
+//! After they observe a renewal, the other operators wait for the Lease's full duration. The holder
+//! measures from before it sent the renewal, and gives up earlier. A machine that was paused can
+//! still briefly believe that it leads. The fencing token lets the servers reject its reports.
 
 #[cfg(test)]
 mod tests;
 
-/// What stands in the Lease.
+/// The contents of the Kubernetes Lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
-    /// Who leads; empty = nobody.
+    /// The identity of the leading operator. Empty if the Lease is free.
     pub holder: String,
-    /// Grows with every new holder (`leaseTransitions`); none = there never was one.
+    /// The fencing token (`leaseTransitions`), which increases with every new holder. `None` if the
+    /// Lease has never had a holder.
     pub token: Option<u32>,
-    /// How long others wait after a renewal.
+    /// How long other operators must wait after a renewal before they take over.
     pub duration_ms: u64,
-    /// The last renewal, µs by the holder's clock; others only see whether it changes.
+    /// The time of the last renewal, in microseconds by the holder's clock. Other operators only
+    /// check whether it changes.
     pub renewed_us: i64,
 }
 
-/// What the clocks say.
+/// The current time, by both the monotonic clock and the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
-    /// Monotonic, from any beginning.
+    /// Milliseconds on a monotonic clock with an arbitrary origin.
     pub ms: u64,
-    /// Since 1970; sets the least token of a new holder.
+    /// Microseconds since the Unix epoch. This sets the lower bound of a new holder's fencing
+    /// token.
     pub wall_us: i64,
 }
 
-/// One candidate.
+/// One operator's state in the leader election.
 #[derive(Debug)]
 pub struct Election {
-    /// Nobody else's, not even that of an earlier process of the same pod.
+    /// This process's name in the Lease. It is unique, and differs even from that of an earlier
+    /// process in the same pod.
     identity: String,
     duration_ms: u64,
-    /// The record as last read, and when it was first read so.
+    /// The Lease record that was read last, and the time at which that value was first seen.
     seen: Option<(Record, u64)>,
     lead: Option<Lead>,
-    /// The highest token ever read or written.
+    /// The highest fencing token that this process has read or written.
     highest_token: Option<u32>,
 }
 
@@ -48,14 +53,15 @@ struct Lead {
     until_ms: u64,
 }
 
-/// 2025-01-01. A token is at least the seconds since. No Lease changes hands every second, so it is above the tokens that a deleted
-/// Lease, or a restore of etcd, has lost. In 31 bits until 2093.
+/// The Unix time of 2025-01-01. A new holder's fencing token is at least the number of seconds
+/// since then. A Lease changes hands less than once a second, so the token exceeds any that were
+/// lost when the Lease was deleted or etcd was restored. Tokens fit in 31 bits until 2093.
 const TOKENS_SINCE_S: i64 = 1_735_689_600;
 
 // === impl Election ===
 
 impl Election {
-    /// A candidate that has seen nothing yet.
+    /// Creates the state of a candidate that has not read the Lease yet.
     pub fn new(identity: String, duration_ms: u64) -> Self {
         Self {
             identity,
@@ -66,7 +72,8 @@ impl Election {
         }
     }
 
-    /// The Lease says this (none = there is no Lease). What to write in its place, if this one may lead.
+    /// Processes the Lease that was just read (`None` if it does not exist). Returns the record to
+    /// write if this operator may acquire or renew the Lease.
     pub fn read(&mut self, found: Option<Record>, now: Now) -> Option<Record> {
         let record = found.unwrap_or_default();
         let since_ms = match &self.seen {
@@ -93,7 +100,8 @@ impl Election {
         })
     }
 
-    /// Whether the Lease shows an earlier renewal of this holder than its last one, which only a restore of etcd explains.
+    /// Returns true if the Lease shows an older renewal by this operator than the last one it saw.
+    /// That can only happen if etcd was restored from a backup.
     pub fn is_rolled_back(&self, found: &Record) -> bool {
         let last = self.seen.as_ref().map(|(record, _)| record);
         found.holder == self.identity
@@ -102,24 +110,28 @@ impl Election {
             })
     }
 
-    /// The record was written, and nobody else's in between; `asked_ms` is from before the request.
+    /// Records that this operator has written `record` to the Lease without a conflict. `asked_ms`
+    /// is the time just before the request was sent.
     pub fn written(&mut self, record: Record, asked_ms: u64) {
         self.highest_token = self.highest_token.max(record.token);
         self.lead = record.token.map(|token| Lead {
             token,
-            // A third of the time is for clocks that run differently, and for what is under way.
+            // Stop leading after two thirds of the duration. The last third is a margin for clock
+            // drift and for requests in flight.
             until_ms: asked_ms + self.duration_ms * 2 / 3,
         });
         self.seen = Some((record, asked_ms));
     }
 
-    /// The token of whoever leads, if it is this one, and until when it may go on without a renewal.
+    /// If this operator leads, returns its fencing token and the time until which it may continue
+    /// without a renewal.
     pub fn lead(&self, now_ms: u64) -> Option<(u32, u64)> {
         let lead = self.lead.filter(|lead| now_ms < lead.until_ms);
         lead.map(|lead| (lead.token, lead.until_ms))
     }
 
-    /// The Lease says this, and this one wants to lead no more: what to write, so that nobody needs to wait.
+    /// Gives up the leadership. If `found` still names this operator, returns a record without a
+    /// holder, so that another operator can take over without waiting.
     pub fn release(&mut self, found: Record) -> Option<Record> {
         self.lead = None;
         (found.holder == self.identity).then(|| Record {

@@ -1,110 +1,117 @@
-//! Why the operator ends. Everything that may pass by itself is tried again and logged instead.
+//! Defines the errors that make the operator exit. Errors that may be temporary are logged and
+//! retried instead.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Broken machinery, or a turn that is over.
+/// A fatal error: the operator is misconfigured, lacks something that it needs, or must stop
+/// leading.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Neither KUBECONFIG nor a service account says where Kubernetes is.
+    /// Neither `KUBECONFIG` nor a service account provides a usable Kubernetes client
+    /// configuration.
     #[error(
         "cannot load the Kubernetes client configuration (set KUBECONFIG, or run in a pod with a service account)"
     )]
     Kubernetes(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The options for Berth's servers do not go together.
+    /// The options for connecting to Berth's servers are invalid or inconsistent.
     #[error("invalid options for connecting to Berth's servers")]
     Berth(#[from] berth_client::Error),
-    /// What it says of itself is wrong, and stays so until it is started in another way.
+    /// The servers rejected the cluster name that this operator reports. Retrying cannot help until
+    /// it is restarted with other flags.
     #[error(
         "Berth's servers rejected this operator's --cluster (Helm value operator.cluster): {0}"
     )]
     Refused(String),
-    /// Certificates of our own without the authority that signed the servers'.
+    /// A client certificate was given without the CA that signed the servers' certificates.
     #[error("--tls-cert requires --tls-ca, the CA that signed the servers' certificates")]
     NoAuthority,
-    /// Certificates are to be written, and nobody said where.
+    /// The named feature writes certificates, but the flags for their paths are missing.
     #[error(
         "{0} requires --tls-ca, --tls-cert and --tls-key, the files to which it writes the certificates and key"
     )]
     NoFiles(&'static str),
-    /// The pod gets no certificate.
+    /// The pod's certificate request was denied.
     #[error("cannot get a certificate")]
     Denied(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// `remove-finalizers` has not reached every object.
+    /// `remove-finalizers` could not update every object.
     #[error(
         "cannot remove Berth's finalizer from some of its custom resources (run this command again)"
     )]
     Finalizers(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// `run-agent` or `mount-bpf` cannot become its program.
+    /// `run-agent` or `mount-bpf` could not exec its program.
     #[error("cannot run {} (check its name and PATH)", program.display())]
     Program {
-        /// As given.
+        /// The program's name or path, as it was passed to exec.
         program: PathBuf,
         source: std::io::Error,
     },
-    /// `install` or `survey` lacks its privileges.
+    /// `install` or `survey` lacks the privileges to access the node.
     #[error(
         "cannot reach the node's files or its container runtime (run this command in a privileged container with hostPID)"
     )]
     Node(#[source] std::io::Error),
-    /// `wait agent-end` cannot tell whether an agent runs.
+    /// `wait agent-end` could not check the lock that shows whether an agent is running.
     #[error("cannot lock {} to wait for berth-agent to exit (run this command as the agent's user)", path.display())]
     Lock {
-        /// The agent's lock.
+        /// The path of the agent's lock file.
         path: PathBuf,
         source: std::io::Error,
     },
-    /// Log lines or spans cannot be sent.
+    /// Logging or tracing could not be initialized.
     #[error("cannot set up logging and tracing")]
     Telemetry(#[from] berth_telemetry::Error),
-    /// The listener for metrics and probes.
+    /// The listener for metrics and health probes could not be bound.
     #[error(
         "cannot listen on {address} for metrics and health probes (choose another address, or free the port)"
     )]
     Listen {
-        /// As given.
+        /// The address given with `--listen`.
         address: std::net::SocketAddr,
         source: std::io::Error,
     },
-    /// The system gives no runtime.
+    /// The tokio runtime could not be created.
     #[error("cannot start the async runtime")]
     Runtime(#[source] std::io::Error),
-    /// Signals cannot be received.
+    /// The signal handlers could not be installed.
     #[error("cannot install signal handlers")]
     Signals(#[source] std::io::Error),
-    /// Another one leads, or might: the Lease was not renewed in time.
+    /// The Lease was taken over or was not renewed in time, so another operator may now be leading.
     #[error(
         "lost the leader election Lease {lease}: {reason}; exiting so that another operator can take over"
     )]
     LeaseLost {
-        /// "kube-system/berth-operator"
+        /// The Lease's namespace and name, such as "kube-system/berth-operator".
         lease: String,
-        /// What came between.
+        /// A description of why the Lease was lost.
         reason: String,
     },
-    /// Another operator may reach the servers.
+    /// This operator's node cannot reach the servers' leader. It exits because an operator on
+    /// another node may be able to.
     #[error(
         "the servers have a leader that this node cannot reach (open TCP 7400 between the nodes); exiting so that another operator can take over"
     )]
     CutOff,
-    /// What is told must be true, and nobody can say whether it still is.
+    /// The operator has been unable to list or watch one kind of object for too long. It exits
+    /// because the servers rely on its reports, which may now be out of date.
     #[error("exiting after failing to list or watch {kind} for {} s (check that this pod can reach the Kubernetes API server)", for_so_long.as_secs())]
     Blind {
-        /// "pods"
+        /// The plural name of the kind, such as "pods".
         kind: &'static str,
-        /// Since the API server last answered.
+        /// The time since the API server last answered.
         for_so_long: Duration,
-        /// The last failure.
+        /// The error of the last attempt.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
 }
 
-/// The error and what caused it, on one line: kube's own words alone do not say why.
+/// Formats an error and all its causes on one line. kube's top-level messages do not include the
+/// cause.
 pub fn chain(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     let mut text = error.to_string();
     for cause in causes.map(ToString::to_string) {
-        // Some name their cause themselves.
+        // Skip a cause that the previous error has already included in its own message.
         if !text.ends_with(&cause) {
             text = format!("{text}: {cause}");
         }

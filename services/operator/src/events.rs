@@ -1,6 +1,8 @@
-//! Berth's troubles as events of the objects that they are about: `kubectl describe` shows them there.
+//! Publishes the problems that the servers report as Kubernetes events on the affected objects, so
+//! that `kubectl describe` shows them.
 //!
-//! One event for each object and reason, which counts how often it was said. Its name follows from these, so that the next operator goes on with it.
+//! There is one event for each object and reason, with a count of its repetitions. The event's name
+//! is derived from the object and reason, so a new leading operator continues the same event.
 
 mod due;
 
@@ -28,17 +30,17 @@ use crate::objects::{Name, NetworkPolicy, Object};
 use crate::runner::{Runner, TaskError};
 use due::Due;
 
-/// A pod that waits for so long is worth a word.
+/// How often the servers are asked for problems. A pod that has waited this long deserves an event.
 pub const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// The action of events about NetworkPolicies.
+/// The `action` field of events about NetworkPolicies.
 const ENFORCE: &str = "EnforcePolicy";
 
-/// Writes what Berth says is wrong, for as long as it is called.
+/// Polls the servers for problems, and writes them as Kubernetes events.
 pub struct Events {
     kubernetes: kube::Client,
-    /// Berth's name for this Kubernetes cluster, whose pods get the events.
+    /// The name by which Berth's servers identify this Kubernetes cluster.
     cluster: String,
-    /// Where the objects' uids are.
+    /// The index of watched objects, in which the uid of an event's object is looked up.
     objects: Directory,
     due: Due<(String, String)>,
     started: Instant,
@@ -47,7 +49,7 @@ pub struct Events {
 // === impl Events ===
 
 impl Events {
-    /// Asks nobody yet.
+    /// Creates the event writer. It makes no requests until it is run.
     pub fn new(kubernetes: kube::Client, cluster: &str, objects: Directory) -> Self {
         Self {
             kubernetes,
@@ -58,7 +60,8 @@ impl Events {
         }
     }
 
-    /// For ever: that an event cannot be written keeps nobody from telling facts.
+    /// Polls for problems and writes events forever. Errors are only retried, so a failure to write
+    /// events never stops the operator's reports to the servers.
     pub async fn run(mut self, berth: &Client, runner: &Runner) -> Infallible {
         let task = runner
             .task("write Kubernetes events")
@@ -71,12 +74,15 @@ impl Events {
         .await
     }
 
-    /// Writes those that are due. Call it at most every [`LOOK_EVERY`].
+    /// Writes an event for each problem that is new or due to be repeated. Call this at most once
+    /// per [`LOOK_EVERY`], which keeps the write rate limited.
     pub async fn write(&mut self, troubles: Vec<Trouble>) -> Result<(), Failure> {
         let events = troubles.into_iter().filter_map(|one| self.event(one));
-        // Several pods of one workload may wait for the same.
+        // Remove duplicate events. Several pods of one workload may be waiting for the same reason.
         let events: BTreeMap<_, Event> = events.map(|event| (key(&event), event)).collect();
-        // After an upgrade every policy may have a trouble. They must not use up the writes that duplicates and waiting pods need.
+        // Only a few events are written per round, so put duplicate addresses first and
+        // NetworkPolicy problems last. After an upgrade, every policy may have a problem, which
+        // would crowd out the events of waiting pods.
         let mut events = Vec::from_iter(events);
         events.sort_by_key(|(_, event)| {
             (
@@ -91,7 +97,8 @@ impl Events {
             match self.say(event, said).await {
                 Ok(count) => self.due.wrote(key.clone(), count, self.started.elapsed()),
                 Err(failure) if failure.is(NOT_FOUND) => self.due.lost(key),
-                // A namespace that is being deleted takes no events.
+                // Ignore the refusal if the namespace is being deleted, because it no longer
+                // accepts events.
                 Err(Failure::Refused(status)) if status.message.contains("being terminated") => {}
                 Err(failure) => outcome = Err(failure),
             }
@@ -99,7 +106,8 @@ impl Events {
         outcome
     }
 
-    /// None if the object is not there, or is none that is followed.
+    /// Builds the event for a problem. Returns `None` if the object does not exist, or if the
+    /// operator does not watch its kind.
     fn event(&self, trouble: Trouble) -> Option<Event> {
         let name = Name {
             namespace: trouble.namespace,
@@ -116,7 +124,8 @@ impl Events {
             ..ObjectReference::default()
         };
         if is_policy {
-            // Its cause and remedy change under one reason, and an event's words cannot. So they are part of the name.
+            // A policy's message can change while the reason stays the same, but an event's text is
+            // immutable. So the event's name is also derived from the message.
             return Some(warning(
                 regarding,
                 (ENFORCE, &trouble.reason),
@@ -130,7 +139,9 @@ impl Events {
         })
     }
 
-    /// How often it says that it was said, with this time. An event's words stay what they were at first.
+    /// Creates the event, or increments the count of the existing one, and returns the new count.
+    /// `said` is the count that this operator wrote last, if any. An existing event keeps its
+    /// original message.
     async fn say(&self, event: &Event, said: Option<i32>) -> Result<i32, Failure> {
         let (namespace, name) = key(event);
         let events: Api<Event> = Api::namespaced(self.kubernetes.clone(), &namespace);
@@ -145,7 +156,8 @@ impl Events {
                     info!(%namespace, %name, reason = event.reason, "created an event");
                     return Ok(1);
                 }
-                // Another operator's, or this one's of some time ago. A change of nothing says what is there.
+                // The event already exists, from another operator or from an earlier write by this
+                // one. Read its count with an empty patch, which returns the object.
                 Err(failure) if failure.is(CONFLICT) => {
                     let there = patch(&Event::default()).await?;
                     there.series.map_or(1, |series| series.count)
@@ -167,7 +179,7 @@ impl Events {
     }
 }
 
-/// Namespace and name, which say the object and the reason.
+/// Returns the event's namespace and name, which together identify its object and reason.
 fn key(event: &Event) -> (String, String) {
     let metadata = &event.metadata;
     let text = |text: &Option<String>| text.clone().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Why Kubernetes did not do what it was asked. All of it may pass by itself.
+//! Defines the errors of requests to the Kubernetes API server. Any of them may be temporary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,40 +8,41 @@ use kube::runtime::watcher;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-/// Of one request.
+/// The reason why a request to the Kubernetes API server failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// It said no.
+    /// The API server answered with an error status.
     #[error("the Kubernetes API server returned {}: {}", .0.code, .0.message)]
     Refused(Box<Status>),
-    /// It said nothing.
+    /// The API server did not answer in time.
     #[error("the request to the Kubernetes API server timed out")]
     Silence(#[from] Elapsed),
-    /// It could not be asked, or was not understood.
+    /// The request could not be sent, or the response could not be parsed.
     #[error("the request to the Kubernetes API server failed")]
     Broken(#[source] kube::Error),
-    /// A cache's list failed, which all its readers learn.
+    /// A cache's list request failed. The error is shared among all readers of that cache.
     #[error(transparent)]
     Shared(Arc<Self>),
 }
 
-/// The request is malformed.
+/// The HTTP status for a malformed request.
 pub const BAD_REQUEST: u16 = 400;
-/// The operator's roles do not allow it.
+/// The HTTP status for a request that the operator's RBAC roles do not allow.
 pub const FORBIDDEN: u16 = 403;
-/// There is no such object, or no such kind.
+/// The HTTP status for an object or resource type that does not exist.
 pub const NOT_FOUND: u16 = 404;
-/// The state of things is not the one that the request was made for.
+/// The HTTP status for an object that already exists, or that has changed since it was read.
 pub const CONFLICT: u16 = 409;
-/// What was asked for is forgotten.
+/// The HTTP status for a resource version that is too old for the API server to serve.
 pub const GONE: u16 = 410;
-/// Among other things: the API server has not reached the version that was asked for.
+/// The HTTP status for a server-side timeout. The API server also returns it if it has not yet
+/// reached the requested resource version.
 pub const TIMEOUT: u16 = 504;
 
-/// A request that takes longer would only be in the way of the next one.
+/// The timeout of a single API request. Waiting longer would only delay the retry.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The answer to a request for one object, if it comes in time.
+/// Awaits a Kubernetes API request, and fails if it takes longer than `ANSWER_WITHIN`.
 pub async fn within<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<T, Failure> {
     Ok(timeout(ANSWER_WITHIN, answer).await??)
 }
@@ -49,7 +50,7 @@ pub async fn within<T>(answer: impl Future<Output = kube::Result<T>>) -> Result<
 // === impl Failure ===
 
 impl Failure {
-    /// Whether it was refused with this HTTP status.
+    /// Returns true if the API server answered with this HTTP status code.
     pub fn is(&self, code: u16) -> bool {
         match self {
             Self::Refused(status) => status.code == code,

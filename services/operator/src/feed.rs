@@ -1,4 +1,5 @@
-//! Everything that is followed, told to Berth: first all that there is, then what changes.
+//! Streams the watched Kubernetes objects to Berth's servers: first the complete state, then each
+//! change.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -25,39 +26,47 @@ use crate::objects::{
 use crate::objects::{Instance, IpamClaim, Migration, VirtualMachine};
 use crate::runner::Runner;
 
-/// Read ahead of what Berth's client takes in, which is memory alone.
+/// The capacity of the channel from the watch tasks to Berth's client. The client only stores the
+/// reports in memory, so a small buffer is enough.
 const AHEAD: usize = 64;
-/// For the end of a stream; whoever stops the operator waits for it.
+/// The longest time to spend closing the stream to the servers. It is short because it delays the
+/// operator's shutdown.
 const END_WITHIN: Duration = Duration::from_secs(2);
-/// Facts that nobody has taken for so long are worth a line in the log.
+/// How long the servers may take to acknowledge the operator's reports before a warning is logged.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
-/// Objects are applied without the first list after so long.
+/// The longest time that custom resources wait for the servers to acknowledge the first Kubernetes
+/// state. After that, they are applied anyway.
 const SYNCED_WITHIN: Duration = Duration::from_secs(30);
-/// From this age on, nodes leave their Services to kube-proxy.
+/// The age of the reported Kubernetes state at which the agents stop handling Services and leave
+/// them to kube-proxy.
 const OUTDATED: Duration = Duration::from_secs(25);
 
-/// Follows, and tells.
+/// Watches Kubernetes objects, and reports them to Berth's servers.
 pub struct Feed {
     followers: JoinSet<Error>,
     told: mpsc::Receiver<Told>,
     runner: Runner,
     kubernetes: kube::Client,
     objects: Directory,
-    /// The cluster's choice, which may change.
+    /// The cluster's NetworkPolicy mode, which can change while the operator runs.
     mode: watch::Receiver<NetworkPolicyMode>,
     restores: watch::Receiver<()>,
     followed: Followed,
-    /// None until everything was listed once.
+    /// The stream to the servers. It is `None` until every kind has been listed once.
     session: Option<FactsSession>,
-    /// The servers have the cluster's networks, or this operator reports none.
+    /// True once the servers have acknowledged the first report, which includes the networks that
+    /// the cluster already uses. It starts as true if this operator does not report those networks.
     is_synced: watch::Sender<bool>,
 }
 
+/// Tracks how up to date the watch of each kind is.
 #[derive(Default)]
 struct Followed {
-    /// The kinds that were listed, and are not forbidden now, with their last confirmations.
+    /// Maps each kind to the last time at which its watch was known to be up to date. Kinds that
+    /// have not been listed yet, or that RBAC forbids, are absent.
     confirmations: HashMap<&'static str, Instant>,
-    /// Since then, the watch of Nodes has had no break and has shown no deletion.
+    /// The time since which the Node watch has run without interruption and without seeing a
+    /// deletion. Any Node that is missing now has been missing at least since then.
     nodes_missing_since: Option<Instant>,
 }
 
@@ -83,7 +92,9 @@ impl Followed {
         }
     }
 
-    /// Counts only up to the last confirmation, because a watch that hangs shows nothing.
+    /// Returns how long every missing Node is known to have been missing. The time counts only
+    /// until the watch was last known to be up to date, because a hanging watch would show no
+    /// changes.
     fn nodes_missing_for(&self) -> Duration {
         match (self.nodes_missing_since, self.confirmations.get(Node::KIND)) {
             (Some(since), Some(confirmed_at)) => confirmed_at.saturating_duration_since(since),
@@ -91,7 +102,8 @@ impl Followed {
         }
     }
 
-    /// The oldest among the kinds that nodes' policies and Services are made of.
+    /// Returns the time up to which all kinds that affect NetworkPolicies and Services are known to
+    /// be up to date.
     fn confirmed_at(&self) -> Instant {
         let kinds = [
             Node::KIND,
@@ -107,7 +119,8 @@ impl Followed {
         times.fold(Instant::now(), Instant::min)
     }
 
-    /// Withdraws the last confirmation of Services, because kube-proxy's own watch may still work.
+    /// Marks Services or EndpointSlices as outdated as soon as their watch is interrupted. The
+    /// nodes then leave Services to kube-proxy, whose own watch may still work.
     fn interrupt(&mut self, kind: &str) {
         if [Service::KIND, EndpointSlice::KIND].contains(&kind)
             && let Some(at) = self.confirmations.get_mut(kind)
@@ -122,7 +135,8 @@ impl Followed {
         PolicyReporting { is_complete, mode }
     }
 
-    /// Services without their slices would refuse every connection.
+    /// Returns true if both Services and EndpointSlices are being watched. Services without their
+    /// EndpointSlices would refuse every connection.
     fn has_services(&self) -> bool {
         self.confirmations.contains_key(Service::KIND)
             && self.confirmations.contains_key(EndpointSlice::KIND)
@@ -132,7 +146,8 @@ impl Followed {
 // === impl Feed ===
 
 impl Feed {
-    /// Begins to follow. Needs a tokio runtime.
+    /// Starts a watch task for each kind that the operator reports. Must be called within a tokio
+    /// runtime.
     pub fn start(
         kubernetes: &kube::Client,
         runner: &Runner,
@@ -188,7 +203,8 @@ impl Feed {
         feed
     }
 
-    /// Waits until the servers can compare a subnet with the cluster's networks.
+    /// Returns a future that completes once the servers know the networks that the cluster already
+    /// uses, so that they can check a new subnet for overlaps. It gives up after `SYNCED_WITHIN`.
     pub fn synced(&self) -> impl Future<Output = ()> + use<> {
         let mut is_synced = self.is_synced.subscribe();
         async move { drop(timeout(SYNCED_WITHIN, is_synced.wait_for(|is| *is)).await) }
@@ -209,7 +225,8 @@ impl Feed {
         self.followers.spawn(follower.run(self.restores.clone()));
     }
 
-    /// Tells Berth for as long as Kubernetes can be followed; why it cannot any more.
+    /// Reports the Kubernetes state to the servers, and writes their problems back as events.
+    /// Returns only with a fatal error.
     pub async fn run(&mut self, source: FactsSource, berth: &Client) -> Error {
         let everything = match self.everything().await {
             Ok(everything) => everything,
@@ -235,7 +252,8 @@ impl Feed {
         }
     }
 
-    /// All kinds' first lists, and what has changed since, in order.
+    /// Waits until every kind has been listed once. Returns the listed objects and all changes
+    /// since, in order.
     async fn everything(&mut self) -> Result<Facts, Error> {
         let mut answered = HashSet::new();
         let mut everything = Facts::default();
@@ -255,7 +273,8 @@ impl Feed {
         Ok(everything)
     }
 
-    /// Somebody stops the operator: Berth shall not wait for it to come back.
+    /// Closes the stream on a deliberate shutdown, so that the servers do not wait for the operator
+    /// to come back.
     pub async fn end(self) {
         if let Some(session) = self.session {
             session.end(END_WITHIN).await;
@@ -263,7 +282,8 @@ impl Feed {
     }
 }
 
-/// The first follower's end. They are never done, so there is one to wait for as long as there are any.
+/// Waits for the first watch task to end, and returns its error. These tasks end only on a fatal
+/// error. If there are none, this waits forever.
 async fn ended(followers: &mut JoinSet<Error>) -> Error {
     match followers.join_next().await {
         Some(Ok(error)) => error,
@@ -285,7 +305,8 @@ async fn forward<T>(
                 followed.record(&told);
                 match told {
                     Told::Facts(facts) => facts.into_iter().for_each(|fact| session.report(fact)),
-                    // The caches' watches may hang too, and kube's watcher would not say so.
+                    // Make the caches list again. Their watches may be hanging too, and kube's
+                    // watcher would not report that.
                     Told::Interrupted(_) => runner.relist(),
                     Told::Listing(_) | Told::Confirmed(..) | Told::Forbidden(_) => {}
                 }
@@ -299,7 +320,8 @@ async fn forward<T>(
     }
 }
 
-/// Says when Berth does not take what it is told; ends when it never will.
+/// Logs and exposes whether the servers are acknowledging the operator's reports. Returns only if
+/// the servers reject this operator permanently.
 async fn look_after(
     session: &FactsSession,
     health: &Health,

@@ -1,4 +1,4 @@
-//! Files that other programs read at any time: whole, or as they were before.
+//! Writes files atomically, so that other programs always read either the old or the new contents.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -7,13 +7,15 @@ use std::path::{Path, PathBuf};
 
 use crate::certificates::{Identity, Trouble};
 
+/// The mode of files that every user may read.
 const PUBLIC: u32 = 0o644;
+/// The mode of private keys, which only their owner may read.
 const SECRET: u32 = 0o600;
 
-/// Of one that has a certificate.
+/// The paths of a program's TLS files: its CA bundle, certificate and private key.
 #[derive(Clone, Debug)]
 pub struct OwnFiles {
-    /// Who signed it, and those of the servers.
+    /// The bundle of CAs that signed this certificate and the servers' certificates.
     pub authority: PathBuf,
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -22,7 +24,7 @@ pub struct OwnFiles {
 // === impl OwnFiles ===
 
 impl OwnFiles {
-    /// What is in them; nothing if they are not there.
+    /// Reads the certificate and key. A missing file is read as an empty string.
     pub fn identity(&self) -> Identity {
         Identity {
             certificate: read(&self.certificate),
@@ -30,24 +32,25 @@ impl OwnFiles {
         }
     }
 
-    /// The authorities that are trusted; nothing if there is no such file.
+    /// Reads the bundle of trusted CAs. Returns an empty string if the file is missing.
     pub fn trusted(&self) -> String {
         read(&self.authority)
     }
 
-    /// Between the two steps the files do not match: a running program keeps its old pair, and a starting one waits.
+    /// Replaces the key, and then the certificate. The two files briefly do not match. During that
+    /// time, a running program keeps its old pair and a starting program waits.
     pub fn write(&self, identity: &Identity) -> Result<(), Trouble> {
         replace(&self.key, identity.key.as_bytes(), SECRET)?;
         replace(&self.certificate, identity.certificate.as_bytes(), PUBLIC)
     }
 
-    /// Changes nothing if it says so already.
+    /// Writes the bundle of trusted CAs, unless the file already has these contents.
     pub fn trust(&self, authority: &str) -> Result<(), Trouble> {
         update(&self.authority, authority)
     }
 }
 
-/// Replaces a file that everybody may read, unless it has this text already.
+/// Atomically replaces a world-readable file, unless it already contains `text`.
 pub fn update(path: &Path, text: &str) -> Result<(), Trouble> {
     if fs::read_to_string(path).is_ok_and(|there| there == text) {
         return Ok(());
@@ -55,18 +58,18 @@ pub fn update(path: &Path, text: &str) -> Result<(), Trouble> {
     replace(path, text.as_bytes(), PUBLIC)
 }
 
-/// Empty if the file is missing.
+/// Reads a text file. Returns an empty string if the file is missing or unreadable.
 pub fn read(path: &Path) -> String {
     let bytes = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Null if the file is missing, or is no JSON.
+/// Reads a JSON file. Returns `Null` if the file is missing or is not valid JSON.
 pub fn read_json(path: &Path) -> serde_json::Value {
     serde_json::from_str(&read(path)).unwrap_or_default()
 }
 
-/// Puts a file in place of another, in one step. Its folder is made.
+/// Atomically replaces a file, and creates its folder if necessary.
 pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Trouble> {
     put(path, content, mode).map_err(|source| Trouble::File {
         path: path.to_owned(),
@@ -77,11 +80,13 @@ pub fn replace(path: &Path, content: &[u8], mode: u32) -> Result<(), Trouble> {
 fn put(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let folder = path.parent().ok_or(io::ErrorKind::InvalidFilename)?;
     fs::create_dir_all(folder)?;
-    // Runtimes read files that end in .conf, .conflist or .json, whatever they are called.
+    // End the temporary file's name with ".new", because container runtimes read every file that
+    // ends in .conf, .conflist or .json.
     let mut fresh = path.as_os_str().to_owned();
     fresh.push(".new");
     let fresh = PathBuf::from(fresh);
-    // One that was left behind may have other rights.
+    // Remove any temporary file left by an earlier attempt, because it may have different
+    // permissions.
     if let Err(error) = fs::remove_file(&fresh)
         && error.kind() != io::ErrorKind::NotFound
     {

@@ -1,6 +1,8 @@
-//! Follows one kind: a list, then its changes, and a new list when a watch expires or hangs, or etcd was restored.
+//! Lists and watches one kind of Kubernetes object. It lists again when a watch expires or hangs,
+//! or when etcd was restored.
 //!
-//! Gives up when the API server has been silent for a minute: what Berth is told counts as true while its source lives.
+//! It gives up if the API server has not answered for a minute, because the servers trust the
+//! reported state for as long as the operator stays connected.
 
 mod ask;
 
@@ -19,36 +21,45 @@ use crate::pauses::Pauses;
 use crate::{Error, chain};
 use ask::{Change, Kind};
 
-/// Berth decides nothing on facts that are older than two minutes; this and its own patience are hardly more.
+/// How long the API server may be unreachable before the operator exits. The servers do not base
+/// decisions on Kubernetes state that is older than two minutes. This limit plus the servers' own
+/// grace period is not much longer than that.
 const BLIND_AFTER: Duration = Duration::from_secs(60);
-/// A role that lacks a right stays so until somebody changes it.
+/// How long to wait before retrying a kind that RBAC forbids. Permissions only change when a person
+/// edits them, so frequent retries would not help.
 const FORBIDDEN_PAUSE: Duration = Duration::from_secs(10);
 
-/// A busy watch confirms no more often.
+/// The shortest interval at which a busy watch reports that it is up to date.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
-/// How to go on after a watch.
+/// The next step after a watch has ended: start another watch, or list all objects again.
 enum Next {
     Watch,
     List,
 }
 
-/// What a follower says.
+/// A message from a [`Follower`], which watches one kind of object, to the task that reports to the
+/// servers.
 #[derive(Debug)]
 pub enum Told {
-    /// What is new, in order.
+    /// Reports about changed objects, in the order of the changes.
     Facts(Vec<Report>),
-    /// A new list of this kind begins, so changes since the last confirmation may have been missed.
+    /// A new list of this kind is starting, so changes since the last `Confirmed` message may have
+    /// been missed.
     Listing(&'static str),
-    /// Every change of this kind up to that time has been told. The first follows a complete list.
+    /// All changes of this kind up to the given time have been sent. The first such message follows
+    /// a complete list.
     Confirmed(&'static str, Instant),
-    /// Changes of this kind do not arrive until its next confirmation.
+    /// The watch of this kind has failed. No changes will arrive until the next `Confirmed`
+    /// message.
     Interrupted(&'static str),
-    /// This optional kind may not be followed now.
+    /// This optional kind cannot be watched at present, because RBAC forbids it or its CRD is not
+    /// installed.
     Forbidden(&'static str),
 }
 
-/// Follows objects of one kind.
+/// Lists and watches the Kubernetes objects of one kind, and converts their changes into reports
+/// for the servers.
 pub struct Follower {
     kubernetes: kube::Client,
     kind: Kind,
@@ -56,19 +67,20 @@ pub struct Follower {
     seen: Seen,
     known: Known,
     pauses: Pauses,
-    /// When the API server was last heard.
+    /// The time of the last response from the API server.
     heard_at: Instant,
-    /// When it was last asked.
+    /// The time at which the last request was sent to the API server.
     asked_at: Instant,
     confirmed_at: Option<Instant>,
-    /// The last request was, and the log says so.
+    /// True if the last request failed because the kind is forbidden or not installed. It prevents
+    /// repeated log messages.
     is_forbidden: bool,
 }
 
 // === impl Follower ===
 
 impl Follower {
-    /// Asks nobody yet.
+    /// Creates a follower for the kind `K`. It makes no requests until it is run.
     pub fn new<K: Object>(
         kubernetes: kube::Client,
         told: mpsc::Sender<Told>,
@@ -89,7 +101,7 @@ impl Follower {
         }
     }
 
-    /// Follows for as long as it can; why it cannot any more.
+    /// Lists and watches the objects until a fatal error occurs, and returns that error.
     pub async fn run(mut self, mut restores: watch::Receiver<()>) -> Error {
         loop {
             let followed = match self.list().await {
@@ -102,11 +114,13 @@ impl Follower {
         }
     }
 
-    /// Tells all that there is, and what is no more; the version from which to watch.
+    /// Lists all objects, and reports those that are new, changed or gone. Returns the resource
+    /// version from which to watch.
     async fn list(&mut self) -> Result<String, Failure> {
         self.tell(Told::Listing(self.kind.name)).await;
         self.known.begin_list();
-        // All pages show the moment of the first.
+        // All pages of a list come from the same snapshot, so the list is only as fresh as its
+        // first request.
         let (mut rest, mut version, listed_at) = (None, None, Instant::now());
         loop {
             self.asked_at = Instant::now();
@@ -134,16 +148,18 @@ impl Follower {
         }
     }
 
-    /// Tells changes until a new list is needed.
+    /// Watches from `version` and reports changes. Returns `Ok` when a new list is needed.
     async fn watch_from(
         &mut self,
         mut version: String,
         restores: &mut watch::Receiver<()>,
     ) -> Result<(), Error> {
-        // After a restore the version is of another history, and a watch from it would skip changes without an error.
+        // Stop watching if etcd was restored. The resource version then belongs to a different
+        // history, and a watch from it would silently skip changes.
         while !restores.borrow_and_update().has_changed() {
             match self.watch(&mut version).await {
-                // The server ends each watch after a while: the next one goes on where this one ended.
+                // The API server ends each watch after its timeout. Continue from the last version
+                // with a new watch.
                 Ok(Next::Watch) => self.pause().await,
                 Ok(Next::List) => return Ok(()),
                 Err(failure) if failure.is(TIMEOUT) => return self.failed(failure).await,
@@ -157,7 +173,7 @@ impl Follower {
                 }
                 Err(failure) => self.failed(failure).await?,
             }
-            // Only a new list makes the kind complete again.
+            // A kind that was forbidden must be listed again before it counts as complete.
             if self.is_forbidden {
                 return Ok(());
             }
@@ -171,7 +187,8 @@ impl Follower {
         loop {
             match changes.next().await {
                 Ok(Some(change)) => self.take(change, version).await,
-                // A proxy that closes each watch at once confirms nothing.
+                // A watch that ends almost immediately does not show that the objects are up to
+                // date, because a proxy may be closing every watch.
                 Ok(None) if self.asked_at.elapsed() < CONFIRM_EVERY => return Ok(Next::Watch),
                 Ok(None) => {
                     self.confirm(changes.sent_at()).await;
@@ -180,7 +197,8 @@ impl Follower {
                 Err(Failure::Silence(_)) if self.heard_at > self.asked_at => {
                     return Ok(Next::Watch);
                 }
-                // The next watch may hang in the same way, so only a list shows what there is.
+                // The watch timed out without any response. The next one may hang too, so list the
+                // objects to get their current state.
                 Err(Failure::Silence(_)) => {
                     debug!(
                         kind = self.kind.name,
@@ -233,21 +251,25 @@ impl Follower {
 
     async fn tell(&mut self, told: Told) {
         self.seen.count(self.known.count());
-        // Nobody listens any more: then this follower is dropped at once.
+        // Ignore a send error. It means that the receiver is gone, and this follower is about to be
+        // dropped too.
         drop(self.told.send(told).await);
     }
 
-    /// Waits before the next try, if there is to be one.
+    /// Handles a failed list or watch, and waits before the next attempt. Returns an error if the
+    /// API server has not answered for longer than `BLIND_AFTER`.
     async fn failed(&mut self, failure: Failure) -> Result<(), Error> {
         if let Some(incomplete) = (self.kind.is_complete)(false)
             .filter(|_| failure.is(NOT_FOUND) || failure.is(FORBIDDEN))
         {
-            // First, so that the end of a definition frees no address.
+            // Mark the kind as incomplete before reporting its objects as gone, so that the servers
+            // do not free addresses just because a CRD was deleted.
             let mut facts = vec![incomplete];
             self.known.begin_list();
             facts.extend((self.kind.complete_list)(&mut self.known));
             self.tell(Told::Facts(facts)).await;
-            // A cluster without the definition is nothing to warn of.
+            // The CRD is not installed, which is normal. Set the flag here so that `forbidden` does
+            // not log a warning.
             if failure.is(NOT_FOUND) && !std::mem::replace(&mut self.is_forbidden, true) {
                 self.tell(Told::Forbidden(self.kind.name)).await;
             }

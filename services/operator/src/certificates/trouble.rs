@@ -1,4 +1,5 @@
-//! Why there is no certificate yet. All of it is tried again.
+//! Defines the errors that can occur while issuing or requesting a certificate. Callers retry after
+//! them.
 
 use std::path::PathBuf;
 
@@ -12,7 +13,8 @@ pub enum Trouble {
         "the Service {0} is missing, and the servers' certificates need its address; run `helm upgrade` to create it again"
     )]
     NoService(String),
-    /// Somebody else made it.
+    /// The CAs' Secret has invalid contents, so it was created or edited by something other than
+    /// the operator.
     #[error(
         "cannot use {part} in the Secret berth-authority: {reason}; fix the Secret, or delete it to generate a new CA"
     )]
@@ -32,10 +34,11 @@ pub enum Trouble {
         "the new certificate has expired or is not valid yet, so the old one stays; correct the clock of this node or of berth-operator's"
     )]
     Misdated,
-    /// Nothing says where Kubernetes is.
+    /// The Kubernetes client configuration could not be loaded.
     #[error("{0}")]
     Unconfigured(String),
-    /// Its words are the operator's, or of who denied it.
+    /// The CertificateSigningRequest was denied. `reason` is the message from the operator or from
+    /// the person who denied it.
     #[error("the certificate request {request} was denied: {reason}")]
     Denied { request: String, reason: String },
 }

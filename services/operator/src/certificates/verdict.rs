@@ -1,5 +1,6 @@
-//! What becomes of a CertificateSigningRequest. Decided from the request alone: Kubernetes itself has written into it who
-//! asks, on which node their pod runs, and that somebody approved who may. No network.
+//! Decides how to answer a CertificateSigningRequest. The decision needs only the request, in which
+//! Kubernetes has recorded the requesting user, the node of their pod, and any approval. This
+//! module does not access the network.
 
 #[cfg(test)]
 mod tests;
@@ -14,38 +15,44 @@ use rcgen::{CertificateSigningRequestParams, DnType, DnValue, PublicKey};
 use super::authority::Subject;
 use super::clients::Clients;
 
-/// `spec.signerName` of the requests that are ours.
+/// The `spec.signerName` of the CertificateSigningRequests that Berth handles.
 pub const SIGNER: &str = "berth.io/client";
-/// The ServiceAccount of the nodes' agents, in the namespace of ours.
+/// The name of the agents' ServiceAccount, which is in the operator's namespace.
 const AGENT: &str = "berth-agent";
-/// Where Kubernetes says what it knows of the pod whose token was shown.
+/// The keys in a request's `spec.extra` under which Kubernetes records the pod and node that the
+/// requester's token belongs to.
 const POD: &str = "authentication.kubernetes.io/pod-name";
 const NODE: &str = "authentication.kubernetes.io/node-name";
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// A node renews after two thirds; so long may the operator be away.
+/// The default lifetime of a node's certificate. A node renews it after two thirds of this time, so
+/// the operator can be down for the remaining third.
 const NODE_LIVES: Duration = Duration::from_secs(30 * 24 * HOUR.as_secs());
-/// A working day.
+/// The default lifetime of an administrator's certificate, which covers one working day.
 const ADMIN_LIVES: Duration = Duration::from_secs(12 * HOUR.as_secs());
-/// Each new pod gets one, and an account that is taken off the list should soon lose its access.
+/// The lifetime of a read-only client's certificate. It is short so that an account soon loses
+/// access after it is removed from the allowed list. Each new pod requests its own certificate
+/// anyway.
 const OBSERVER_LIVES: Duration = Duration::from_secs(24 * HOUR.as_secs());
-/// Whatever was asked for.
+/// The longest lifetime that is granted, whatever the request asks for.
 const LIVES_MOST: Duration = NODE_LIVES;
-/// The servers read names up to this length.
+/// The longest name that the servers accept in a client certificate.
 const NAME_BYTES_MAX: usize = 200;
 
-/// For one request, now.
+/// The next action to take on a CertificateSigningRequest.
 #[derive(Debug)]
 pub enum Verdict {
-    /// It is not ours or is settled, or somebody has to approve it first.
+    /// Do nothing. The request is for another signer, is already finished, or still needs a
+    /// person's approval.
     Wait,
-    /// Kubernetes vouches for it, so nobody else needs to. With the reason, in one word.
+    /// Approve the request automatically, because the identity that Kubernetes recorded entitles
+    /// the requester to the name. The value is the one-word reason for the condition.
     Approve(&'static str),
     Sign(Box<Order>),
     Refuse(Refusal),
 }
 
-/// What to sign.
+/// The subject, public key and lifetime of a certificate that is to be signed.
 #[derive(Debug)]
 pub struct Order {
     pub subject: Subject,
@@ -53,16 +60,17 @@ pub struct Order {
     pub lives: Duration,
 }
 
-/// Why not, for people.
+/// Explains to the requester why a certificate request is denied.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// One word, as Kubernetes has them.
+    /// A single CamelCase word, as Kubernetes uses for the reasons of conditions and events.
     pub reason: &'static str,
-    /// What, and what to do.
+    /// A description of what is wrong and how to fix it.
     pub message: String,
 }
 
-/// Decides. `namespace` is where the agents are.
+/// Decides whether to approve, sign, deny or ignore a request. `namespace` is the namespace of the
+/// agents' ServiceAccount.
 pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &Clients) -> Verdict {
     let spec = &request.spec;
     let is_settled = has(request, "Denied")
@@ -103,7 +111,7 @@ pub fn verdict(request: &CertificateSigningRequest, namespace: &str, clients: &C
     }
 }
 
-/// Whether it has a condition of this type: "Approved", "Denied" or "Failed".
+/// Returns true if the request has a condition of the given type: "Approved", "Denied" or "Failed".
 pub fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
     let status = request.status.as_ref();
     let conditions = status.and_then(|status| status.conditions.as_ref());
@@ -113,13 +121,14 @@ pub fn has(request: &CertificateSigningRequest, kind: &str) -> bool {
         .any(|condition| condition.type_ == kind)
 }
 
-/// The certificate, once there is one.
+/// Returns the certificate in the request's status, or `None` if none has been issued.
 pub fn issued(request: &CertificateSigningRequest) -> Option<&[u8]> {
     let certificate = request.status.as_ref()?.certificate.as_ref()?;
     Some(&certificate.0)
 }
 
-/// The common name and the key that it asks for; nothing else can be asked for.
+/// Returns the common name and public key in the request. Denies a request that asks for
+/// alternative names or for usages beyond client authentication.
 fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Refusal> {
     let text = String::from_utf8_lossy(&spec.request.0);
     let request = CertificateSigningRequestParams::from_pem(&text).map_err(|error| {
@@ -149,7 +158,8 @@ fn asked(spec: &CertificateSigningRequestSpec) -> Result<(String, PublicKey), Re
     Ok((name, request.public_key))
 }
 
-/// Only a pod of the agents or of a listed shim, and only for the node that it runs on.
+/// Checks that the requester may have a node's certificate. It must be a pod of the agents or of a
+/// listed shim (a third-party CNI integration), and it must run on that node.
 fn check_node(
     spec: &CertificateSigningRequestSpec,
     node: &str,
@@ -184,7 +194,8 @@ fn check_node(
     }
 }
 
-/// Only a listed account, and only under its own name.
+/// Checks that the requester is a ServiceAccount listed as an observer (a read-only client), and
+/// that it asks for its own name.
 fn check_observer(
     spec: &CertificateSigningRequestSpec,
     name: &str,
@@ -213,7 +224,7 @@ fn check_observer(
     Ok(())
 }
 
-/// Each for themselves.
+/// Checks that an admin certificate is requested for the requester's own user name.
 fn check_admin(spec: &CertificateSigningRequestSpec, name: &str) -> Result<(), Refusal> {
     let user = spec.username.as_deref().unwrap_or_default();
     if name != user || user.is_empty() {
@@ -243,7 +254,8 @@ fn lives(spec: &CertificateSigningRequestSpec, role: &str) -> Duration {
     asked.map_or(usual, Duration::from_secs).min(most)
 }
 
-/// As a URI has it. Kubernetes' users may be called anything; a slash would make another name of it.
+/// Percent-encodes a name for the certificate's URI. A Kubernetes user name can contain any
+/// character, and an unescaped slash would be read as the separator between role and name.
 fn escaped(name: &str) -> String {
     let mut escaped = String::new();
     for byte in name.bytes() {

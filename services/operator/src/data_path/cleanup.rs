@@ -1,5 +1,7 @@
-//! The DaemonSet that cleans the nodes after an uninstall. Its pod is ready when no pod uses Berth on that node, and removes the rest when
-//! it is stopped. So the DaemonSet stays until all its pods are ready, which can be long after `helm uninstall`.
+//! Tracks and deletes the DaemonSet that cleans up the nodes after an uninstall. Each of its pods
+//! becomes ready once no pod on its node uses Berth, and removes Berth's remaining state when it is
+//! stopped. So the DaemonSet must stay until all its pods are ready, which can be long after
+//! `helm uninstall`.
 
 use std::time::Duration;
 
@@ -18,29 +20,35 @@ use super::wait::{LOOK_EVERY, SETTLED_AFTER, nodes_down, unready};
 use crate::chain;
 use crate::failure::{Failure, within};
 
-/// The name of the DaemonSet, its ServiceAccount, its Role and its RoleBinding.
+/// The name of the clean-up DaemonSet, and also of its ServiceAccount, Role and RoleBinding.
 pub(super) const NAME: &str = "berth-cleanup";
 const SELECTOR: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=cleanup";
-/// The init container whose termination message counts the pods that use Berth.
+/// The name of the init container whose termination message is the number of pods on its node that
+/// still use Berth.
 const START: &str = "start";
-/// Every node asks, perhaps for days. The last one to become ready asks often.
+/// The longest delay between two checks of the DaemonSet. Every node polls, possibly for days, so
+/// the delay grows over time. The last node to become ready has only just started polling, so it
+/// still checks often.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// How far the clean-up DaemonSet has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Progress {
-    /// Neither the DaemonSet nor a pod of it exists.
+    /// Neither the DaemonSet nor any of its pods exists.
     Absent,
-    /// It was just created, or its pods are being stopped.
+    /// The DaemonSet was just created, or it was deleted and its pods are still stopping.
     Changing,
-    /// The agents' selector matches none.
+    /// The node selector, which is the same as the agents', matches no node.
     NoNodes,
-    /// So many nodes have not begun.
+    /// The clean-up has not started yet on this many nodes.
     Missing(usize),
-    /// All nodes have begun, and so many pods used Berth then.
+    /// The clean-up has started on all nodes. The value is the number of pods that used Berth at
+    /// that time.
     Started(usize),
 }
 
-/// Returns when all nodes that are up have begun. `until_deleted`: if no pod uses Berth, only when they have finished.
+/// Waits until the clean-up has started on all nodes that are up. If `until_deleted` is set and no
+/// pod uses Berth, it also waits until the DaemonSet has finished and is deleted.
 pub async fn wait(kubernetes: &Client, until_deleted: bool) {
     let namespace = kubernetes.default_namespace();
     let mut last = (Progress::Changing, Instant::now());
@@ -116,7 +124,7 @@ async fn progress(kubernetes: &Client) -> Result<Progress, Failure> {
     else {
         return Ok(Progress::Changing);
     };
-    // An earlier uninstall's pods may still be there.
+    // Count only this DaemonSet's pods, because pods from an earlier uninstall may still exist.
     let is_own = |pod: &&Pod| {
         pod.owner_references()
             .iter()
@@ -131,7 +139,8 @@ async fn progress(kubernetes: &Client) -> Result<Progress, Failure> {
     })
 }
 
-/// None until the node has begun.
+/// Returns the number of pods that used Berth on this clean-up pod's node, or `None` if its `start`
+/// init container has not succeeded yet.
 fn pod_count(pod: &Pod) -> Option<usize> {
     let all = pod.status.as_ref()?.init_container_statuses.as_ref()?;
     let ended = all
@@ -145,7 +154,8 @@ fn pod_count(pod: &Pod) -> Option<usize> {
     (ended.exit_code == 0).then_some(count.unwrap_or(0))
 }
 
-/// For the DaemonSet's own pods.
+/// Deletes the clean-up DaemonSet once all its pods are ready. This runs in the DaemonSet's own
+/// pods.
 pub async fn delete_when_ready(kubernetes: &Client) {
     let begun = Instant::now();
     loop {
@@ -167,7 +177,8 @@ async fn delete_if_ready(kubernetes: &Client) -> Result<bool, Failure> {
     if unready(&set) != Some(0) {
         return Ok(false);
     }
-    // Deleting one of these would end the right to delete the others, so the garbage collector does it.
+    // Make the DaemonSet the owner of its RBAC objects, so that the garbage collector deletes them.
+    // This pod cannot: deleting one of them would remove its permission to delete the others.
     let owned = Patch::Merge(json!({"metadata": {"ownerReferences": [set.owner_ref(&())]}}));
     for kind in [
         ApiResource::erase::<ServiceAccount>(&()),

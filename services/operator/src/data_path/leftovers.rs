@@ -1,4 +1,5 @@
-//! A new install deletes the hooks of an earlier uninstall. They end by themselves only if their pods run, and with a wrong image none does.
+//! Deletes the Helm hooks that an earlier uninstall left behind. The hooks remove themselves only
+//! if their pods run, which never happens if their image is wrong.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -20,7 +21,8 @@ use crate::runner::Runner;
 
 const UNINSTALL: &str = "berth-uninstall";
 
-/// Deletes the leftover hooks in all namespaces, if the chart has installed this operator.
+/// Deletes the leftover uninstall hooks in all namespaces, and then idles forever. Does nothing
+/// unless the Helm chart installed this operator.
 pub(crate) async fn delete_leftovers(
     arguments: &Arguments,
     kubernetes: &Client,
@@ -36,7 +38,8 @@ pub(crate) async fn delete_leftovers(
     pending().await
 }
 
-/// Returns whether all leftovers are gone.
+/// Deletes the leftover uninstall hooks that can safely be deleted now. Returns true if none is
+/// left.
 async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failure> {
     let sets = Api::<DaemonSet>::namespaced(kubernetes.clone(), namespace);
     let Some(agents) = within(sets.list(&named("berth-agent"))).await?.items.pop() else {
@@ -55,7 +58,8 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
         let all = Api::<DynamicObject>::all_with(kubernetes.clone(), &kind);
         let found = within(all.list(&named(name))).await?;
         for hook in found.iter().filter(|one| is_leftover(one, &agents)) {
-            // A ready clean-up pod removes its node's tunnel when it stops, unless an agent has started there.
+            // Wait until all agents are ready. A ready clean-up pod removes its node's tunnel when
+            // it stops, unless an agent has started on that node.
             let has_ready_pods = hook.data["status"]["numberReady"].as_u64() > Some(0);
             if has_ready_pods && unready(&agents) != Some(0) {
                 return Ok(false);
@@ -66,7 +70,8 @@ async fn try_delete(kubernetes: &Client, namespace: &str) -> Result<bool, Failur
     Ok(true)
 }
 
-/// The hooks of this install's own uninstall are younger than its agents.
+/// Returns true if the object is a post-delete hook that is older than the agents' DaemonSet. A
+/// newer hook belongs to the uninstall of the current installation.
 fn is_leftover(object: &DynamicObject, agents: &DaemonSet) -> bool {
     let hook = object.annotations().get("helm.sh/hook");
     hook.is_some_and(|hook| hook == "post-delete")

@@ -1,4 +1,5 @@
-//! `berth-operator run-agent` and `mount-bpf`: give the agent's container what no volume can, and then become the agent.
+//! Implements `berth-operator run-agent` and `mount-bpf`. They set up the files and mounts that a
+//! volume cannot provide in the agent's container, and then exec the agent.
 
 use std::ffi::OsString;
 use std::os::unix::process::{CommandExt, parent_id};
@@ -13,18 +14,21 @@ use super::DataPath;
 use crate::Error;
 
 const HOST_MACHINE_ID: &str = "/host/etc/machine-id";
-/// The host's /sys/fs/bpf. The chart of 0.4.0 mounts its parent with bidirectional propagation, so a mount here is the host's.
+/// The path of the host's /sys/fs/bpf in the container. The 0.4.0 chart mounts its parent with
+/// bidirectional propagation, so a mount made here also appears on the host.
 const HOST_BPF: &str = "/host/sys/fs/bpf";
-/// Where hosts have cgroup v2: alone, or beside version 1.
+/// The places where a host mounts cgroup v2: the first if it has only v2, the second if it also has
+/// v1.
 const HOST_CGROUPS: [&str; 2] = ["/host/sys/fs/cgroup", "/host/sys/fs/cgroup/unified"];
-/// Only in this container.
+/// The path at which cgroup v2 is mounted for the agent. The mount exists only in this container.
 const CGROUP_ROOT: &str = "/host/cgroup";
 
-/// linux/magic.h
+/// The magic numbers that identify these file systems, from linux/magic.h.
 const BPF_FS_MAGIC: u32 = 0xcafe_4a11;
 const CGROUP2_SUPER_MAGIC: u32 = 0x6367_7270;
 
-/// Becomes the agent; returns only if that fails. A failed mount does not stop it: the agent falls back, and reports that.
+/// Prepares the container and execs the agent. Returns only if the exec fails. A failed mount is
+/// just logged, because the agent then falls back to kernel routing and reports the problem.
 pub fn run_agent(data_path: &DataPath) -> Error {
     if let Err(error) = copy_machine_id() {
         warn!(%error, "cannot pass the node's /etc/machine-id on to the agent; check that the container's /etc is writable");
@@ -35,7 +39,8 @@ pub fn run_agent(data_path: &DataPath) -> Error {
     run(Command::new("berth-agent").env("BERTH_AGENT_DATA_PATH", data_path.name()))
 }
 
-/// The same for the chart of 0.4.0, which has no `prepare-node`.
+/// Mounts a bpffs and cgroup v2, then execs `program`. This replaces [`run_agent`] for the 0.4.0
+/// chart, which has no `prepare-node` init container.
 pub fn mount_and_run(program: &OsString, arguments: &[OsString]) -> Error {
     if !is_bpf(HOST_BPF)
         && let Err(error) = mount_bpf(HOST_BPF)
@@ -53,10 +58,12 @@ fn run(command: &mut Command) -> Error {
     }
 }
 
-/// A node without one leaves the file empty: an id that came with the image would be the same on all nodes.
+/// Copies the node's machine id into the container. If the node has none, the file is left empty,
+/// because an id from the image would be the same on all nodes.
 fn copy_machine_id() -> io::Result<()> {
     let path = match fs::read_link(HOST_MACHINE_ID) {
-        // It may lead out of the volume, as to /var/lib/dbus.
+        // The file is a symlink that may point outside the mounted volume, for example to
+        // /var/lib/dbus. Resolve it in the parent process's root.
         Ok(target) => format!(
             "/proc/{}/root{}",
             parent_id(),
@@ -71,7 +78,8 @@ pub(super) fn is_bpf(path: &str) -> bool {
     is_file_system(path, BPF_FS_MAGIC)
 }
 
-/// Each mount of a bpffs is a new, empty one, and hides the pins of the one below it.
+/// Mounts a bpffs at `path`. Each mount creates a new, empty file system, which hides the objects
+/// pinned in any earlier mount there.
 pub(super) fn mount_bpf(path: &str) -> io::Result<()> {
     Ok(mount("bpf", path, "bpf", flags(), c"mode=700")?)
 }
@@ -82,7 +90,8 @@ fn mount_cgroup_or_warn() {
     }
 }
 
-/// The host's own mount comes first, because a new one resets options of the whole tree, such as `nsdelegate`.
+/// Mounts cgroup v2 in the container. It binds the host's mount if there is one, because a new
+/// mount resets options for the whole hierarchy, such as `nsdelegate`.
 fn mount_cgroup() -> io::Result<()> {
     fs::create_dir_all(CGROUP_ROOT)?;
     let mut hosts = HOST_CGROUPS.into_iter();

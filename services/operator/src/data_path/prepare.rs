@@ -1,4 +1,5 @@
-//! `berth-operator prepare-node`: makes the mounts that systemd would have made, in the node's own mount namespace.
+//! Implements `berth-operator prepare-node`. It enters the node's mount namespace, and sets up the
+//! mounts that systemd provides on most nodes.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,14 +15,18 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::DataPath;
 use super::mounts::{is_bpf, mount_bpf};
 
-/// The volumes through which the agent sees new pods' namespaces.
+/// The host paths through which the agent sees the network namespaces of new pods. Mounts below
+/// them must propagate to the agent's container.
 const PROPAGATED: [&str; 2] = ["/run", "/var/run/netns"];
 const BPF: &str = "/sys/fs/bpf";
 const PINS: &str = "/sys/fs/bpf/berth";
-/// A link that names the network namespace whose pins these are. A bpffs has no plain files.
+/// A symlink that names the network namespace of the node that owns the pinned eBPF objects. It is
+/// a symlink because a bpffs cannot hold regular files.
 const OWNER: &str = "/sys/fs/bpf/berth/owner";
 
-/// The process must have only one thread. No failure stops the pod, because most nodes need none of this.
+/// Makes the node's mounts shared, and prepares the bpffs. The process must be single-threaded to
+/// enter the mount namespace. Failures are only printed, because most nodes work without these
+/// steps.
 pub fn prepare_node(data_path: &DataPath) {
     if let Err(error) = enter_node() {
         return note(&format!(
@@ -42,7 +47,8 @@ pub fn prepare_node(data_path: &DataPath) {
     }
 }
 
-/// A container's parent is the runtime's shim, which sees the mounts that volumes come from. Process 1 may see others.
+/// Enters the mount namespace of the parent process. The parent is the container runtime's shim,
+/// which sees the mounts that volumes are made from. Process 1 may be in a different namespace.
 fn enter_node() -> io::Result<()> {
     let namespace = File::open(format!("/proc/{}/ns/mnt", parent_id()))?;
     Ok(move_into_link_name_space(
@@ -51,11 +57,12 @@ fn enter_node() -> io::Result<()> {
     )?)
 }
 
-/// Only the mount that holds the path. One that is shared already stays as it is.
+/// Sets shared propagation on the mount that contains `path`, and on no other mount. A mount that
+/// is already shared is unaffected.
 fn share(path: &str) -> io::Result<()> {
     for folder in fs::canonicalize(path)?.ancestors() {
         match mount_change(folder, MountPropagationFlags::SHARED) {
-            // It is no mount point.
+            // This folder is not a mount point, so try its parent.
             Err(Errno::INVAL) => {}
             changed => return Ok(changed?),
         }
@@ -63,8 +70,9 @@ fn share(path: &str) -> io::Result<()> {
     Err(Errno::INVAL.into())
 }
 
-/// Nodes that are containers may have been given one bpffs. The first keeps it, and each other one covers it with its own.
-/// That holds with V1 too, whose agent removes the pins that it finds.
+/// Ensures that this node has its own bpffs for pinned eBPF objects. Nodes that run as containers
+/// may share one bpffs: the first node keeps it, and each other node mounts a new one over it. This
+/// also applies with data path V1, because its agent removes any pins that it finds.
 fn prepare_pins(uses_v2: bool) -> io::Result<()> {
     let node = fs::read_link("/proc/self/ns/net")?;
     if uses_v2 {
@@ -79,7 +87,8 @@ fn prepare_pins(uses_v2: bool) -> io::Result<()> {
         }
     }
     if fs::read_link(OWNER).is_ok_and(|owner| owner != node) {
-        // The new mount must not reach the other nodes.
+        // Make the old mount private first, so that the new mount does not propagate to the other
+        // nodes.
         mount_change(BPF, MountPropagationFlags::PRIVATE)?;
         mount_bpf(BPF)?;
         mount_change(BPF, MountPropagationFlags::SHARED)?;

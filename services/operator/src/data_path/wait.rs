@@ -1,4 +1,5 @@
-//! `berth-operator wait`: Helm deletes the agents without waiting for their end, and does not wait for a hook's DaemonSet either.
+//! Implements `berth-operator wait`, which the uninstall hooks use to order their steps. Helm does
+//! not wait for the deleted agents to exit, or for a hook's DaemonSet to become ready.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
@@ -20,11 +21,13 @@ use crate::failure::{Failure, within};
 use crate::run::stopped;
 use crate::{Error, chain, cluster};
 
+/// How often the awaited condition is checked.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// After this time without progress, the missing pods are taken to be those of the nodes that are down.
+/// How long to wait without progress before assuming that a DaemonSet's missing pods belong to
+/// nodes that are down.
 pub(super) const SETTLED_AFTER: Duration = Duration::from_secs(30);
 
-/// What `wait` waits for.
+/// The conditions that `berth-operator wait` can wait for.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Awaited {
     /// Wait until no agent runs on this node
@@ -36,29 +39,34 @@ pub enum Awaited {
         #[arg(long, value_name = "SECONDS")]
         timeout_seconds: Option<u64>,
     },
-    /// Wait until a DaemonSet in this pod's namespace is ready on all nodes, except those that are down
+    /// Wait until a DaemonSet in this pod's namespace is ready on all nodes, except those that are
+    /// down
     DaemonSet {
         /// The DaemonSet's name
         name: String,
     },
-    /// Wait until the DaemonSet berth-agent is deleted, so that hooks do nothing if they are applied with the rest of the chart
+    /// Wait until the DaemonSet berth-agent is deleted, so that hooks do nothing if they are
+    /// applied with the rest of the chart
     Uninstall {
         /// The namespace in which Berth was installed
         namespace: String,
     },
-    /// Wait until the DaemonSet berth-cleanup in this pod's namespace has begun on all nodes, except those that are down
+    /// Wait until the DaemonSet berth-cleanup in this pod's namespace has begun on all nodes,
+    /// except those that are down
     CleanUp {
         /// If no pod uses Berth, also wait until it has finished and is gone
         #[arg(long)]
         until_deleted: bool,
     },
-    /// Wait until no pod uses Berth, delete the DaemonSet berth-cleanup, and wait for SIGTERM; for that DaemonSet's pods
+    /// Wait until no pod uses Berth, delete the DaemonSet berth-cleanup, and wait for SIGTERM; for
+    /// that DaemonSet's pods
     LastPod,
     /// Wait for SIGTERM; for the main container of a pod whose init containers do the work
     Signal,
 }
 
-/// Has no time limit: Helm has one.
+/// Waits for the given condition. There is no overall timeout, because Helm applies its own to
+/// hooks.
 pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error> {
     match awaited {
         Awaited::AgentEnd {
@@ -97,7 +105,8 @@ pub async fn wait(arguments: &Arguments, awaited: &Awaited) -> Result<(), Error>
     }
 }
 
-/// An agent holds this lock for as long as it runs.
+/// Waits until the agent's lock file is free or `limit` has passed. An agent holds this lock for as
+/// long as it runs.
 async fn agent_end(path: PathBuf, limit: Duration) -> Result<(), Error> {
     let begun = Instant::now();
     loop {
@@ -173,13 +182,15 @@ async fn missing(kubernetes: &kube::Client, name: &str) -> Result<Option<usize>,
     Ok(unready(&within(sets.get(name)).await?))
 }
 
-/// How many of its pods are not ready. None until its controller has counted the nodes.
+/// Returns the number of the DaemonSet's pods that are not ready, or `None` if its controller has
+/// not counted the nodes yet.
 pub(super) fn unready(set: &DaemonSet) -> Option<usize> {
     let status = set.status.as_ref()?;
     let missing = usize::try_from(status.desired_number_scheduled - status.number_ready);
     status.observed_generation.map(|_| missing.unwrap_or(0))
 }
 
+/// Counts the nodes that Berth supports and whose `Ready` condition is `Unknown`.
 pub(super) async fn nodes_down(kubernetes: &kube::Client) -> kube::Result<usize> {
     let nodes = Api::<Node>::all(kubernetes.clone())
         .list(&ListParams::default().labels(&supported_selector()))

@@ -1,23 +1,27 @@
-//! Which troubles are to be written now. Pure: told what there is and what time it is.
+//! Decides which Kubernetes events are due to be written. It does no I/O: the caller passes in the
+//! current problems and the time.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Who looks once a day finds what goes on: Kubernetes keeps an event for an hour after its last change.
+/// How often the event of an ongoing problem is repeated. Kubernetes deletes an event an hour after
+/// its last change, so the repetition keeps it visible.
 const AGAIN_AFTER: Duration = Duration::from_secs(300);
-/// One event a second at most, however much is wrong: the next look writes the rest.
+/// The most events to write in one round. With a round every ten seconds, that is one event per
+/// second on average. The remaining events are written in later rounds.
 const WRITES_A_LOOK: usize = 10;
 
 /// An event that this operator has written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Written {
-    /// How many times it was said.
+    /// The event's repetition count.
     count: i32,
     at: Duration,
     seen_at: Duration,
 }
 
-/// What was written, and when; times from any beginning.
+/// Remembers which events were written and when, to limit how often they are repeated. Times are
+/// relative to an arbitrary origin.
 #[derive(Debug, Default)]
 pub struct Due<K> {
     written: HashMap<K, Written>,
@@ -26,7 +30,9 @@ pub struct Due<K> {
 // === impl Due ===
 
 impl<K: Clone + Eq + std::hash::Hash> Due<K> {
-    /// Of what is wrong now, the places of what is to be written, each with how often it was said before; none = not by this operator.
+    /// Returns the indexes of the `troubles` whose events should be written now. Each index comes
+    /// with the event's previous count, or `None` if this operator has not written the event
+    /// recently.
     pub fn look(&mut self, troubles: &[K], now: Duration) -> Vec<(usize, Option<i32>)> {
         let mut due = Vec::new();
         for (place, key) in troubles.iter().enumerate() {
@@ -39,19 +45,21 @@ impl<K: Clone + Eq + std::hash::Hash> Due<K> {
                 due.push((place, said.map(|said| said.count)));
             }
         }
-        // What comes and goes is said no more often than what stays.
+        // Remember an event for a while after its problem disappears, so that an intermittent
+        // problem is not reported more often than a lasting one.
         self.written
             .retain(|_, written| now < written.seen_at.max(written.at) + AGAIN_AFTER);
         due
     }
 
-    /// It was written, and says so many times now.
+    /// Records that the event was written at `now` with the given count.
     pub fn wrote(&mut self, key: K, count: i32, now: Duration) {
         let (at, seen_at) = (now, now);
         self.written.insert(key, Written { count, at, seen_at });
     }
 
-    /// Its event is no more: it begins anew.
+    /// Forgets an event that no longer exists in Kubernetes, so that the next round creates it
+    /// again.
     pub fn lost(&mut self, key: &K) {
         self.written.remove(key);
     }

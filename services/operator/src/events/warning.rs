@@ -1,4 +1,4 @@
-//! A warning about one of Kubernetes' objects, which `kubectl describe` shows there.
+//! Builds and writes warning events about Kubernetes objects, which `kubectl describe` shows.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -13,11 +13,13 @@ use tracing::warn;
 use crate::chain;
 use crate::failure::{CONFLICT, within};
 
-/// What the API server takes.
+/// The longest event message that the API server accepts.
 const NOTE_BYTES_MAX: usize = 1_024;
+/// The longest object name that the API server accepts.
 const NAME_BYTES_MAX: usize = 253;
 
-/// What was done, why, and what to do about it. The same words about the same object give the same name.
+/// Builds a warning event about the given object. The event's name is derived from the object,
+/// `reason` and `note`, so repeating the same warning gives the same name.
 pub fn warning(regarding: ObjectReference, (action, reason): (&str, &str), note: &str) -> Event {
     Event {
         metadata: named(&regarding, (reason, note)),
@@ -33,7 +35,8 @@ pub fn warning(regarding: ObjectReference, (action, reason): (&str, &str), note:
     }
 }
 
-/// Name and namespace of the object's one event about this topic.
+/// Returns metadata with a deterministic event name, so that each object has only one event for
+/// each `topic`.
 pub fn named(regarding: &ObjectReference, topic: impl Hash) -> ObjectMeta {
     let mut hasher = DefaultHasher::new();
     (&regarding.uid, topic).hash(&mut hasher);
@@ -48,7 +51,8 @@ pub fn named(regarding: &ObjectReference, topic: impl Hash) -> ObjectMeta {
     }
 }
 
-/// Writes and logs the event, unless Kubernetes has it already. Kubernetes keeps it for an hour, so repeats make no flood.
+/// Creates and logs the event, unless it already exists. Kubernetes keeps an event for an hour, so
+/// repeated calls do not flood the log.
 pub async fn warn_once(kubernetes: &kube::Client, event: Event) {
     let namespace = event.metadata.namespace.as_deref().unwrap_or_default();
     let events: Api<Event> = Api::namespaced(kubernetes.clone(), namespace);
@@ -73,7 +77,7 @@ pub async fn warn_once(kubernetes: &kube::Client, event: Event) {
     );
 }
 
-/// At a character's end.
+/// Truncates `text` to at most `bytes` bytes, at a character boundary.
 fn cut(text: &str, bytes: usize) -> &str {
     &text[..text.floor_char_boundary(bytes)]
 }
