@@ -1,11 +1,12 @@
-//! Attaches the programs as tc filters, where the kernel has no tcx.
+//! Attaches the fast path's eBPF programs as tc filters on a `clsact` qdisc. This is used when the
+//! kernel does not support tcx.
 
 use crate::Error;
 use crate::kernel::Kernel;
 use crate::kernel::bpf::Classifier;
 use crate::kernel::tc::{CLSACT, PRIORITY, Side};
 
-/// The links that have the qdisc.
+/// Returns the indexes of the interfaces that have a `clsact` qdisc.
 pub fn links(kernel: &mut Kernel) -> Result<Vec<u32>, Error> {
     let found = kernel
         .qdiscs()?
@@ -14,7 +15,8 @@ pub fn links(kernel: &mut Kernel) -> Result<Vec<u32>, Error> {
     Ok(found.map(|qdisc| qdisc.link).collect())
 }
 
-/// The ids of Berth's programs.
+/// Returns the IDs of Berth's eBPF programs that are attached as tc filters to one side of an
+/// interface.
 pub fn programs(kernel: &mut Kernel, link: u32, side: Side) -> Result<Vec<u32>, Error> {
     Ok(kernel
         .filters(link, side)?
@@ -23,7 +25,8 @@ pub fn programs(kernel: &mut Kernel, link: u32, side: Side) -> Result<Vec<u32>, 
         .collect())
 }
 
-/// Adds or replaces Berth's filter without a gap. Earlier releases had it at another priority.
+/// Adds Berth's tc filter to one side of an interface, or replaces it without interrupting traffic.
+/// Also removes the filter of an earlier release, which used a different priority.
 pub fn attach(
     kernel: &mut Kernel,
     link: u32,
@@ -42,7 +45,8 @@ pub fn attach(
     Ok(())
 }
 
-/// Leaves the qdisc, because a link drops packets while that is deleted. Whether there was a filter of Berth's.
+/// Removes Berth's tc filters from an interface, and returns true if there were any. The `clsact`
+/// qdisc is kept, because an interface drops packets while its qdisc is being deleted.
 pub fn detach(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
     let mut had_own = false;
     for side in Side::BOTH {
@@ -56,7 +60,8 @@ pub fn detach(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
     Ok(had_own)
 }
 
-/// The same with the qdisc, unless another program has a filter there.
+/// Removes Berth's tc filters from an interface, and returns true if there were any. In that case
+/// it also deletes the `clsact` qdisc, unless another program still has a filter on it.
 pub fn remove(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
     let had_own = detach(kernel, link)?;
     if had_own
@@ -68,7 +73,7 @@ pub fn remove(kernel: &mut Kernel, link: u32) -> Result<bool, Error> {
     Ok(had_own)
 }
 
-/// Whether any link had a filter of Berth's.
+/// Removes Berth's tc filters from all interfaces. Returns true if there were any.
 pub fn remove_all(kernel: &mut Kernel) -> Result<bool, Error> {
     let mut had_any = false;
     for link in links(kernel)? {

@@ -1,4 +1,5 @@
-//! Keeps the map of `bpf/exceptions.h`: the flows that are left to other programs' netfilter rules.
+//! Maintains the eBPF map `exceptions` (see `bpf/exceptions.h`). It lists the flows that must stay
+//! off the fast path, because other programs' netfilter rules may act on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +12,9 @@ use super::{FastPath, flows, handover};
 use crate::Error;
 use crate::features::fast_path::limits::{Exception, Protocol};
 
+/// The capacity of the eBPF map `exceptions`. It must match `bpf/exceptions.h`.
 pub const EXCEPTIONS_MAX: usize = 1 << 14;
+/// The port value in a map key that means "any port". It is outside the range of real ports.
 const ANY_PORT: u64 = 0x1_0000;
 
 impl Exception {
@@ -66,7 +69,8 @@ pub fn list(folder: &Path) -> Result<BTreeSet<Exception>, Error> {
 }
 
 impl FastPath {
-    /// Open flows change their path too.
+    /// Updates the eBPF map of flows that must stay off the fast path, so that it matches `wanted`.
+    /// The change also applies to flows that are already open.
     pub(super) fn write_exceptions(&mut self, wanted: &BTreeSet<Exception>) -> Result<(), Error> {
         let written = BTreeSet::from_iter(
             self.exceptions
@@ -80,7 +84,8 @@ impl FastPath {
         }
         self.adoption.wait();
         if !written.is_subset(wanted) {
-            // So that it looks at every pod's connections again.
+            // An exception was removed. Reset the adoption state, so that every pod's connections
+            // are scanned again and can move to the fast path.
             self.adoption = Default::default();
         }
         let entries = BTreeMap::from_iter(wanted.iter().map(|one| (one.encode(), 1)));
@@ -89,7 +94,9 @@ impl FastPath {
                 .add(&entries)
                 .and(self.exceptions.retain(&entries))
         };
-        // Under a lifted exception there are pending flows, which would prevent an adoption.
+        // Hand over the flows of removed exceptions as well as added ones. Flows under a removed
+        // exception are still pending in the eBPF map, and those entries would keep them from
+        // moving to the fast path.
         handover::around(
             &self.folder,
             |key, _| changed.iter().any(|one| one.covers(key)),

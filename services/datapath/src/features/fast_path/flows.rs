@@ -1,4 +1,4 @@
-//! Reads the maps of `bpf/flows.h`, and removes what has ended.
+//! Reads the fast path's eBPF maps of flows (see `bpf/flows.h`), and removes flows that have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,17 +11,27 @@ use crate::Error;
 use crate::kernel::bpf::{self, Layout, Map};
 use crate::kernel::conntrack::{TCP, Tuple};
 
+/// The number of connections at which the eBPF map `connections` is reported as full: 90% of its
+/// capacity.
 const NEARLY_FULL: usize = (1 << 17) / 10 * 9;
-/// A walk begins again when its last key is deleted, so it needs a limit.
+/// The maximum number of entries to read when iterating over an eBPF map. The kernel restarts an
+/// iteration if the current key is deleted, so without a limit it might never end.
 pub const WALK_MAX: usize = 1 << 20;
+/// How long an idle, established TCP connection stays in the eBPF map. Five days is also
+/// conntrack's default.
 const ESTABLISHED_SECONDS: u32 = 5 * 24 * 3600;
-// `enum state`
+// The values of `enum state` in `bpf/flows.h`.
 pub const FAST: u8 = 0;
+/// The flow's first packet is still passing through the kernel's network stack. The flow becomes
+/// fast if that packet leaves the node unchanged.
 pub const PENDING: u8 = 1;
-/// Release 0.4.0 noted conntrack's connections so.
+/// The flow state that release 0.4.0 used for connections handled by conntrack. Entries with this
+/// state are deleted.
 const OBSOLETE: u8 = 2;
+/// The connection was opened before its pod used the fast path. It moves to the fast path once a
+/// packet in each direction has left the node unchanged.
 pub const CANDIDATE: u8 = 3;
-// Of `enum progress`
+// Combinations of the flags of `enum progress` in `bpf/flows.h`.
 const SEEN_REPLY_AND_HANDSHAKE: u8 = 3;
 const SEEN_BOTH_FINS: u8 = 12;
 const PASSED_BOTH_WAYS: u8 = 96;
@@ -35,7 +45,9 @@ pub struct Flow {
 }
 
 impl FlowKey {
-    /// As `make_key`: the key, and the side of the source.
+    /// Builds the eBPF map key for a connection, in the same way as the C function `make_key`. Both
+    /// directions share one key. Also returns the index (0 or 1) of the tuple's source within the
+    /// key.
     pub fn of(tuple: Tuple) -> (Self, u8) {
         let rank = |end: SocketAddr| {
             let octets = bpf::mapped(end.ip()).octets();
@@ -85,7 +97,8 @@ impl FlowValue {
         }
     }
 
-    /// Whether it is a candidate that the stack forwards unchanged.
+    /// Returns true if this connection is a candidate for the fast path, and the kernel's network
+    /// stack has forwarded a packet unchanged in each direction.
     pub fn has_passed(&self) -> bool {
         self.state == CANDIDATE && self.progress & PASSED_BOTH_WAYS == PASSED_BOTH_WAYS
     }
@@ -94,7 +107,7 @@ impl FlowValue {
         self.expires_seconds > now && self.progress & SEEN_BOTH_FINS != SEEN_BOTH_FINS
     }
 
-    /// The number of ends that have closed. A reset closes both.
+    /// Returns how many ends of the TCP connection have closed (0, 1 or 2). A reset closes both.
     pub fn closed_ends(&self) -> u32 {
         (self.progress & SEEN_BOTH_FINS).count_ones()
     }
@@ -108,7 +121,9 @@ pub fn now_seconds() -> u32 {
     clock_gettime(ClockId::Monotonic).tv_sec as u32
 }
 
-/// Of both maps. `recent` comes first, because a connection may move on from there.
+/// Returns the flows that match `is_wanted` from the eBPF maps `recent` and `connections`. `recent`
+/// is read first, so that a connection that moves from it to `connections` during the read is not
+/// missed.
 pub fn all(
     folder: &Path,
     is_wanted: impl Fn(&FlowKey, &FlowValue) -> bool,
@@ -125,7 +140,8 @@ pub fn all(
     Ok(found)
 }
 
-/// Ends all UDP leases and ping flows, so that their next packets pass the node's stack.
+/// Removes all UDP and ping flows from the fast path's maps, so that their next packets pass
+/// through the kernel's network stack.
 pub fn end_datagrams(folder: &Path) -> Result<(), Error> {
     retain(UDP_LEASES.open(folder)?, |_| false)?;
     retain(RECENT.open(folder)?, |key| key.protocol == u32::from(TCP))
@@ -139,7 +155,8 @@ fn retain<V: Layout>(
     keys.iter().try_for_each(|key| map.remove(key))
 }
 
-/// Those on the fast path. Each direction of UDP is one.
+/// Returns the flows that currently use the fast path. Each direction of a UDP flow is a separate
+/// entry.
 pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
     let now = now_seconds();
     let shown = |tuple: Tuple, is_established, expires_seconds: u32| Flow {
@@ -160,7 +177,7 @@ pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
             flow.expires_seconds,
         ));
     }
-    // An earlier release's agent has no such map.
+    // Ignore a missing map, because an agent from an earlier release does not create it.
     let leases = UDP_LEASES.open(folder).ok();
     for (key, lease) in leases.iter().flat_map(|map| map.entries().take(1 << 17)) {
         let expires_seconds = (lease.expires_ns / 1_000_000_000) as u32;
@@ -171,7 +188,8 @@ pub fn list(folder: &Path) -> Result<Vec<Flow>, Error> {
     Ok(flows)
 }
 
-/// Removes connections that have expired or lost their pod, and states without a connection. `links`: the pods' veths.
+/// Removes connections from the eBPF maps if they have expired or their pod is gone. Also removes
+/// TCP state entries that have no connection. `links` holds the indexes of the current pods' veths.
 pub fn sweep(folder: &Path, links: &BTreeSet<u32>) -> Result<(), Error> {
     let now = now_seconds();
     let lives = |flow: &FlowValue| {

@@ -1,4 +1,5 @@
-//! Proves that other programs' netfilter rules would accept the fast path's packets unchanged, and names those for which it cannot.
+//! Checks that other programs' netfilter rules would accept the fast path's packets unchanged,
+//! because those packets bypass netfilter. Reports the traffic for which this cannot be proved.
 
 mod proof;
 
@@ -15,27 +16,31 @@ use crate::kernel::nftables::Family;
 use crate::{Host, Pace};
 
 const FILTER_TABLES: [&str; 4] = ["raw", "mangle", "filter", "security"];
+/// How many times in a row reading the netfilter rules may fail while the last successful result
+/// stays in use. After that, the affected traffic leaves the fast path.
 const FAILURES_MAX: u32 = 3;
 
-/// What the fast path carries past netfilter.
+/// Describes the traffic that bypasses netfilter on the fast path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bypass {
     pub(crate) groups: BTreeSet<Group>,
     pub(crate) tunnel: Option<Tunnel>,
 }
 
-/// Repeats the proof, and remembers what it needs of the last one.
+/// Repeatedly checks that the node's netfilter rules would not affect fast-path traffic. It caches
+/// the previous result.
 #[derive(Debug, Default)]
 pub struct Prover {
     filter: LastProof,
     nat: LastProof,
     nat_pace: Pace,
-    /// The hash of the rules that the last proof has read.
+    /// A hash of the netfilter rules that the last check read.
     digest: Option<u64>,
     has_changed: bool,
 }
 
-/// The last proof stands in while the rules cannot be read, as when another program holds the lock of iptables-legacy.
+/// The result of the last successful check of the netfilter rules. It is reused for a while if the
+/// rules cannot be read, for example because another program holds the iptables-legacy lock.
 #[derive(Debug, Default)]
 struct LastProof {
     proof: Option<(Bypass, Unproven)>,
@@ -43,12 +48,14 @@ struct LastProof {
 }
 
 impl Prover {
-    /// Reads the host's rules, and has its monitor watch those that matter. Blocks.
+    /// Reads the node's netfilter rules, and returns the part of `bypass` that they may affect.
+    /// Also makes the host's monitor watch the relevant chains for changes. This call blocks.
     pub fn unproven(&mut self, host: &Host, bypass: &Bypass) -> Unproven {
         if bypass.groups.is_empty() {
             return Unproven::default();
         }
-        // A set may vanish while its rule is read.
+        // Retry once, because an nftables set may be deleted while a rule that uses it is being
+        // read.
         let filtered = self
             .filtered(host, bypass)
             .or_else(|_| self.filtered(host, bypass));
@@ -64,7 +71,8 @@ impl Prover {
         unproven
     }
 
-    /// Whether the rules that were read have changed since the last call. To write the same ones again is no change.
+    /// Returns true if the checked netfilter rules have changed since the last call. Rewriting
+    /// identical rules does not count as a change.
     pub fn take_change(&mut self) -> bool {
         std::mem::take(&mut self.has_changed)
     }
@@ -97,8 +105,11 @@ impl Prover {
         Ok(unproven)
     }
 
-    /// NAT chains matter only for the tunnel, because the pods' first packets show what happens to theirs. They have a rule for each
-    /// Service and change all the time, so they are only polled.
+    /// Checks whether the node's NAT chains may translate the tunnel's VXLAN packets. Pod traffic
+    /// needs no such check, because a flow's first packet passes through NAT and shows the result.
+    ///
+    /// NAT chains have a rule for each Service and change constantly, so they are polled instead of
+    /// watched.
     fn translated(&mut self, host: &Host, bypass: &Bypass) -> io::Result<Unproven> {
         if let Some(known) = self.nat.get(bypass).filter(|_| !self.nat_pace.is_due()) {
             return Ok(known);
@@ -122,7 +133,8 @@ impl Prover {
 }
 
 impl Bypass {
-    /// Whether a proof for this holds for `other` too.
+    /// Returns true if this traffic includes all the traffic in `other`, so that a successful check
+    /// of `self` also holds for `other`.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let has = |group: &Group| {
             self.groups.iter().any(|own| {
@@ -135,7 +147,8 @@ impl Bypass {
         other.groups.iter().all(has) && (other.tunnel.is_none() || other.tunnel == self.tunnel)
     }
 
-    /// Leads its packets through these chains. Returns a hash of the rules that they have reached.
+    /// Evaluates the chains in `bases` for this traffic, and adds any traffic that they may affect
+    /// to `unproven`. Returns a hash of the rules in all chains that were reached.
     fn check(
         &self,
         bases: &[BaseChain],

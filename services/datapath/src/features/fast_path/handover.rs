@@ -1,4 +1,6 @@
-//! Hands fast connections over to conntrack for good. Without an entry it would take whichever end speaks next for the client.
+//! Moves connections from the eBPF fast path to the kernel's conntrack permanently, by creating
+//! conntrack entries for them. Without an entry, conntrack would treat whichever end sends the next
+//! packet as the client.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,13 +14,16 @@ use super::tracking::Entries;
 use crate::Error;
 use crate::kernel::conntrack::{TCP, UDP};
 
-/// Runs `switch`, which takes the flows that `leaves` selects off the fast path.
+/// Runs `switch`, which takes the flows selected by `leaves` off the fast path. Creates conntrack
+/// entries for those flows before and after the switch, and then deletes the flows from the eBPF
+/// maps.
 pub fn around<T>(
     folder: &Path,
     leaves: impl Fn(&FlowKey, &FlowValue) -> bool,
     switch: impl FnOnce() -> T,
 ) -> T {
-    // By key: whether it was copied. A pending flow may still become fast.
+    // Maps each selected flow to whether it has been copied to conntrack. A flow that is still
+    // pending in the first pass may be fast by the second.
     let mut seen = BTreeMap::<FlowKey, bool>::new();
     let mut copy_new = || {
         let mut entries = Entries::open(folder)?;
@@ -32,7 +37,8 @@ pub fn around<T>(
         }
         outcome
     };
-    // Before, so that no packet finds its connection unknown; afterwards, for those that began meanwhile.
+    // Copy flows before the switch, so that no packet reaches conntrack without an entry. Copy
+    // again afterwards to catch flows that started in between.
     let early = copy_new();
     let switched = switch();
     let late = copy_new();
@@ -45,7 +51,9 @@ pub fn around<T>(
     switched
 }
 
-/// Hands over the connections that the programs have named, and adopts the candidates among them. One failure does not stop the others.
+/// Processes the requests that the eBPF programs have queued in the map `handovers`. A fast
+/// connection is handed over to conntrack, and a confirmed candidate is moved to the fast path. A
+/// failed request does not stop the others.
 pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
     let folder = &super::folder(bpf_dir);
     let mut requests = HANDOVERS.open(folder)?;
@@ -66,14 +74,17 @@ pub fn serve_handovers(bpf_dir: &Path) -> Result<(), Error> {
     outcome
 }
 
-/// Conntrack has seen all of an unanswered connection, and its repeated SYN must stay a new one there.
+/// Returns true if a flow needs a conntrack entry when it leaves the fast path. An unanswered TCP
+/// connection does not: conntrack has seen all its packets, and must still treat a retransmitted
+/// SYN as a new connection.
 fn needs_entry(key: &FlowKey, flow: &FlowValue) -> bool {
     let protocol = key.request(flow).protocol;
     flow.is_fast_and_open(now_seconds())
         && (protocol == UDP || protocol == TCP && flow.progress != 0)
 }
 
-/// Gives the flow an entry that lasts as long as the flow would have. It is read again, because it may have ended since it was listed.
+/// Creates a conntrack entry for a flow, with the same remaining lifetime as the flow. The flow is
+/// read from the eBPF map again, because it may have ended since it was listed.
 fn copy(entries: &mut Entries, key: &FlowKey) -> Result<(), Error> {
     match entries.flow(key).filter(|flow| needs_entry(key, flow)) {
         Some(flow) => entries.track(

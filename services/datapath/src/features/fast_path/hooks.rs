@@ -1,4 +1,5 @@
-//! Attaches the tc programs to links, and observes what else is set there.
+//! Attaches the fast path's tc programs to interfaces, and records which other qdiscs, filters and
+//! settings those interfaces have.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,22 +14,27 @@ use crate::kernel::tc::{CLSACT, Side};
 use crate::kernel::{ChangedLinks, Kernel, Link, setting};
 use crate::{Error, Limit};
 
-/// The chained plugin `bandwidth` runs after Berth's ADD, and a limit should hold from the first packet. So it gets this head start.
+/// How long to wait before attaching the eBPF programs to a new pod's veth. The chained CNI plugin
+/// `bandwidth` runs after Berth's ADD. The delay lets it install its limit first, so that the limit
+/// applies from the first packet.
 pub const HOOK_PODS_AFTER: Duration = Duration::from_secs(1);
-/// By then the kubelet has given up a sandbox whose plugins still run.
+/// The time after which the kubelet abandons a sandbox whose CNI plugins are still running. No
+/// chained plugin will change the pod's veth after that.
 const SANDBOX_TIMEOUT: Duration = Duration::from_secs(240);
 
+/// The fast path's tc programs, and the state of the interfaces that they are attached to.
 #[derive(Debug)]
 pub struct Hooks {
     from_pod: Classifier,
     from_link: Classifier,
     from_stack: Classifier,
-    /// It owns the programs' descriptors.
+    /// Attaches the programs with tcx. It also owns the programs' file descriptors.
     tcx: Tcx,
-    /// By index: the links that pods use.
+    /// Maps the index of each interface that pods use to its role in the fast path.
     roles: BTreeMap<u32, Role>,
     observed: BTreeMap<u32, Observed>,
-    /// Why links are not among those observed.
+    /// Maps the index of each interface that could not be set up to the error message. These
+    /// interfaces are missing from `observed`.
     refused: BTreeMap<u32, String>,
     first_seen: BTreeMap<u32, Instant>,
 }
@@ -47,7 +53,8 @@ impl Hooks {
         })
     }
 
-    /// Whether the link has the programs, or a limit makes up for them.
+    /// Returns true if the eBPF programs are attached to `link`, or if a [`Limit`] already keeps
+    /// the affected traffic off the fast path.
     pub fn is_usable(&self, link: &Link) -> bool {
         let known = self
             .observed
@@ -62,7 +69,8 @@ impl Hooks {
             .filter_map(|(link, role)| self.observed.get(link)?.limit(*role))
     }
 
-    /// 0 = the node forwards nothing there.
+    /// Returns the size of the largest packet that the node forwards through `link`, or 0 if it
+    /// forwards nothing there.
     pub fn mtu(&self, link: &Link, is_ipv6: bool) -> u32 {
         self.observed
             .get(&link.index)
@@ -77,12 +85,16 @@ impl Hooks {
         self.refused.values().next().map(String::as_str)
     }
 
-    /// Starts the clock of a new pod's veth.
+    /// Records when a new pod's veth was first seen. The delay before attaching the eBPF programs
+    /// counts from this time.
     pub fn note(&mut self, veth: u32) {
         self.first_seen.entry(veth).or_insert_with(Instant::now);
     }
 
-    /// Before all else: an earlier release's program would take the new fast packets for the stack's, and end their flows.
+    /// Replaces the programs in Berth's existing tc egress filters with the current one. This must
+    /// run before any other program is attached. An earlier release's egress program would mistake
+    /// the new programs' fast packets for packets from the network stack, and would end their
+    /// flows.
     pub fn replace_egress_filters(&self, kernel: &mut Kernel) -> Result<(), Error> {
         for link in clsact::links(kernel)? {
             if !clsact::programs(kernel, link, Side::Egress)?.is_empty() {
@@ -92,7 +104,9 @@ impl Hooks {
         Ok(())
     }
 
-    /// Attaches what is missing, and observes the changed links again. `has_traffic` says whether the pod behind a veth has used its network.
+    /// Attaches the eBPF programs to the interfaces that lack them, and reads the settings of the
+    /// `changed` interfaces again. `has_traffic` returns true if the pod behind a veth has used its
+    /// network.
     pub fn attach(
         &mut self,
         kernel: &mut Kernel,
@@ -132,7 +146,8 @@ impl Hooks {
                 });
             match outcome {
                 Ok(()) => drop(self.observed.insert(index, seen)),
-                // Nobody needs it, or its pod has just gone.
+                // Ignore the error if the interface carries no fast-path traffic, or if it has just
+                // been deleted with its pod.
                 Err(_) if role == Role::Watched || kernel.link_at(index)?.is_none() => {}
                 Err(error) => drop(
                     self.refused
@@ -151,7 +166,8 @@ impl Hooks {
         }
     }
 
-    /// Whether the link has the programs now.
+    /// Attaches the eBPF programs to one interface if it is ready for them. Returns true if they
+    /// are now attached.
     fn attach_to(
         &mut self,
         kernel: &mut Kernel,
@@ -171,7 +187,8 @@ impl Hooks {
         let ingress = self.program(role, Side::Ingress);
         match self.tcx.attach(link, role, Side::Ingress, ingress) {
             Ok(()) => {
-                // An earlier release's. They go first, because `from_stack` must not see a packet twice.
+                // Remove the `clsact` filters of an earlier release before attaching the egress
+                // program, because `from_stack` must not see a packet twice.
                 if has_clsact {
                     clsact::detach(kernel, link.index)?;
                 }
@@ -181,7 +198,9 @@ impl Hooks {
             Err(error) if has_tcx => return Err(error),
             Err(reason) => tracing::debug!(%reason, "cannot use tcx; using clsact"),
         }
-        // `bandwidth` fails beside `clsact`. Containers start only after all plugins, so their traffic shows that it will not come.
+        // Without tcx we need the `clsact` qdisc, but the `bandwidth` CNI plugin fails if that
+        // qdisc exists. So wait until a new pod has traffic. Containers start only after all
+        // plugins have run, so traffic proves that `bandwidth` will not run any more.
         if seen.has_qdisc("ingress") || is_new_pod && age < SANDBOX_TIMEOUT && !has_traffic() {
             return Ok(false);
         }
@@ -200,7 +219,8 @@ impl Hooks {
         role: Role,
     ) -> Result<(), Error> {
         for side in Side::BOTH {
-            // For each program in the order in which they run: whether it is somebody else's.
+            // Records for each attached program, in execution order, whether it belongs to other
+            // software than Berth.
             let mut is_foreign = Vec::new();
             if self.tcx.is_attached(seen.link.index, role) {
                 let own = self.program(role, side).id;
@@ -225,7 +245,9 @@ impl Hooks {
         Ok(())
     }
 
-    /// This run's filters stay on links that no pod uses now. Those of an earlier run may read maps that nobody updates any more.
+    /// Detaches outdated programs from interfaces that no pod uses any more. Filters added by this
+    /// agent process may stay. Filters from an earlier process are removed, because they may read
+    /// maps that are no longer updated.
     pub fn remove_outdated(&self, kernel: &mut Kernel) -> Result<(), Error> {
         self.tcx.retain(&self.roles);
         let current = [self.from_pod.id, self.from_link.id];
@@ -242,9 +264,11 @@ impl Hooks {
     }
 }
 
-/// For IPv4 and IPv6.
+/// Returns the size of the largest IPv4 and IPv6 packet, in that order, that the node forwards
+/// through `link`. A value of 0 means that the node does not forward that family.
 fn forwarded_mtus(link: &Link, role: Role) -> [u32; 2] {
-    // The node forwards nothing to or from an underlay: the tunnel's packets are its own.
+    // The forwarding sysctls do not matter for an interface that carries only VXLAN. The node sends
+    // and receives the tunnel's packets itself, and does not forward them.
     if role == Role::Underlay {
         return [link.mtu; 2];
     }
@@ -255,7 +279,8 @@ fn forwarded_mtus(link: &Link, role: Role) -> [u32; 2] {
             .unwrap_or(0)
     };
     let mut mtus = [0; 2];
-    // Other links that are down refuse fast packets by themselves.
+    // Return 0 for a pod's veth that is down. Other interfaces need no such check, because they
+    // reject fast-path packets by themselves while they are down.
     if role == Role::Pod && !link.is_up {
         return mtus;
     }

@@ -1,4 +1,5 @@
-//! What the pinned maps say, in plain words. It needs no running agent.
+//! Formats the contents of the fast path's pinned eBPF maps as readable text. This works without a
+//! running agent.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -12,7 +13,8 @@ use crate::kernel::bpf::read_name;
 use crate::kernel::nftables::Nftables;
 use crate::{Denials, Error};
 
-/// `enum verdict`: the metric's label, and the meaning.
+/// The metric label and the description of each value of `enum verdict` in `bpf/maps.h`, in the
+/// same order. A verdict is what the eBPF programs did with a packet.
 const VERDICTS: [(&str, &str); 12] = [
     ("to_pod", "fast path: delivered to a pod"),
     ("to_link", "fast path: sent through the uplink or an ENI"),
@@ -55,12 +57,13 @@ const VERDICTS: [(&str, &str); 12] = [
     ),
 ];
 
-/// A summary has at most so many lines in a section.
+/// The maximum number of lines in each section of the summary output.
 const SUMMARY_LINES: usize = 10;
 
 type Pods = BTreeMap<IpAddr, PodValue>;
 
-/// How many packets had each verdict since the maps were made.
+/// Returns the number of packets for each outcome (forwarded, left to the kernel, dropped, and so
+/// on) since the eBPF maps were created.
 pub fn verdicts(bpf_dir: &Path) -> Result<Vec<(&'static str, u64)>, Error> {
     let counts = layout::VERDICTS.sums(&super::folder(bpf_dir))?;
     Ok(VERDICTS
@@ -70,7 +73,9 @@ pub fn verdicts(bpf_dir: &Path) -> Result<Vec<(&'static str, u64)>, Error> {
         .collect())
 }
 
-/// Pods, flows, verdicts and denials of the calling thread's network namespace. Unless `lists_all`, fast pods and flows are only counted.
+/// Returns a report on the fast path in the calling thread's network namespace: its pods, flows,
+/// packet counters and NetworkPolicy denials. Fast-path pods and flows are listed individually if
+/// `lists_all` is true, and only counted otherwise.
 pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     let folder = super::folder(bpf_dir);
     if !folder.exists() {
@@ -126,9 +131,10 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
         ))
 }
 
-/// Empty if nothing is.
+/// Returns the report section that lists the traffic excluded from the fast path. Returns an empty
+/// string if no traffic is excluded.
 fn left_to_kernel(folder: &Path, limit: usize) -> Result<String, Error> {
-    // An earlier release's agent has no such map.
+    // Treat a missing map as empty, because an agent from an earlier release does not create it.
     let mut lines = Vec::from_iter(
         exceptions::list(folder)
             .unwrap_or_default()
@@ -159,7 +165,7 @@ fn section(title: &str, mut lines: impl Iterator<Item = String>, limit: usize) -
     format!("{title}\n{text}\n")
 }
 
-/// Each different text once, behind its number.
+/// Returns one line for each distinct text, prefixed with the number of times that it occurs.
 fn tally(texts: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
     let mut counts = BTreeMap::<String, usize>::new();
     texts.for_each(|text| *counts.entry(text).or_default() += 1);
@@ -190,7 +196,7 @@ fn pod_line((address, pod): (&IpAddr, &PodValue)) -> String {
     format!("{}  {address}  {path}{isolation}", read_name(&pod.name))
 }
 
-/// The flow's protocol and state.
+/// Returns the names of the flow's protocol and of its state.
 fn kind(flow: &Flow) -> [&'static str; 2] {
     match (flow.protocol, flow.is_established) {
         (6, true) => ["TCP", "established"],
@@ -212,7 +218,7 @@ fn flow_line(flow: &Flow, pods: &Pods) -> String {
 
 fn denial_lines() -> Vec<String> {
     let mut denials = Denials::default();
-    // Without policies there is no table to read.
+    // Ignore errors, because the nftables table does not exist if there are no NetworkPolicies.
     drop(
         Nftables::open().map(|mut nftables| Counters::default().read(&mut nftables, &mut denials)),
     );

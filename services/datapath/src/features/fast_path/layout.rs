@@ -1,4 +1,5 @@
-//! The maps of `bpf/forward.c`, with their keys and values. The headers in `bpf/` explain the fields. Pure.
+//! Declares the eBPF maps of `bpf/forward.c` and the Rust types that mirror their keys and values.
+//! The C headers in `bpf/` document the fields. This module does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -117,7 +118,8 @@ c_structs! {
     }
 }
 
-/// `enum on_denied`
+/// What the eBPF programs do with a reply on a connection that no NetworkPolicy rule allows any
+/// more. Mirrors `enum on_denied` in `bpf/maps.h`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnDenied {
     #[default]
@@ -136,7 +138,8 @@ pub struct Config {
     pub tunnel_port: u16,
 }
 
-/// `enum mode`
+/// How the fast path forwards a pod's packets. `Ordinary` leaves them all to kernel routing.
+/// Mirrors `enum mode` in `bpf/maps.h`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PodMode {
     #[default]
@@ -146,7 +149,8 @@ pub enum PodMode {
     Shared,
 }
 
-/// One address of a pod.
+/// The fast path's settings for one address of a local pod. They are encoded into an entry of the
+/// eBPF map `pods`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
     pub name: String,
@@ -161,7 +165,8 @@ pub struct Pod {
     pub subnet: IpNet,
 }
 
-/// `enum route_path`
+/// How the eBPF programs send a packet to an overlay address on another node. Mirrors
+/// `enum route_path` in `bpf/maps.h`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RoutePath {
     Direct,

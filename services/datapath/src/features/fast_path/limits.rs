@@ -1,4 +1,5 @@
-//! What the fast path leaves to the kernel so that the node's other settings hold, and why. Pure.
+//! Describes which traffic must stay off the eBPF fast path, and why. The fast path would otherwise
+//! bypass settings that other software has made on the node. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,10 +19,11 @@ pub enum Protocol {
     Ping,
 }
 
-/// The flows that have the network at either end, and the port at either end.
+/// A class of flows that must stay off the fast path. A flow matches if it uses `protocol`, either
+/// of its addresses is in `network`, and either of its ports equals `port`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Exception {
-    /// None = any.
+    /// The port to match, or `None` to match any port.
     pub port: Option<u16>,
     pub protocol: Protocol,
     pub network: IpNet,
@@ -63,30 +65,35 @@ impl fmt::Display for Exception {
     }
 }
 
-/// What a limit applies to, the most costly first.
+/// The traffic that a [`Limit`] keeps off the fast path. The variants are ordered from the largest
+/// performance impact to the smallest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Traffic {
-    /// All pods take the ordinary path.
+    /// All pods on the node use ordinary kernel routing.
     Node,
-    /// Those with an address in this network do.
+    /// The pods with an address in this network use ordinary kernel routing.
     Pods(IpNet),
-    /// Those whose own packets cross the link with this index do.
+    /// The pods whose packets cross the interface with this index use ordinary kernel routing.
     Link(u32),
-    /// Only these flows do. It stands for all exceptions, which have their own map.
+    /// Only the matching flows use ordinary kernel routing. This value represents all such
+    /// exceptions in reports. The full list is in a separate eBPF map.
     Flows(Exception),
-    /// The VXLAN driver writes and reads the overlay's headers, so the outer packets pass the node's stack.
+    /// The kernel's VXLAN driver encapsulates and decapsulates overlay packets instead of the eBPF
+    /// programs, so the outer packets pass through the node's network stack.
     Tunnel,
 }
 
-/// One reason to use less of DataPath V2.
+/// A restriction that keeps some traffic off the eBPF fast path (DataPath V2), together with its
+/// cause.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit {
     pub traffic: Traffic,
-    /// It follows "because": what is set, and after a semicolon what to do.
+    /// The explanation for the user, worded to follow "because". It names the setting and then,
+    /// after a semicolon, the remedy.
     pub cause: String,
 }
 
-/// Where a limit was found.
+/// The part of the node's configuration that caused a fast-path restriction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     Links,
@@ -98,7 +105,8 @@ pub enum Source {
 pub struct Limits(BTreeMap<Source, Vec<Limit>>);
 
 impl Limit {
-    /// For a setting that the administrator may well want to keep.
+    /// Creates a restriction caused by a node setting that may be intentional. The message suggests
+    /// undoing the setting only if it is not.
     pub fn to_obey(traffic: Traffic, setting: &str) -> Self {
         let cause = format!("{setting}; if that is not intended, undo it, and full speed returns");
         Self { traffic, cause }
@@ -106,7 +114,7 @@ impl Limit {
 }
 
 impl Limits {
-    /// Replaces that source's last ones.
+    /// Replaces all restrictions that were previously recorded for `source`.
     pub fn set(&mut self, source: Source, limits: Vec<Limit>) {
         self.0.insert(source, limits);
     }
@@ -120,7 +128,8 @@ impl Limits {
             .any(|limit| matches!(limit.traffic, Traffic::Pods(pods) if pods.contains(&address)))
     }
 
-    /// Names the most costly one.
+    /// Returns a problem report for the restriction with the largest performance impact, or `None`
+    /// if there are no restrictions.
     pub fn problem(&self) -> Option<Problem> {
         let Limit { traffic, cause } = self.all().min()?;
         let effect = match traffic {

@@ -1,4 +1,5 @@
-//! A small map with a copy of what was written, so that only differences cost a system call.
+//! Wraps a small eBPF map and keeps a copy of its contents in memory, so that only changed entries
+//! cost a system call.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ impl<K: Layout + Ord, V: Layout + Eq> Mirror<K, V> {
         self.written.values()
     }
 
-    /// Writes those that are missing or differ. Whether there were any.
+    /// Writes the entries of `wanted` that are missing from the eBPF map or have a different value
+    /// there. Returns true if it wrote any.
     pub fn add(&mut self, wanted: &BTreeMap<K, V>) -> Result<bool, Error> {
         let mut has_changed = false;
         for (key, value) in wanted {
@@ -42,7 +44,8 @@ impl<K: Layout + Ord, V: Layout + Eq> Mirror<K, V> {
         Ok(has_changed)
     }
 
-    /// Removes all others. Whether there were any.
+    /// Removes the entries whose keys are not in `wanted` from the eBPF map. Returns true if it
+    /// removed any.
     pub fn retain(&mut self, wanted: &BTreeMap<K, V>) -> Result<bool, Error> {
         let keys = self.written.keys().copied();
         let obsolete = Vec::from_iter(keys.filter(|key| !wanted.contains_key(key)));

@@ -1,41 +1,50 @@
-//! What other programs have set on a link, and which fast packets would miss it. Pure.
+//! Decides whether settings that other software has made on an interface would be bypassed by
+//! fast-path packets. This module does no I/O.
 
 use crate::kernel::Link;
 use crate::kernel::tc::CLSACT;
 use crate::{Limit, Mac, Traffic};
 
-/// These neither delay nor drop a packet.
+/// The qdiscs that never delay or drop a packet, so bypassing them changes nothing.
 const PLAIN_QDISCS: [&str; 3] = ["noqueue", "noop", CLSACT];
-/// The driver lowers it while the other end has an XDP program.
+/// The usual maximum MTU of a veth. The driver reports a lower maximum while the other end has an
+/// XDP program, which is how such a program is detected.
 const VETH_MAX_MTU: u32 = 65_535;
 
-/// A link that has two roles takes the greater.
+/// The purpose of an interface in the fast path. If an interface has two roles, the one declared
+/// later applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// The uplink beside shared ENIs. It carries no fast packets, but its calls of node ports must keep off their ports.
+    /// The uplink of a node whose pods use shared ENIs. It carries no fast-path packets. The
+    /// programs are still attached, so that NodePort connections arriving here are not translated
+    /// to ports that fast connections use.
     Watched,
-    /// An uplink that carries pods' packets only in VXLAN.
+    /// An uplink that carries pod traffic only inside VXLAN packets.
     Underlay,
-    /// An uplink or ENI that carries them as they are.
+    /// An uplink or ENI that carries pod traffic without encapsulation.
     Outside,
-    /// The VXLAN device.
+    /// The overlay's VXLAN device.
     Device,
-    /// The node's end of a pod's veth.
+    /// The host-side end of a pod's veth pair.
     Pod,
 }
 
+/// The state of one interface, as far as it matters to the fast path.
 #[derive(Debug, Default)]
 pub struct Observed {
     pub link: Link,
     pub qdiscs: Vec<String>,
     pub has_hooks: bool,
-    /// Other programs' tc filters and tcx programs.
+    /// True if other software has attached a tc filter or tcx program on ingress. The next field is
+    /// the same for egress.
     pub has_ingress_filter: bool,
     pub has_egress_filter: bool,
-    /// One of those on egress runs before Berth's. It would see Berth's mark, and could hide packets from it.
+    /// True if another program's egress filter runs before Berth's. That filter would see Berth's
+    /// packet mark, and could keep packets from reaching Berth's program.
     pub is_preceded: bool,
     pub missing_offload: Option<&'static str>,
-    /// The largest packets that the node forwards here, for IPv4 and IPv6. 0 = none.
+    /// The size of the largest packet that the node forwards through this interface, for IPv4 and
+    /// for IPv6. A value of 0 means that forwarding is off.
     pub mtus: [u32; 2],
 }
 
@@ -55,7 +64,9 @@ impl Observed {
         self.link.mac != Mac::default()
     }
 
-    /// A new or shaped pod is ordinary by design, which needs no report.
+    /// Returns true if the eBPF programs are attached and, for a pod's veth, no qdisc shapes its
+    /// traffic. New and shaped pods use ordinary routing by design, so this is not reported as a
+    /// problem.
     pub fn is_ready(&self, role: Role) -> bool {
         self.has_hooks && (role != Role::Pod || self.shaper().is_none())
     }
@@ -79,7 +90,8 @@ impl Observed {
         }
     }
 
-    /// What even a packet misses that does cross the link.
+    /// Describes an interface setting that keeps the tc programs from working correctly, if there
+    /// is one. Such a setting matters even for packets that do pass through the interface's driver.
     fn at_hooks(&self) -> Option<String> {
         let setting = if !self.is_ethernet() {
             "is no Ethernet interface"

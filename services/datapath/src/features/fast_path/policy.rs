@@ -1,4 +1,4 @@
-//! The pods' NetworkPolicy rules as the maps of `bpf/policy.h`.
+//! Converts the pods' NetworkPolicy rules into entries of the eBPF maps declared in `bpf/policy.h`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher;
@@ -16,11 +16,14 @@ use crate::Error;
 use crate::features::policy::Policies;
 use crate::kernel::bpf::{Map, mapped};
 
+/// The maximum number of rules that the eBPF programs check for one direction of a pod. Any further
+/// rules are left to nftables. It must match `bpf/policy.h`.
 const RULES_MAX: usize = 256;
-/// Of a block's key, before the address: the set and the family.
+/// The number of bits that precede the address in a key of the `blocks` map: 64 for the set ID and
+/// 32 for the IP family.
 const BLOCK_BITS: u32 = 96;
 
-/// `enum peer`
+/// The kind of peer that a policy rule matches. Mirrors `enum peer` in `bpf/policy.h`.
 #[derive(Clone, Copy)]
 pub(super) enum PeerKind {
     Any,
@@ -29,7 +32,8 @@ pub(super) enum PeerKind {
     Blocks,
 }
 
-/// What the node's pods need. Pure.
+/// The rule lists, pod sets and IP blocks that the node's pods need in the eBPF policy maps.
+/// Building it does no I/O.
 #[derive(Debug, Default)]
 pub struct Lists {
     rules: BTreeMap<RuleKey, RuleValue>,
@@ -39,21 +43,26 @@ pub struct Lists {
     is_truncated: bool,
 }
 
+/// The eBPF maps that hold the NetworkPolicy rules, with in-memory copies of their contents.
 #[derive(Debug)]
 pub struct PolicyMaps {
     rules: Mirror<RuleKey, RuleValue>,
     blocks: Mirror<BlockKey, u32>,
-    /// The ids of exactly the blocks that `blocks` has, if that is known. An ADD then costs nothing for them.
+    /// The IDs of the IP block lists that the `blocks` map contains, or `None` if its exact
+    /// contents are unknown. If the IDs have not changed, a CNI ADD can skip comparing the blocks.
     block_ids: Option<Vec<u64>>,
     members: Map<MemberKey, u32>,
-    /// What `members` has.
+    /// The current contents of the eBPF map `members`, by set ID.
     sets: BTreeMap<u64, Arc<PeerSet>>,
-    /// False if something did not fit. The maps then allow less than the policies do, never more.
+    /// False if some rules or set members did not fit into the eBPF maps. The maps then allow less
+    /// than the policies do, but never more.
     pub is_complete: bool,
 }
 
 impl Lists {
-    /// Returns the list's id, which follows from its content: replicas share a list, and none changes while it is in use.
+    /// Adds a list of policy rules and returns its ID, or 0 if `list` is `None`. The ID is a hash
+    /// of the content, so pods with the same rules share a list, and a list never changes while it
+    /// is in use.
     pub fn add(&mut self, policies: &Policies, list: Option<&Rules>) -> u64 {
         let Some(list) = list else {
             return 0;
@@ -111,7 +120,8 @@ impl Lists {
     }
 }
 
-/// One rule for each range. A range without a protocol matches nothing.
+/// Builds one eBPF rule for each port range, or a single rule for all ports if `ports` is empty. A
+/// range without a protocol is skipped, so it matches nothing.
 pub(super) fn encode(set: u64, peer: PeerKind, ports: &[PortRange]) -> Vec<RuleValue> {
     let rule = |protocol, first_port, last_port| RuleValue {
         set,
@@ -166,7 +176,9 @@ impl PolicyMaps {
         })
     }
 
-    /// Brings the sets up to date, and adds new lists. Whether anything has changed. It fails only if a member cannot be removed.
+    /// Updates the pod sets in the eBPF maps, and adds new rule lists and IP blocks. Returns true
+    /// if anything changed. It fails only if a set member cannot be removed. A failed insertion
+    /// just clears `is_complete`.
     pub fn add(&mut self, lists: &Lists) -> Result<bool, Error> {
         self.is_complete = !lists.is_truncated;
         let mut has_changed = false;
@@ -192,7 +204,8 @@ impl PolicyMaps {
         Ok(has_changed)
     }
 
-    /// Removes what no pod uses any more. Whether there was something.
+    /// Removes the rule lists, IP blocks and pod sets that no pod uses any more. Returns true if it
+    /// removed any rules or blocks.
     pub fn retain(&mut self, lists: &Lists) -> Result<bool, Error> {
         let mut has_changed = self.rules.retain(&lists.rules)?;
         if !self.has_blocks_of(lists) {

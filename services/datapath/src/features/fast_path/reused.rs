@@ -1,11 +1,13 @@
-//! The nftables half of `reuses_entry` in `bpf/connections.h`. Pure.
+//! Builds the nftables chain that marks SYN packets whose connections must stay off the fast path.
+//! The function `reuses_entry` in `bpf/connections.h` reads the mark. This module does no I/O.
 
 use crate::host::bridged::Bridges;
 use crate::kernel::conntrack::TCP;
 use crate::kernel::nftables::{Chain, Field, Hook, Rule, Step};
 use crate::pods::netfilter::{DNAT, ESTABLISHED};
 
-/// See `bpf/maps.h`.
+/// The packet mark that makes the eBPF programs leave a connection to conntrack. It must match
+/// `bpf/maps.h`.
 const REUSED_MARK: u32 = 0x6;
 const TCP_FLAGS: Field = Field::Transport {
     offset: 13,
@@ -14,8 +16,11 @@ const TCP_FLAGS: Field = Field::Transport {
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// Marks the pods' SYNs that conntrack takes for part of an earlier connection, so that they do not become fast. Translated
-/// calls from a bridge get the mark too: `br_netfilter` translates them before the programs see them, so they would look unchanged.
+/// Builds the chain that marks pods' SYN packets if conntrack treats them as part of an earlier
+/// connection. Marked connections stay off the fast path.
+///
+/// The chain also marks DNAT connections that come from a bridge. `br_netfilter` translates them
+/// before the eBPF programs see them, so the programs could not detect the translation.
 pub fn chain(veths: &[&str], bridges: &Bridges) -> Chain {
     let is_syn = Step::Compare {
         field: TCP_FLAGS,
@@ -34,7 +39,8 @@ pub fn chain(veths: &[&str], bridges: &Bridges) -> Chain {
             ])
         }));
     }
-    // Every forwarded packet passes this chain, so nearly all leave here.
+    // Accept all packets other than SYNs early. Every forwarded packet passes through this chain,
+    // so this keeps it cheap.
     rules.push(Rule::from([!is_syn.clone(), Step::Accept]));
     for veths in veths {
         rules.extend([Field::InputName, Field::OutputName].map(|side| {
@@ -47,6 +53,7 @@ pub fn chain(veths: &[&str], bridges: &Bridges) -> Chain {
             ])
         }));
     }
-    // Behind other programs' chains, which may read or overwrite the mark.
+    // Priority 200 makes this chain run after other programs' chains, which might read or overwrite
+    // the mark.
     Chain::filter("reused_entries", Hook::Forward, 200, rules)
 }

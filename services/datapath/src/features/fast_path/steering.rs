@@ -1,6 +1,9 @@
-//! Finds out whether the node's stack would lead pods' packets elsewhere than the fast path does, for example into an encrypted tunnel.
+//! Detects whether the kernel would route pod traffic differently from the eBPF fast path, for
+//! example into an encrypted tunnel.
 //!
-//! Nothing tells whether a link encrypts, or which packets netfilter will mark. So every other link counts, and every mark that a rule asks for.
+//! There is no way to find out whether an interface encrypts, or which packets netfilter will mark.
+//! So any route through another interface counts as a difference, and every mark that a routing
+//! rule matches is assumed to occur.
 
 mod rules;
 pub mod tunnel;
@@ -19,23 +22,24 @@ use crate::{Error, Limit, Problem, Traffic};
 pub use rules::Scope;
 use tunnel::Tunnel;
 
-/// Its index in every namespace.
+/// The index of the loopback interface, which is the same in every network namespace.
 const LOOPBACK: u32 = 1;
 
-/// What the fast path sends out of the node.
+/// Describes the traffic that the eBPF fast path sends out of the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FastTraffic {
     pub(crate) scopes: BTreeSet<Scope>,
-    /// The uplink and the ENIs.
+    /// The interface indexes of the uplink and the ENIs.
     pub(crate) links: BTreeSet<u32>,
     pub(crate) tunnel: Option<Tunnel>,
 }
 
-/// What the node's routes, rules and IPsec policies mean for the fast path.
+/// The restrictions that the node's routes, routing rules and IPsec policies place on the fast
+/// path.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Steering {
     pub(crate) limit: Option<Limit>,
-    /// By the pods' subnet: the smallest MTU of a route that their packets may take.
+    /// Maps each pod subnet to the smallest MTU of any route that its packets may take.
     pub(crate) mtus: BTreeMap<IpNet, u32>,
 }
 
@@ -48,7 +52,7 @@ impl Steering {
     }
 }
 
-/// How a route differs from the fast path.
+/// A way in which a kernel route handles packets differently from the fast path.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Detour {
     Refusal,
@@ -57,7 +61,9 @@ enum Detour {
 }
 
 impl FastTraffic {
-    /// Blocks. What cannot be read counts against the fast path.
+    /// Reads the node's routing rules, routes and IPsec policies, and returns the restrictions that
+    /// they place on the fast path. If they cannot be read, the fast path is disabled for the whole
+    /// node. This call blocks.
     pub fn steering(&self) -> Steering {
         let mut found = Steering::default();
         found.limit = self.find(&mut found).unwrap_or_else(|error| {
@@ -91,7 +97,9 @@ impl FastTraffic {
             return Ok(None);
         };
         let limit = tunnel.limit(kernel, &rules, &policies)?;
-        // The driver fragments a redirected packet. Only one that the stack has routed teaches its sender the MTU.
+        // If the kernel's VXLAN driver has to be used, lower the pods' MTU to fit the routes to
+        // other nodes. The driver fragments an oversized packet that eBPF redirects to it. The
+        // sender learns the MTU only if the packet goes through the network stack.
         if limit.is_some()
             && let Some(mtu) = tunnel.inner_mtu(kernel)?
         {
@@ -111,7 +119,9 @@ impl FastTraffic {
             && !is_own_address(kernel, policy.to)
     }
 
-    /// For the pods' own packets. They have too many destinations to look each one up, so this reads the rule's table.
+    /// Checks whether a routing rule diverts the pods' own (not encapsulated) packets, and returns
+    /// an explanation if it does. There are too many destinations to look up individually, so this
+    /// reads the rule's whole routing table.
     fn of_rule(
         &self,
         kernel: &mut Kernel,
@@ -156,7 +166,8 @@ impl FastTraffic {
                     Some(link) if !link.name.starts_with(TERWAY_PREFIX) && !link.is_berths() => {
                         format!("sends them through {}", link.name)
                     }
-                    // A pod's link, or one that has just gone.
+                    // Ignore a route through a pod's interface, or through an interface that has
+                    // just been deleted.
                     _ => continue,
                 },
             };
@@ -168,7 +179,7 @@ impl FastTraffic {
     }
 }
 
-/// The fast path is off because of a fault.
+/// Creates the problem report for a fast path that is switched off because of an error.
 pub fn fallback(cause: &str) -> Problem {
     let message = format!(
         "DataPath V2 is not in use, so pod traffic falls back to ordinary kernel routing: {cause}"
@@ -176,7 +187,8 @@ pub fn fallback(cause: &str) -> Problem {
     Problem::new(Reason::DataPathFallback, message)
 }
 
-/// The node's address may be in the pods' subnet.
+/// Returns true if `network` is a single address that belongs to the node itself. This check is
+/// needed because the node's address may lie inside the pods' subnet.
 fn is_own_address(kernel: &mut Kernel, network: IpNet) -> bool {
     network.prefix_len() == network.max_prefix_len()
         && kernel

@@ -1,4 +1,5 @@
-//! Attaches the programs by tcx, which needs Linux 6.6 and leaves the qdiscs to other programs.
+//! Attaches the fast path's eBPF programs with tcx. This needs Linux 6.6, and leaves an interface's
+//! qdiscs free for other software.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -14,11 +15,12 @@ use crate::kernel::bpf::{Classifier, Object, cause};
 use crate::kernel::tc::Side;
 use crate::model::error::{During, Error};
 
-/// Only their pins hold the attachments.
+/// Manages the tcx attachments of the eBPF programs. An attachment exists only as long as its pin
+/// in the BPF file system.
 #[derive(Debug)]
 pub struct Tcx {
     object: Object,
-    /// It has a folder for each link.
+    /// The directory for the pinned attachments. It has one subdirectory for each interface.
     folder: PathBuf,
 }
 
@@ -30,18 +32,23 @@ impl Tcx {
         }
     }
 
-    /// Release 0.4.0 has tcx only on veths. After a rollback it removes the folders that are not named by a number.
+    /// Returns the directory for an interface's pinned attachments. Only a pod's veth gets a purely
+    /// numeric name. Release 0.4.0 uses tcx only on veths, and after a rollback to that release it
+    /// removes the directories with other names.
     fn pins(&self, link: u32, role: Role) -> PathBuf {
         let prefix = if role == Role::Pod { "" } else { "outside-" };
         self.folder.join(format!("{prefix}{link}"))
     }
 
-    /// Also by an earlier run.
+    /// Returns true if the programs are attached to the interface with tcx, whether by this agent
+    /// process or an earlier one.
     pub fn is_attached(&self, link: u32, role: Role) -> bool {
         self.pins(link, role).exists()
     }
 
-    /// Replaces an earlier run's program between two packets. If the kernel refuses, the link has none on either side.
+    /// Attaches a program to one side of an interface, atomically replacing the program of an
+    /// earlier agent process. If the kernel refuses, Berth's programs are detached from both sides
+    /// of the interface.
     pub fn attach(
         &mut self,
         link: &Link,
@@ -65,7 +72,8 @@ impl Tcx {
         attached.during(format_args!("attach the eBPF program {}", wanted.name))
     }
 
-    /// A pin outlives its link. What cannot be removed now is tried again by the next call.
+    /// Removes the pinned attachments of all interfaces that are not in `used`. A pin remains even
+    /// after its interface is deleted. If a removal fails, the next call tries again.
     pub fn retain(&self, used: &BTreeMap<u32, Role>) {
         let used = BTreeSet::from_iter(used.iter().map(|(link, role)| self.pins(*link, *role)));
         for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
@@ -76,7 +84,8 @@ impl Tcx {
     }
 }
 
-/// The ids of everybody's programs, in the order in which they run.
+/// Returns the IDs of all tcx programs on one side of an interface, including those of other
+/// software, in execution order.
 pub fn programs(link: &Link, side: Side) -> Result<Vec<u32>, Error> {
     let listed = SchedClassifier::query_tcx(&link.name, attach_type(side));
     let (_, programs) = listed
@@ -101,9 +110,10 @@ fn replace(program: &mut SchedClassifier, pin: &Path) -> io::Result<()> {
 }
 
 fn add(program: &mut SchedClassifier, device: &Link, side: Side, pin: &Path) -> io::Result<()> {
-    // A deleted link may have had the same index.
+    // Remove any stale pin, which may be left from a deleted interface that had the same index.
     drop(fs::remove_file(pin));
-    // Nearest to the stack, so that others see packets as the stack would get and send them.
+    // Attach as close to the network stack as possible: last on ingress and first on egress. Other
+    // programs then see packets just as the stack would receive and send them.
     let order = match side {
         Side::Ingress => LinkOrder::last(),
         Side::Egress => LinkOrder::first(),

@@ -1,4 +1,5 @@
-//! Which packets skip netfilter, and which of them must not. Pure.
+//! Models the packets that bypass netfilter on the fast path, and works out which of them netfilter
+//! rules may affect. Those packets must not bypass it. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,27 +14,31 @@ use crate::host::rules::model::{BaseChain, ESTABLISHED, Field, Hook, LOCAL, NEW,
 use crate::host::rules::values::Values;
 use crate::model::settings::overlap;
 
-/// A finding with more of them costs all ports, or all pods.
+/// The maximum number of ports to list individually when a netfilter rule affects some traffic. If
+/// the rule matches more ports, all ports are excluded from the fast path.
 const PORTS_MAX: u128 = 64;
+/// The maximum number of networks to list individually when a netfilter rule affects some traffic.
+/// If the rule matches more networks, the pods' whole subnet is excluded from the fast path.
 const NETWORKS_MAX: usize = 256;
 const FIN: u8 = 1;
 const SYN: u8 = 2;
 const RST: u8 = 4;
 const ACK: u8 = 16;
 
-/// The pods of one subnet and mode. It names no pod, so that a new one needs no new proof.
+/// Describes the fast-path traffic of all pods that share a subnet and a network mode. It names no
+/// individual pod, so the netfilter rules need not be checked again when a pod starts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Group {
     pub subnet: IpNet,
-    /// With whom they talk on the fast path.
+    /// The networks with which these pods exchange packets on the fast path.
     pub peers: BTreeSet<IpNet>,
-    /// A pattern of [`Values::of_links`].
+    /// A name pattern that matches the pods' veths, in the syntax of [`Values::of_links`].
     pub veths: String,
-    /// By which their packets enter and leave the node.
+    /// The names of the interfaces through which the pods' packets enter and leave the node.
     pub links: BTreeSet<String>,
 }
 
-/// The VXLAN packets that the programs write and read themselves.
+/// Describes the VXLAN packets that the eBPF programs encapsulate and decapsulate themselves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tunnel {
     pub device: u32,
@@ -42,11 +47,12 @@ pub struct Tunnel {
     pub uplink: String,
 }
 
-/// What must not skip netfilter, each with its cause.
+/// The traffic that must not bypass netfilter, because a rule may affect it. Each entry has a text
+/// that explains the cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unproven {
     pub(crate) flows: BTreeMap<Exception, String>,
-    /// Pods' veths, by name.
+    /// Maps the name of each affected pod veth to the cause.
     pub(crate) veths: BTreeMap<String, String>,
     pub(crate) tunnel: Option<String>,
 }
@@ -102,7 +108,8 @@ impl Unproven {
             kind: UNICAST,
             links: Values::of_links([&tunnel.uplink]),
         };
-        // No answer comes to the source port, so they stay new.
+        // VXLAN packets always have the conntrack state NEW, because no reply is ever sent to their
+        // source port.
         let outer = Packets::all(Seen::None)
             .with(Field::Protocol, Values::of([Protocol::Udp.number(false)]))
             .with(Field::State, Values::of([NEW]))
@@ -120,7 +127,9 @@ impl Unproven {
         Ok(())
     }
 
-    /// An exception holds for both directions, so either end's addresses cover these packets, and either end's ports.
+    /// Records that a netfilter rule may affect `packets`, by adding fast-path exceptions that
+    /// cover them. An exception applies to both directions, so it is enough to list the addresses
+    /// of one end and the ports of one end.
     fn add(&mut self, group: &Group, protocol: Protocol, packets: &Packets, cause: &str) {
         let networks = group.narrow_end(packets);
         if networks.is_none()
@@ -142,7 +151,9 @@ impl Unproven {
                 .map(|port| Some(port as u16))
                 .collect()
         });
-        // The rest of the map is for whole subnets and pods, and for the old entries during a change.
+        // Detailed exceptions may use a quarter of the eBPF map. Beyond that, exclude the whole
+        // subnet. The remaining space is for exceptions that cover whole subnets or pods, and for
+        // old entries during an update.
         if self.flows.len() + networks.len() * ports.len() > EXCEPTIONS_MAX / 4 {
             networks = vec![group.subnet];
             ports = vec![None];
@@ -160,7 +171,9 @@ impl Unproven {
         }
     }
 
-    /// The one to report. Rules about hosts outside the cluster, such as Docker's for its containers, are not worth a report.
+    /// Returns the broadest exception, which is the one to report to the user. Exceptions that only
+    /// concern hosts outside the cluster, such as those caused by Docker's rules for its
+    /// containers, are not reported.
     pub(crate) fn widest(&self, groups: &BTreeSet<Group>) -> Option<(&Exception, &String)> {
         let subnets = || {
             groups
@@ -183,7 +196,8 @@ fn cause(base: &BaseChain, found: &Finding) -> String {
     )
 }
 
-/// A flow's packets before its first answer, and from then on.
+/// Returns two classes of packets for a protocol: those sent before a flow's first reply, and those
+/// sent from then on.
 fn stages(protocol: Protocol, is_ipv6: bool) -> [Packets; 2] {
     let stage = |seen, state: u8| {
         Packets::all(seen)
@@ -231,7 +245,8 @@ fn between(packets: &Packets, from: &End, to: &End) -> Packets {
 }
 
 impl Group {
-    /// A peer may be on this node too.
+    /// Restricts `packets` to this group's traffic, and returns one class for each direction. A
+    /// peer may also be a pod on this node, so the peers' interfaces include the pods' veths.
     fn ways(&self, packets: &Packets) -> [Packets; 2] {
         let pods = End {
             addresses: Values::of_networks([self.subnet]),
@@ -249,7 +264,9 @@ impl Group {
         ]
     }
 
-    /// The addresses of one end, if they spare some of the pods.
+    /// Returns the source or destination networks of `packets`, whichever covers fewer of the
+    /// group's pods. Returns `None` if both cover all the pods, or if there are too many networks
+    /// to list.
     fn narrow_end(&self, packets: &Packets) -> Option<Vec<IpNet>> {
         let pods = Values::of_networks([self.subnet]);
         let ends = [Field::Source, Field::Destination].map(|field| packets.get(field));

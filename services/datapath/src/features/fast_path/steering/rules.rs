@@ -1,4 +1,5 @@
-//! Which of other programs' rules and routes a pod's packet may meet. In doubt, it may. Pure.
+//! Decides which of other programs' routing rules and routes may apply to a pod's packets. If in
+//! doubt, it assumes that they apply. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,24 +12,28 @@ use crate::model::attachment::{MAIN_PREFIX, TERWAY_PREFIX};
 use crate::model::settings::overlap;
 use crate::pods::plan::TO_POD;
 
-/// The packets from one subnet of pods to another, or between one and everywhere.
+/// A class of pod traffic: the packets from one pod subnet to another, or between a pod subnet and
+/// any address.
 #[derive(Clone, Default, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
     pub from: IpNet,
     pub to: IpNet,
-    /// Of Berth's rule that routes them. None = the main table does.
+    /// The priority of Berth's routing rule for these packets, or `None` if the main table routes
+    /// them.
     pub priority: Option<u32>,
-    /// Berth's tables for them, to which others may add.
+    /// Berth's routing tables for these packets. Other programs may have added routes to them.
     pub tables: Vec<u32>,
-    /// The uplink or ENI if they leave by it as they are, and the next hop there if all have the same.
+    /// The uplink or ENI through which the packets leave, if they are not encapsulated. `gateway`
+    /// is their next hop on that interface, if they all have the same one.
     pub out: Option<u32>,
     pub gateway: Option<IpAddr>,
-    /// The links on which they arrive, beside pods' veths.
+    /// The names of the interfaces on which the packets arrive, other than the pods' veths.
     pub inputs: Vec<String>,
 }
 
 impl Scope {
-    /// The lookups and refusals that come before Berth's own route.
+    /// Returns the routing rules that may look up a table for these packets, or reject them, before
+    /// Berth's own route is reached.
     pub fn earlier_rules<'a>(&self, rules: &'a [ForeignRule]) -> Vec<&'a ForeignRule> {
         let (mut earlier, mut jumps_to) = (Vec::new(), 0);
         for rule in rules.iter().filter(|rule| self.may_match(rule)) {
@@ -39,13 +44,16 @@ impl Scope {
                 break;
             }
             if rule.sends_all_to_main() && self.is_to_pods() && jumps_to <= rule.priority {
-                // The overlay repeats its rules before this one.
+                // This rule sends everything to the main table, so it matters only if the main
+                // table routes these packets. The overlay is not affected, because it repeats its
+                // own rules ahead of such a rule.
                 earlier.extend(self.priority.is_none().then_some(rule));
                 break;
             }
             match rule.action {
                 Action::Goto(target) => jumps_to = jumps_to.max(target),
-                // That is how a VPN keeps its own packets out of its tunnel.
+                // Ignore rules that reject only marked packets. A VPN uses such a rule to keep its
+                // own packets out of its tunnel.
                 Action::Refuse if rule.mark.value != 0 && !rule.is_inverted => {}
                 Action::Refuse | Action::Lookup(_) => earlier.push(rule),
             }
@@ -53,7 +61,8 @@ impl Scope {
         earlier
     }
 
-    /// Berth's own lookups, in the same form.
+    /// Returns Berth's own table lookups for these packets as [`ForeignRule`] values, so that they
+    /// can be checked like other programs' rules.
     pub fn own_rules(&self) -> Vec<ForeignRule> {
         let lookup = |table: &u32| ForeignRule {
             priority: self.priority.unwrap_or_default(),
@@ -65,9 +74,12 @@ impl Scope {
         self.tables.iter().map(lookup).collect()
     }
 
-    /// For a route through the uplink or an ENI: whether the fast path would go another way.
+    /// Returns true if `route`, which leads through the uplink or an ENI, uses a different
+    /// interface or next hop than the fast path would.
     pub fn is_detour(&self, rule: &ForeignRule, route: &ForeignRoute) -> bool {
-        // Fast packets have nobody's mark, and Terway's rule for a pod finds that pod's own route.
+        // Two kinds of rule are harmless. A rule that requires a mark never matches, because
+        // fast-path packets are unmarked. Terway's rule for a single pod only finds that pod's own
+        // route.
         let needs_mark = rule.mark.value != 0 && !rule.is_inverted;
         let is_terways = rule.priority == TO_POD
             && rule.action == Action::Lookup(MAIN)
@@ -77,10 +89,12 @@ impl Scope {
         !(needs_mark || is_terways || is_same)
     }
 
-    /// `route` is in the table of `rule`.
+    /// Returns true if these packets may use `route`, which must come from the table that `rule`
+    /// looks up.
     pub fn may_take(&self, rule: &ForeignRule, route: &ForeignRoute) -> bool {
         let length = route.to.prefix_len();
-        // The main table has Berth's route to the subnet.
+        // In the main table, Berth's route to the subnet takes precedence over any less specific
+        // route.
         let is_hidden = rule.action == Action::Lookup(MAIN) && length < self.to.prefix_len();
         let is_link_local = matches!(route.to.addr(), IpAddr::V6(to) if to.is_unicast_link_local());
         overlap(route.to, self.to)
@@ -112,7 +126,8 @@ impl Scope {
     }
 }
 
-/// For each IPv4 rule that looks at marks, one that it treats differently from none.
+/// Returns sample packet marks for route lookups. For each IPv4 routing rule that tests the mark,
+/// the result has a mark that the rule treats differently from an unmarked packet.
 pub fn marks(rules: &[ForeignRule]) -> BTreeSet<u32> {
     let marked = rules
         .iter()

@@ -1,4 +1,5 @@
-//! Whether the VXLAN packets that the programs write and read would fare as the driver's do.
+//! Checks whether the VXLAN packets that the eBPF programs build and parse would be treated the
+//! same as those of the kernel's VXLAN driver.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,19 +10,25 @@ use crate::kernel::xfrm::{Direction, Policy};
 use crate::kernel::{Kernel, Vxlan, setting};
 use crate::{Error, Limit, Traffic, Transport};
 
-/// What `bpf/tunnel.h` writes.
+/// The size of the outer Ethernet, IPv4, UDP and VXLAN headers that `bpf/tunnel.h` adds to a
+/// packet.
 pub const HEADERS_BYTES: u32 = 50;
+/// The TTL that the eBPF programs put into the outer IP header.
 const TTL: u32 = 64;
+/// The start of the kernel's default range of local ports. If the node's range does not cover
+/// `FIRST_PORT` to `LAST_PORT`, VXLAN is left to the kernel's driver.
 const FIRST_PORT: u32 = 32_768;
+/// The end of the kernel's default range of local ports.
 const LAST_PORT: u32 = 60_999;
 
-/// An overlay over IPv4. Over IPv6 the driver does all the work anyway.
+/// A VXLAN tunnel between nodes with IPv4 addresses. A tunnel over IPv6 needs no check, because the
+/// kernel's driver always handles it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tunnel {
     pub device: u32,
     pub uplink: u32,
     pub vxlan: Vxlan,
-    /// The largest of its pods.
+    /// The largest MTU of any pod that uses the tunnel.
     pub pod_mtu: u32,
 }
 
@@ -48,7 +55,8 @@ impl Tunnel {
         Ok(cause.map(|cause| Limit::to_obey(Traffic::Tunnel, &cause)))
     }
 
-    /// What the smallest MTU of a route to another node leaves for the pods' packets.
+    /// Returns the largest pod packet that fits through the tunnel: the smallest MTU of the routes
+    /// to other nodes, minus the VXLAN overhead. Returns `None` if no route has an MTU.
     pub fn inner_mtu(&self, kernel: &mut Kernel) -> Result<Option<u32>, Error> {
         let peers = kernel.tunnel_peers(self.device)?;
         let mtus = peers.into_iter().filter_map(|peer| {
@@ -77,7 +85,8 @@ impl Tunnel {
 
     fn of_peer(&self, kernel: &mut Kernel, peer: IpAddr, marks: &BTreeSet<u32>) -> Option<String> {
         let Vxlan { local, port, .. } = self.vxlan;
-        // The programs' lookup knows no port. Only the table's entry shows all of its next hops.
+        // Look up the route as the eBPF programs do, without a port. Request the routing table's
+        // entry, because only that lists all next hops.
         let own = UdpProbe {
             from: local,
             to: (peer, 0).into(),
@@ -98,7 +107,9 @@ impl Tunnel {
         })
     }
 
-    /// `route`: the driver's. `taken`: the programs'.
+    /// Describes how the routes to another node differ from what the fast path needs, or returns
+    /// `None` if they do not. `route` is the route that the VXLAN driver would use, and `taken` is
+    /// the one that the eBPF programs would use.
     fn difference(
         &self,
         kernel: &mut Kernel,
