@@ -1,4 +1,5 @@
-//! The log in memory, which is all raft-rs reads: the raft thread never waits for a disk to look at an entry.
+//! An in-memory copy of the raft log. raft-rs reads only from this copy, so the raft thread never
+//! waits for the disk to read an entry.
 
 use super::convert;
 use crate::log_store::{Loaded, Membership, SnapshotMeta};
@@ -8,28 +9,34 @@ use raft::{Error, GetEntriesContext, RaftState, StorageError};
 use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// What raft-rs sees of the store. Entries stand here as soon as they are handed to the disk.
+/// The in-memory copy of the log, which implements `raft::Storage`. Entries are added as soon as
+/// they are queued for writing, so they may not be durable yet.
 pub(crate) struct LogCache {
     hard_state: HardState,
     conf_state: ConfState,
     truncated_index: u64,
     truncated_term: u64,
     entries: VecDeque<Entry>,
-    /// Entries up to and with this one have only their index and term here; their data is on the disk, for a restart.
+    /// The index of the last entry whose data was freed to save memory. The cache keeps the index
+    /// and term of such entries. Their data remains on disk, for a restart.
     evicted_index: u64,
-    /// What all entries up to and with each one take, counted from the store's opening on.
+    /// For each cached entry, the total size of all entries up to and including it, counted since
+    /// the store was opened.
     bytes_through: VecDeque<u64>,
-    /// The same up to the beginning of the log.
+    /// The value of the running total in `bytes_through` just before the first cached entry.
     bytes_before: u64,
-    /// The newest durable snapshot.
+    /// The newest snapshot that is durable on disk.
     snapshot: Option<SnapshotMeta>,
-    /// raft asked for a snapshot that is newer, or knows a member, than the one there is.
+    /// True if raft-rs asked for a snapshot and the existing one did not qualify, because it is too
+    /// old or its membership lacks the receiver.
     snapshot_wanted: Cell<bool>,
-    /// A newer one is on its way to the disk and takes its place: whoever began to fetch this one would not get to its end.
+    /// True while a newer snapshot is being written to replace the current one. The current one is
+    /// then not offered, because a member could not finish downloading it.
     is_replaced_soon: bool,
 }
 
-/// What an entry costs beside its data and context; only for keeping messages small.
+/// The assumed size of an entry apart from its data and context. It is only an estimate, used when
+/// limiting the size of messages and of the log.
 const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
 // === impl LogCache ===
@@ -81,17 +88,20 @@ impl LogCache {
         self.snapshot = Some(meta);
     }
 
-    /// Whether a newer snapshot is on its way to the disk; as long as it is none is offered.
+    /// Records whether a newer snapshot is being written to disk. While one is, no snapshot is
+    /// offered to other members.
     pub(crate) fn set_replaced_soon(&mut self, is_replaced_soon: bool) {
         self.is_replaced_soon = is_replaced_soon;
     }
 
-    /// Whether a newer snapshot was asked for since the last call.
+    /// Returns true if raft-rs has asked for a newer snapshot since the last call, and clears the
+    /// request.
     pub(crate) fn take_snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.replace(false)
     }
 
-    /// Appends; a conflicting suffix goes first.
+    /// Appends the entries, after removing any cached entries at or after the index of the first
+    /// new one.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let keep = first.index.saturating_sub(self.truncated_index + 1);
@@ -104,7 +114,8 @@ impl LogCache {
         entries.iter().for_each(|entry| self.push(entry.clone()));
     }
 
-    /// What the entries behind `after` up to and with `through` take, as far as they are here.
+    /// Returns the total size of the entries after index `after`, up to and including index
+    /// `through`. Entries that are not in the cache are not counted.
     pub(crate) fn bytes_between(&self, after: u64, through: u64) -> u64 {
         self.bytes_to(through).saturating_sub(self.bytes_to(after))
     }
@@ -115,7 +126,8 @@ impl LogCache {
         *found.unwrap_or(&self.bytes_before)
     }
 
-    /// The lowest index whose followers up to and with `through` take at most so many bytes.
+    /// Returns the lowest index such that the entries after it, up to and including `through`, take
+    /// at most `bytes` bytes.
     pub(crate) fn first_within(&self, through: u64, bytes: u64) -> u64 {
         let limit = self.bytes_to(through).saturating_sub(bytes);
         if limit <= self.bytes_before {
@@ -125,7 +137,8 @@ impl LogCache {
         self.truncated_index + 1 + short as u64
     }
 
-    /// The whole log becomes the end of a snapshot from the leader.
+    /// Discards all entries, so that the log continues after a snapshot from the leader with the
+    /// given index and term.
     pub(crate) fn reset(&mut self, index: u64, term: u64) {
         self.entries.clear();
         self.bytes_through.clear();
@@ -133,7 +146,8 @@ impl LogCache {
         self.truncated_term = term;
     }
 
-    /// Forgets entries up to and with `index`, which must be in the log.
+    /// Removes the entries up to and including `index`, and returns that entry's index and term.
+    /// Returns `None` if `index` is not in the log.
     pub(crate) fn compact(&mut self, index: u64) -> Option<(u64, u64)> {
         let term = self.entry(index)?.term;
         self.bytes_before = self.bytes_to(index);
@@ -145,19 +159,22 @@ impl LogCache {
         Some((index, term))
     }
 
-    /// Frees the data of the entries up to and with `index`, which must be applied. Whoever needs them gets a snapshot.
+    /// Frees the data of the entries up to and including `index`, which must already be applied. A
+    /// member that still needs those entries is sent a snapshot instead.
     pub(crate) fn evict(&mut self, index: u64) {
         let position = |index: u64| (index - self.truncated_index) as usize;
         let floor = self.floor();
         if index > floor {
             let evicted = self.entries.range_mut(position(floor)..position(index));
-            // `clear_data` would keep the buffer.
+            // Replace the data instead of calling `clear_data`, which would keep the buffer
+            // allocated.
             evicted.for_each(|entry| entry.data = Bytes::new());
             self.evicted_index = index;
         }
     }
 
-    /// Whole entries begin behind this index.
+    /// Returns the index of the last entry that was compacted or had its data freed. All later
+    /// entries are complete.
     pub(crate) fn floor(&self) -> u64 {
         self.truncated_index.max(self.evicted_index)
     }
@@ -167,7 +184,8 @@ impl LogCache {
         self.entries.get(position as usize)
     }
 
-    /// Every whole entry, for comparing logs.
+    /// Returns all entries whose data is still in memory. Tests use this to compare the logs of
+    /// replicas.
     #[cfg(feature = "testkit")]
     pub(crate) fn all(&self) -> impl Iterator<Item = &Entry> {
         self.entries
@@ -231,11 +249,14 @@ impl raft::Storage for LogCache {
         Ok(self.last())
     }
 
-    /// Only one that whole entries follow, and that knows the receiver: raft ignores a snapshot whose membership lacks it
-    /// (raft-rs issue 472).
+    /// Returns the snapshot to offer to member `to`. The entries after the snapshot must still be
+    /// in memory. Its membership must also include the receiver, because raft-rs ignores the
+    /// snapshot otherwise. If it does not qualify, requests a new snapshot and returns a temporary
+    /// error.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         match &self.snapshot {
-            // raft asks again, and gets the new one.
+            // The snapshot is about to be replaced. raft-rs will ask again later, and then get the
+            // new one.
             Some(_) if self.is_replaced_soon => {
                 Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
@@ -257,7 +278,8 @@ fn entry_bytes(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len()) as u64 + ENTRY_OVERHEAD_BYTES
 }
 
-/// The membership a snapshot or a fresh store starts from.
+/// Returns the membership from which the replay starts: that of the stored snapshot, or an empty
+/// one if there is no snapshot.
 pub(crate) fn initial_membership(loaded: &Loaded) -> Membership {
     loaded
         .snapshot

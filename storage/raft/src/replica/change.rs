@@ -1,5 +1,6 @@
-//! Membership changes: one at a time, and made only when applied. raft-rs answers Ok to a change it silently turns
-//! into an empty entry (V3), so its Ok proves nothing.
+//! Handles membership changes. Only one change may be pending, and it is reported as complete only
+//! when it has been applied. An `Ok` from raft-rs proves nothing, because raft-rs may silently
+//! replace a proposed change with an empty entry.
 
 use super::convert;
 use super::input::Change;
@@ -11,17 +12,20 @@ use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, EntryType,
 };
 
-/// The change under way and the joint configuration's supervisor.
+/// Tracks the pending membership change, and how long the cluster has been stuck in a joint
+/// configuration.
 #[derive(Default)]
 pub(crate) struct Changes {
     pending: Option<Pending>,
-    /// Since which tick a joint configuration waits to be left although nothing is pending.
+    /// The tick since which the cluster has been in a joint configuration with no pending entry to
+    /// leave it.
     joint_since: Option<u64>,
 }
 
 struct Pending {
     id: u64,
-    /// boot + id: tells this request's entry from every other.
+    /// The process's boot UUID followed by the request id. It is stored in the log entry, so that
+    /// the entry can be matched to this request when it is applied.
     context: Vec<u8>,
 }
 
@@ -50,7 +54,8 @@ impl<M: StateMachine> Replica<M> {
         {
             return Err(ChangeRefused::NotReady);
         }
-        // The last word on V3: what stands in the log now is the change itself, not an empty entry.
+        // Check that the last log entry really is the membership change. raft-rs returns `Ok` even
+        // if it has replaced the change with an empty entry.
         let last_index = self.node.raft.raft_log.last_index();
         let is_there = self
             .node
@@ -157,7 +162,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Heard of within one election timeout.
+    /// Returns true if `member` is this replica, or if a message from it arrived within the last
+    /// election timeout.
     pub(super) fn is_alive(&self, member: u64) -> bool {
         let patience = self.options.election_ticks as u64;
         member == self.options.member
@@ -185,7 +191,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A change was applied; tells whose request it was.
+    /// Completes the pending request if the applied membership change, identified by `context`,
+    /// belongs to it. Returns the request's id in that case, and `None` otherwise.
     pub(super) fn change_applied(&mut self, context: &[u8]) -> Option<u64> {
         let pending = self
             .change
@@ -204,7 +211,8 @@ impl<M: StateMachine> Replica<M> {
         raft
     }
 
-    /// The leadership is gone and nobody knows what becomes of the change.
+    /// Fails the pending membership change with `Unknown`. Called when this replica loses the
+    /// leadership, after which the change may or may not take effect.
     pub(super) fn lose_change(&mut self) {
         if let Some(pending) = self.change.pending.take() {
             self.outbox.push(Output::ChangeRefused {
@@ -214,7 +222,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// raft-rs may forget to leave a joint configuration when the leader changes at the wrong moment (etcd 12136).
+    /// Proposes to leave a joint configuration if the cluster has been stuck in one for a whole
+    /// election timeout. raft-rs may fail to leave it when the leader changes at the wrong moment.
     pub(super) fn supervise_joint(&mut self) {
         let raft = &self.node.raft;
         let is_stuck = self.current_role().ready
@@ -249,7 +258,8 @@ fn to_raft(change: &Change) -> ConfChangeV2 {
     };
     match change {
         Change::AddLearner { member } => push(ConfChangeType::AddLearnerNode, *member),
-        // Two changes in one make a joint configuration, which raft leaves by itself.
+        // If the learner replaces a member, both changes go into one entry. That creates a joint
+        // configuration, which raft-rs leaves automatically.
         Change::Promote { member, replaces } => {
             push(ConfChangeType::AddNode, *member);
             if let Some(old) = replaces {

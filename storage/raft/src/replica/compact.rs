@@ -1,15 +1,18 @@
-//! Forgetting the beginning of the log, a bounded step per batch: removing 10,000 entries at once stalls the disk.
+//! Compacts the raft log by removing its oldest entries. Each batch removes a limited number,
+//! because removing 10,000 entries at once would stall the disk.
 
 use super::Replica;
 use crate::state_machine::StateMachine;
 
-/// Entries forgotten per batch.
+/// The most log entries that one batch removes, so that compaction does not stall the disk.
 const COMPACT_STEP_ENTRIES: u64 = 512;
 
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Shortens the cache and says how far the disk may follow in this batch.
+    /// Removes up to `COMPACT_STEP_ENTRIES` old entries from the in-memory log. Returns the index
+    /// and term of the last one removed, so that the next batch can remove the same entries from
+    /// disk. Returns `None` if nothing can be removed.
     pub(super) fn compact_step(&mut self) -> Option<(u64, u64)> {
         let floor = self.node.store().truncated_index();
         let target = self.compact_target().min(floor + COMPACT_STEP_ENTRIES);
@@ -19,8 +22,11 @@ impl<M: StateMachine> Replica<M> {
         self.node.mut_store().compact(target)
     }
 
-    /// Frees applied entries but for the last `keep_bytes`, long before a snapshot lets the disk forget them. A leader keeps what any
-    /// member lacks, so the snapshot that it takes for one stays of use.
+    /// Frees the memory of applied entries, except for the newest `keep_bytes` of them. This
+    /// happens long before a snapshot allows removing them from disk.
+    ///
+    /// A leader keeps all entries that any member still lacks, so that a member can continue from
+    /// the log after it has installed a snapshot.
     pub(super) fn evict(&mut self) {
         let (raft, cache) = (&self.node.raft, self.node.store());
         let old = cache.first_within(raft.raft_log.applied, self.options.keep_bytes);
@@ -30,8 +36,10 @@ impl<M: StateMachine> Replica<M> {
         self.node.mut_store().evict(index);
     }
 
-    /// Never beyond the newest durable snapshot, nor beyond what the embedder has durable elsewhere, and never what
-    /// a member needs right after the snapshot it is fetching.
+    /// Returns the index up to which the log may be compacted. It is never beyond the newest
+    /// durable snapshot, or beyond the index that the application has stored durably outside the
+    /// log. Entries after a snapshot that a member is downloading are kept too, because the member
+    /// needs them next.
     fn compact_target(&self) -> u64 {
         let snapshot = self
             .node
@@ -43,7 +51,8 @@ impl<M: StateMachine> Replica<M> {
         let free = end
             .saturating_sub(self.options.keep_entries)
             .max(by_bytes.min(end));
-        // raft-rs looks terms up from what it has applied on.
+        // Do not compact past the applied index that raft-rs has recorded, because it looks up the
+        // terms of entries from there on.
         let applied = self.node.raft.raft_log.applied;
         free.min(applied)
             .min(self.lowest_transfer().unwrap_or(u64::MAX))

@@ -1,10 +1,11 @@
-//! Between our plain types and raft-rs's protobuf ones.
+//! Converts between this crate's plain types and the protobuf types of raft-rs.
 
 use crate::log_store::{Entry, HardState, Membership, SnapshotMeta};
 use bytes::Bytes;
 use raft::eraftpb;
 
-/// Chunk count and checksum travel in a snapshot message's data, little-endian: 4 + 4 bytes.
+/// The size of the data field in a snapshot message. It holds the number of chunks and the
+/// checksum, each as a little-endian `u32`.
 const SNAPSHOT_DATA_BYTES: usize = 8;
 
 pub(crate) fn entry_to_raft(entry: &Entry) -> eraftpb::Entry {
@@ -58,7 +59,8 @@ pub(crate) fn membership_to_raft(membership: &Membership) -> eraftpb::ConfState 
     raft
 }
 
-/// Sorted: raft-rs lists members in hash order.
+/// Converts a raft-rs `ConfState` to a `Membership`. Sorts the member ids, because raft-rs lists
+/// them in hash order.
 pub(crate) fn membership_from_raft(raft: &eraftpb::ConfState) -> Membership {
     let sorted = |ids: &[u64]| {
         let mut ids = ids.to_vec();
@@ -87,7 +89,8 @@ pub(crate) fn snapshot_to_raft(meta: &SnapshotMeta) -> eraftpb::Snapshot {
     raft
 }
 
-/// None if the message's data is not ours.
+/// Extracts the snapshot's metadata from a raft-rs snapshot. Returns `None` if the data field does
+/// not have the size that `snapshot_to_raft` writes.
 pub(crate) fn snapshot_from_raft(raft: &eraftpb::Snapshot) -> Option<SnapshotMeta> {
     let data: [u8; SNAPSHOT_DATA_BYTES] = raft.data.as_ref().try_into().ok()?;
     let [a, b, c, d, e, f, g, h] = data;
@@ -100,14 +103,16 @@ pub(crate) fn snapshot_from_raft(raft: &eraftpb::Snapshot) -> Option<SnapshotMet
     })
 }
 
-/// Whether a member takes part at all, in either half of a joint configuration.
+/// Returns true if `member` is a voter or a learner. During a joint-consensus change, both the old
+/// and the new configuration count.
 pub(crate) fn takes_part(membership: &Membership, member: u64) -> bool {
     is_voter(membership, member)
         || membership.learners.contains(&member)
         || membership.learners_next.contains(&member)
 }
 
-/// Whether a member's vote counts in either half of a joint configuration.
+/// Returns true if `member` is a voter. During a joint-consensus change, both the old and the new
+/// configuration count.
 pub(crate) fn is_voter(membership: &Membership, member: u64) -> bool {
     membership.voters.contains(&member) || membership.voters_outgoing.contains(&member)
 }

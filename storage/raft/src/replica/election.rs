@@ -1,14 +1,18 @@
-//! Election timeouts from the seed instead of raft-rs's thread-local random numbers (V5), and the ticks themselves.
+//! Advances raft's clock, and chooses the election timeouts. The timeouts are derived from the
+//! replica's seed instead of the thread-local random generator of raft-rs, so that runs are
+//! reproducible.
 
 use super::Replica;
 use crate::options::broken;
 use crate::state_machine::StateMachine;
 use raft::StateRole;
 
-/// What the timeout was last drawn for.
+/// Tracks when a new election timeout must be chosen.
 #[derive(Default)]
 pub(crate) struct Elections {
-    /// Counts changes of term, role or leader, and attempts: a new draw each, or two candidates could tie for ever.
+    /// A counter that is mixed into the election timeout. It increases with each election attempt
+    /// and each change of term, role or leader. Without a new timeout each time, two candidates
+    /// could tie forever.
     epoch: u64,
     seen: Option<(u64, StateRole, u64)>,
 }
@@ -26,9 +30,11 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// raft-rs panics if it campaigns while a snapshot is on its way to the disk: it looks for changes in a log that
-    /// begins behind what it has applied. And alone it would lead the moment it asks, and insists that its whole log
-    /// is durable by then.
+    /// Returns true if it is safe to start an election. raft-rs would panic in two cases:
+    /// - A snapshot from the leader is still being written. raft-rs would then search for
+    ///   membership changes in entries that are no longer in the log.
+    /// - This is the only voter, and writes are pending. It would become the leader at once, and
+    ///   raft-rs asserts that a new leader's whole log is durable.
     pub(super) fn may_campaign(&self) -> bool {
         if broken!(self.options, CampaignWhileInstalling) {
             return true;
@@ -38,7 +44,9 @@ impl<M: StateMachine> Replica<M> {
         !self.writes.is_installing() && (!is_alone || self.writes.in_flight() == 0)
     }
 
-    /// After everything that may have changed the role: raft-rs has drawn a timeout of its own by then.
+    /// Sets the election timeout that is derived from the seed, and fails pending reads and
+    /// membership changes if the leadership was just lost. Call this after anything that may change
+    /// the role, because raft-rs then picks a random timeout of its own.
     pub(super) fn settle_election_timeout(&mut self) {
         let raft = &self.node.raft;
         let now = (raft.term, raft.state, raft.leader_id);
@@ -69,7 +77,8 @@ impl<M: StateMachine> Replica<M> {
     }
 }
 
-/// SplitMix64 over a few numbers: well spread, and the same everywhere.
+/// Hashes a few numbers with SplitMix64. The results are evenly distributed, and the same on every
+/// platform.
 fn mix(numbers: &[u64]) -> u64 {
     numbers.iter().fold(0x9e37_79b9_7f4a_7c15, |state, number| {
         let mut mixed = (state ^ number).wrapping_add(0x9e37_79b9_7f4a_7c15);

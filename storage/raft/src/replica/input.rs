@@ -1,4 +1,4 @@
-//! Everything that can happen to a replica.
+//! The inputs that a replica can receive, such as ticks, messages and proposals.
 
 use crate::log_store::SnapshotMeta;
 use crate::status::{Sender, StoreId};
@@ -7,80 +7,94 @@ use std::collections::BTreeMap;
 
 #[derive(Debug)]
 pub enum Input {
-    /// One tick of time went by.
+    /// One tick of raft's logical clock has passed.
     Tick,
-    /// The driver was away longer than an election timeout: a leader must prove itself before it serves again.
+    /// The driver stalled for at least an election timeout. A leader must confirm its leadership
+    /// with a quorum before it serves again.
     Paused,
-    /// A peer's messages, in the order they were sent.
+    /// Messages received from a peer, in the order in which they were sent.
     Messages {
-        /// Who sent them, as the connection knows.
+        /// The sender's identity, as established by the connection.
         from: Sender,
-        /// Encoded by raft-rs.
+        /// The raft-rs messages, encoded as protobuf.
         messages: Vec<Bytes>,
     },
-    /// Append this to the log. Accepted is not answered; refused is, by `Output::Dropped`.
+    /// A proposal to append this data to the log. A rejected proposal produces `Output::Dropped`.
+    /// An accepted one produces no output until it is applied.
     Propose(Bytes),
-    /// A linearizable read: answered by `ReadReady` or `ReadRefused` with the same id.
+    /// Starts a linearizable read with the given id. The result is `Output::ReadReady` or
+    /// `Output::ReadRefused` with the same id.
     Read(u64),
-    /// This batch, and all before it, is durable.
+    /// The batch with this number and all earlier batches are durable.
     Persisted(u64),
-    /// Hand the leadership over: to this member, or to the best one.
+    /// A request to transfer the leadership to another voter.
     Transfer {
-        /// Comes back in the answer.
+        /// The request id, which is returned in `Output::Transferred`.
         id: u64,
-        /// Whom to; none = the most advanced live voter.
+        /// The member that should become the leader. `None` selects the responsive voter with the
+        /// most up-to-date log.
         to: Option<u64>,
     },
-    /// Change who takes part.
+    /// A request to change the cluster's membership.
     Change {
-        /// Comes back in the answer.
+        /// The request id, which is returned in `Output::MembershipChanged` or
+        /// `Output::ChangeRefused`.
         id: u64,
         change: Change,
     },
-    /// Which store each member is registered with. Messages of a registered member from another store are dropped.
+    /// Maps each member to the id of the store (data directory) that it is registered with.
+    /// Messages that carry a registered member's id but come from another store are dropped.
     KnownStores(BTreeMap<u64, StoreId>),
-    /// Everything up to this index is durable outside the log too; the log may be compacted up to there.
+    /// The application has durably stored the effects of all entries up to this index outside the
+    /// log. The log is not compacted beyond this index.
     DurableElsewhere(u64),
-    /// The last message to this member was not delivered.
+    /// The last message to this member could not be delivered.
     Unreachable(u64),
-    /// The image asked for is encoded and staged.
+    /// The snapshot requested by `Output::TakeSnapshot` has been encoded, and its chunks are in the
+    /// store.
     SnapshotTaken(SnapshotMeta),
-    /// The snapshot asked for is here, staged and its checksum right.
+    /// The snapshot requested by `Output::FetchSnapshot` has been downloaded. Its checksum is
+    /// correct, and its chunks are in the store.
     SnapshotArrived {
-        /// What it covers.
+        /// The snapshot's metadata, such as its index and membership.
         meta: SnapshotMeta,
-        /// All of it, in order.
+        /// All chunks of the snapshot, in order.
         chunks: Vec<Bytes>,
     },
-    /// The snapshot asked for could not be had; raft will offer another.
+    /// The download requested by `Output::FetchSnapshot` failed. The leader will offer a snapshot
+    /// again.
     SnapshotFailed { index: u64 },
-    /// A member is reading the newest snapshot's chunks: its transfer is alive.
+    /// A member has requested a chunk of this replica's snapshot, which shows that its download is
+    /// still making progress.
     SnapshotServing {
-        /// Which member.
+        /// The member that is downloading the snapshot.
         to: u64,
     },
 }
 
-/// One change of who takes part. One at a time.
+/// A change to the cluster's membership. Only one change may be in progress at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A new member that only receives; every member starts so.
+    /// Adds a learner, which receives the log but does not vote. Every member that joins starts as
+    /// a learner.
     AddLearner {
-        /// A fresh id.
+        /// The new member's id, which must never have been used before.
         member: u64,
     },
-    /// A caught-up learner gets its vote; a member it replaces leaves in the same step.
+    /// Promotes a learner that has caught up to a voter. Can remove another member in the same
+    /// step.
     Promote {
-        /// The learner.
+        /// The id of the learner to promote.
         member: u64,
-        /// Who leaves.
+        /// The member to remove in the same step, if any.
         replaces: Option<u64>,
     },
-    /// A member leaves for good; its id is never used again.
+    /// Removes a member permanently. Its id is never used again.
     Remove {
-        /// Who leaves.
+        /// The id of the member to remove.
         member: u64,
-        /// Even if the rest then depends on members that have not been heard of lately.
+        /// If true, removes the member even if too few of the remaining voters have responded
+        /// recently to form a quorum.
         forced: bool,
     },
 }

@@ -1,10 +1,12 @@
-//! raft-rs logs to slog; its words go to tracing, at debug, without slog's fields.
+//! Forwards the log messages of raft-rs from slog to `tracing`. Warnings and errors keep their
+//! level, and the rest is logged at debug level. slog's key-value fields are dropped.
 
 use slog::{Drain, Level, Logger, Never, OwnedKVList, Record};
 
 struct ToTracing;
 
-/// raft-rs's own messages appear under the target `raft`.
+/// Returns a slog logger that forwards the messages of raft-rs to `tracing`, under the target
+/// `raft`.
 pub(crate) fn logger() -> Logger {
     Logger::root(ToTracing, slog::o!())
 }

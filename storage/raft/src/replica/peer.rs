@@ -1,5 +1,5 @@
-//! The border to the other replicas: nothing reaches raft-rs before it was looked at, because raft-rs panics on
-//! malformed messages and believes whatever a peer says it is.
+//! Validates every message from another replica before raft-rs sees it. This is needed because
+//! raft-rs panics on malformed messages, and trusts the sender id that a message claims.
 
 use super::{Fatal, Replica, convert, wire};
 use crate::options::{ENTRY_BYTES_MAX, MESSAGE_BYTES_MAX, broken};
@@ -10,38 +10,45 @@ use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 use std::collections::BTreeMap;
 
-/// What is known of the other members.
+/// Tracks the other members: the store that each is registered with, and when each last sent a
+/// message.
 #[derive(Default)]
 pub(crate) struct Peers {
     known_stores: BTreeMap<u64, StoreId>,
-    /// When each was last heard of, in ticks.
+    /// Maps each member to the tick at which its last valid message arrived.
     heard: BTreeMap<u64, u64>,
     pub(crate) refused: u64,
 }
 
-/// Why a message was dropped.
+/// The reason why a message from a peer was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
     TooLarge,
     Malformed,
-    /// A type that never travels between replicas: V1's reads, forwarded proposals, local signals.
+    /// The message has a type that these replicas never send to each other, such as a read request,
+    /// a forwarded proposal or a local raft-rs signal.
     ForbiddenType,
     WrongReceiver,
     WrongSender,
-    /// The sender's id belongs to another store: its promises are not this store's.
+    /// The sender's member id is registered with a different store (data directory). The sender
+    /// therefore does not have that member's votes and acknowledged entries.
     WrongStore,
-    /// Neither a member nor something a member would have to listen to.
+    /// The sender is not entitled to send this message: it is a response from a non-member, or a
+    /// request to start an election from a replica that is not the leader.
     Stranger,
     BadEntries,
     BadIndex,
     BadSnapshot,
-    /// This replica has no state yet, so it has no vote to give.
+    /// The message asks for a vote, but this replica has not received its first snapshot yet and
+    /// must not vote.
     NoVoteYet,
-    /// It would make this replica campaign while it must not.
+    /// The message would make this replica start an election at a time when that is unsafe (see
+    /// `may_campaign`).
     NotNow,
 }
 
-/// No term or index comes near it in the life of a cluster; raft-rs adds to them without looking.
+/// The largest term or log index accepted from a peer. raft-rs adds to these numbers without
+/// checking for overflow. No real cluster ever comes near this value.
 const NUMBER_MAX: u64 = 1 << 60;
 
 // === impl Peers ===
@@ -93,7 +100,8 @@ impl<M: StateMachine> Replica<M> {
             return Err(Refusal::Malformed);
         }
         let mut message = Message::default();
-        // Keeps entries as slices of the message instead of copying them.
+        // Decode from `Bytes`, so that the entries share the message's buffer instead of being
+        // copied.
         let mut input = protobuf::CodedInputStream::from_carllerche_bytes(bytes);
         message
             .merge_from(&mut input)
@@ -104,7 +112,8 @@ impl<M: StateMachine> Replica<M> {
         if message.to != self.options.member {
             return Err(Refusal::WrongReceiver);
         }
-        // None of these are ever set by us; set, they steer elections or force snapshots.
+        // This crate never sets these fields. Reject a message that does, because they could
+        // influence elections or force a snapshot.
         if message.priority != 0
             || message.deprecated_priority != 0
             || message.request_snapshot != 0
@@ -133,7 +142,8 @@ impl<M: StateMachine> Replica<M> {
             MessageType::MsgSnapshot => self.check_snapshot(message),
             MessageType::MsgHeartbeat if message.term == 0 => Err(Refusal::Malformed),
             MessageType::MsgHeartbeat => Ok(()),
-            // A replica that never had a state may be a wiped voter: it must not vote at all.
+            // A replica with no state yet must not vote. It could be a voter whose disk was wiped,
+            // and which has forgotten its earlier vote.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                 if self.membership.voters.is_empty() {
                     Err(Refusal::NoVoteYet)
@@ -144,7 +154,8 @@ impl<M: StateMachine> Replica<M> {
             MessageType::MsgTimeoutNow if message.from != raft.leader_id => Err(Refusal::Stranger),
             MessageType::MsgTimeoutNow if !self.may_campaign() => Err(Refusal::NotNow),
             MessageType::MsgTimeoutNow => check_term(message),
-            // Answers count towards quorums: only members give them.
+            // The remaining valid types are responses. They count towards quorums, so accept them
+            // only from members.
             _ if is_stranger => Err(Refusal::Stranger),
             MessageType::MsgAppendResponse => {
                 let beyond =
@@ -184,7 +195,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Hands a checked message to raft, except a snapshot, which is fetched first.
+    /// Passes a validated message to raft-rs. A snapshot message is held back until the snapshot's
+    /// chunks have been downloaded.
     fn step_peer(&mut self, mut message: Message) -> Result<(), Fatal> {
         if broken!(self.options, IgnoreRollback) {
             message.commit = message.commit.min(self.node.raft.raft_log.last_index());
@@ -192,7 +204,9 @@ impl<M: StateMachine> Replica<M> {
         match message.get_msg_type() {
             MessageType::MsgSnapshot => return self.snapshot_offered(message),
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
-                // raft-rs would panic. The leader only says what this member once acknowledged in this term.
+                // A heartbeat's commit index never exceeds what this member has acknowledged in
+                // this term. If it is past the end of the log, the disk has lost entries. Stop with
+                // a clear error, because raft-rs would panic.
                 let last_index = self.node.raft.raft_log.last_index();
                 if message.commit > last_index {
                     return Err(Fatal::RolledBack {
@@ -207,7 +221,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// Steps raft; a message of a member that has just left is normal around membership changes.
+    /// Passes a message to raft-rs. Errors are only logged at debug level, because it is normal to
+    /// get messages from a member that has just been removed.
     pub(super) fn step(&mut self, message: Message) {
         if let Err(error) = self.node.step(message) {
             tracing::debug!(%error, "raft dropped a message");
@@ -221,7 +236,7 @@ impl<M: StateMachine> Replica<M> {
 }
 
 fn check_term(message: &Message) -> Result<(), Refusal> {
-    // raft-rs takes term 0 for a local message, which it trusts.
+    // Reject term 0, because raft-rs treats such a message as a local one and trusts it.
     if message.term == 0 {
         Err(Refusal::Malformed)
     } else {
@@ -231,7 +246,8 @@ fn check_term(message: &Message) -> Result<(), Refusal> {
 
 fn check_entries(message: &Message) -> Result<(), Refusal> {
     check_term(message)?;
-    // raft-rs takes term 0 for "no such entry" and finds that it matches behind the log's end.
+    // Reject a previous-entry term of 0. raft-rs also uses term 0 for a missing entry, so it would
+    // match at any index past the end of the log.
     if message.log_term == 0 {
         return Err(Refusal::BadEntries);
     }

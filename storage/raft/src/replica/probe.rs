@@ -1,25 +1,31 @@
-//! What tests may see of a replica, and what a message on the wire vouches for.
+//! Test helpers that expose a replica's internal state, and decode which state an encoded raft
+//! message promises to be durable.
 
 use super::Replica;
 use crate::state_machine::StateMachine;
 use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
-/// What must be durable at the sender before a message may leave (R7).
+/// The state that must be durable on the sender's disk before it may send a given message. The
+/// simulation checks this as its rule R7.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vouched {
-    /// The sender has seen this term; 0 for pre-votes, which promise nothing.
+    /// The term that the sender must have stored. It is 0 for pre-vote messages, which promise
+    /// nothing.
     pub term: u64,
-    /// The sender has given its vote of this term to this member; 0 = no vote in it.
+    /// The member for which the sender must have stored its vote in this term, or 0 if the message
+    /// contains no vote.
     pub vote: u64,
-    /// The sender has all entries up to here; 0 = nothing said.
+    /// The index up to which the sender must have stored the log, or 0 if the message acknowledges
+    /// no entries.
     pub index: u64,
 }
 
 // === impl Vouched ===
 
 impl Vouched {
-    /// What this encoded message vouches for; none if it does not parse.
+    /// Returns the state that the encoded message promises to be durable, or `None` if the message
+    /// cannot be decoded.
     pub fn by(bytes: &[u8]) -> Option<Vouched> {
         let mut message = Message::default();
         message.merge_from_bytes(bytes).ok()?;
@@ -48,7 +54,8 @@ impl Vouched {
         })
     }
 
-    /// The kind of message, for scripts that hold one kind back.
+    /// Returns the kind of an encoded message, so that a test can delay all messages of one kind.
+    /// Returns `None` if it cannot be decoded.
     pub fn kind(bytes: &[u8]) -> Option<MessageKind> {
         let mut message = Message::default();
         message.merge_from_bytes(bytes).ok()?;
@@ -67,19 +74,19 @@ impl Vouched {
     }
 }
 
-/// Enough of an entry to compare logs.
+/// A log entry's index, term and checksum. Tests use it to compare the logs of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryMark {
     pub index: u64,
     pub term: u64,
-    /// CRC32 of its data.
+    /// The CRC-32C checksum of the entry's data.
     pub crc: u32,
 }
 
 // === impl EntryMark ===
 
 impl EntryMark {
-    /// The mark of an entry.
+    /// Creates the `EntryMark` for an entry, computing the checksum of its data.
     pub fn of(index: u64, term: u64, data: &[u8]) -> Self {
         EntryMark {
             index,
@@ -89,32 +96,34 @@ impl EntryMark {
     }
 }
 
-/// Kinds of peer messages a test may want to tell apart.
+/// The kinds of raft message that tests need to distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageKind {
-    /// A leader's sign of life.
+    /// A heartbeat from the leader.
     Heartbeat,
-    /// The answer to a heartbeat that carries a read context.
+    /// A heartbeat response that carries a read context, and so helps to confirm a linearizable
+    /// read.
     ReadAnswer,
-    /// Entries.
+    /// A request from the leader to append log entries.
     Append,
-    /// Their acknowledgement or rejection.
+    /// A follower's acknowledgement or rejection of an append request.
     AppendAnswer,
-    /// A (pre-)candidate asks.
+    /// A request for a vote or a pre-vote.
     VoteRequest,
-    /// Anything else.
+    /// Any other kind of message.
     Other,
 }
 
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// The entries in memory begin behind this index.
+    /// Returns the index just before the first log entry whose data is still in memory.
     pub fn log_floor(&self) -> u64 {
         self.node.store().floor()
     }
 
-    /// Index, term and checksum of each of them, durable or not.
+    /// Returns the index, term and checksum of each log entry whose data is in memory, including
+    /// entries that are not durable yet.
     pub fn log_marks(&self) -> Vec<EntryMark> {
         self.node
             .store()
@@ -123,17 +132,19 @@ impl<M: StateMachine> Replica<M> {
             .collect()
     }
 
-    /// Entries known committed.
+    /// Returns the highest log index that this replica knows to be committed.
     pub fn commit(&self) -> u64 {
         self.node.raft.raft_log.committed
     }
 
-    /// The current term.
+    /// Returns the replica's current raft term.
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// Puts an entry into raft without any of this crate's checks, to show what raft-rs does with it.
+    /// Proposes the removal of `member` directly to raft-rs, bypassing this crate's checks. Tests
+    /// use it to show how raft-rs behaves without them. Returns true if raft-rs accepted the
+    /// proposal.
     pub fn propose_unchecked_removal(&mut self, member: u64) -> bool {
         let mut single = raft::eraftpb::ConfChangeSingle::default();
         single.set_change_type(raft::eraftpb::ConfChangeType::RemoveNode);

@@ -1,4 +1,5 @@
-//! Proposals: all of one turn go to raft together, as one append message per member.
+//! Passes proposals to raft-rs. All proposals received since the last call to `outputs` are passed
+//! together, so that they share append messages.
 
 use super::Replica;
 use super::output::{DropReason, Output};
@@ -7,7 +8,7 @@ use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
 
-/// Proposals of this turn.
+/// The proposals that wait to be passed to raft-rs, and a count of the proposals dropped so far.
 #[derive(Default)]
 pub(crate) struct Proposals {
     pub(crate) waiting: Vec<Bytes>,
@@ -57,7 +58,8 @@ impl<M: StateMachine> Replica<M> {
             })
             .collect();
         message.set_entries(entries.into());
-        // Taken by a leader means appended; all other refusals were looked for above.
+        // On a leader, `Ok` means that the entries were appended. The other reasons for a refusal
+        // were checked above, so an error means that too much is uncommitted.
         if self.node.raft.step(message).is_err() {
             group
                 .into_iter()
@@ -65,7 +67,9 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// On a follower raft-rs would forward the proposal and say Ok, and it could vanish on the way.
+    /// Returns the reason why this replica cannot accept proposals now, or `None` if it can. A
+    /// follower must refuse them here: raft-rs would return `Ok` and forward the proposal to the
+    /// leader, and it could be lost on the way.
     fn why_not_propose(&self) -> Option<DropReason> {
         let role = self.current_role();
         if !role.leads() {

@@ -1,7 +1,9 @@
-//! Linearizable reads: one round to a quorum serves all reads that were waiting when it began.
+//! Linearizable reads. The leader confirms its leadership with one round of heartbeats to a quorum,
+//! and that round serves all reads that were waiting when it began.
 //!
-//! Only the leader reads, and every round has a context that was never used before: an old acknowledgement of a
-//! used context would let a deposed leader answer (V1, etcd 20418).
+//! Only the leader serves reads. Each round has a context (an id) that was never used before. If a
+//! context were reused, a delayed acknowledgement from the earlier round could let a deposed leader
+//! answer.
 
 use super::Replica;
 use super::output::{Output, ReadRefused};
@@ -9,18 +11,21 @@ use crate::options::broken;
 use crate::state_machine::StateMachine;
 use std::collections::VecDeque;
 
-/// Reads on their way.
+/// The linearizable reads that are in progress.
 #[derive(Default)]
 pub(crate) struct Reads {
-    /// Not in a round yet.
+    /// The ids of the reads that wait for the next round of heartbeats.
     queued: Vec<u64>,
-    /// Sent to the others, oldest first.
+    /// The heartbeat rounds that have been sent and wait for a quorum's acknowledgement, oldest
+    /// first.
     rounds: VecDeque<Round>,
-    /// Confirmed; waiting until this index is applied.
+    /// The reads that a quorum has confirmed, each group with the log index that must be applied
+    /// before it is answered.
     confirmed: Vec<(u64, Vec<u64>)>,
-    /// Numbers the rounds of this process start.
+    /// The number of the last heartbeat round started since this process began.
     counter: u64,
-    /// Set by a pause: rounds numbered above it prove the leadership again.
+    /// After a stall of the process, the number of the last round started before it. The leader
+    /// does not serve again until a quorum confirms a later round.
     paused_at: Option<u64>,
 }
 
@@ -29,10 +34,11 @@ struct Round {
     ids: Vec<u64>,
 }
 
-/// Rounds under way at once: enough to hide the network's delay; more reads wait and share the next one.
+/// The most heartbeat rounds in flight at once. This is enough to hide network latency. Further
+/// reads wait and share the next round.
 const ROUNDS_MAX: usize = 8;
 
-/// Reads waiting at once; more are refused.
+/// The most reads that may wait for a heartbeat round. Further reads are refused with `Busy`.
 const READS_MAX: usize = 65_536;
 
 // === impl Replica ===
@@ -49,7 +55,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A leader that was away may have been deposed: it serves again after a round that began after its return.
+    /// Handles a stall of the process. A leader may have been deposed in the meantime, so it stops
+    /// serving until a quorum confirms a heartbeat round that began after the stall.
     pub(super) fn paused(&mut self) {
         if !broken!(self.options, ServeAfterPause) && self.current_role().leads() {
             self.reads.paused_at = Some(self.reads.counter);
@@ -93,7 +100,9 @@ impl<M: StateMachine> Replica<M> {
         self.node.read_index(self.context(number));
         let seen_after = self.node.raft.pending_read_count() + self.node.raft.ready_read_count();
         self.reads.rounds.push_back(Round { number, ids });
-        // raft-rs drops such a request without a word while it has nothing committed in its term.
+        // If the count did not change, raft-rs silently dropped the request, as it does until the
+        // leader has committed an entry in its term. Refuse the reads, because they would never be
+        // answered.
         let reuses = broken!(self.options, ReuseReadContext);
         let forgets = broken!(self.options, ForgetVanishedRead);
         if seen_after == seen_before && !reuses && !forgets {
@@ -118,7 +127,8 @@ impl<M: StateMachine> Replica<M> {
         context
     }
 
-    /// raft has heard a quorum after the round began.
+    /// Handles a quorum's confirmation of the heartbeat round with the given context. The round's
+    /// reads are answered once `index` is applied.
     pub(super) fn read_confirmed(&mut self, context: &[u8], index: u64) {
         let all = std::mem::take(&mut self.reads.rounds);
         let (confirmed, others): (VecDeque<Round>, VecDeque<Round>) = all
@@ -152,10 +162,11 @@ impl<M: StateMachine> Replica<M> {
         });
     }
 
-    /// Every read of a lost leadership is refused: the rounds are gone with it.
+    /// Refuses all pending reads after this replica has lost the leadership, because their
+    /// heartbeat rounds can no longer complete.
     pub(super) fn lose_reads(&mut self) {
         let reads = std::mem::take(&mut self.reads);
-        // The counter goes on, or a context of this process would come twice.
+        // Keep the counter, because restarting it would reuse a read context within this process.
         self.reads.counter = reads.counter;
         let waiting = reads
             .rounds

@@ -1,5 +1,7 @@
-//! The Ready loop, in raft-rs's asynchronous form. The order in here is the safety of the whole thing:
-//! a leader's messages leave before its own disk has the entries; a follower's acknowledgements and votes only after.
+//! Processes the `Ready` values of raft-rs, using its asynchronous API.
+//!
+//! Safety depends on the order of steps here. A leader may send its messages before its own disk
+//! has the entries. A follower may send acknowledgements and votes only after they are durable.
 
 use super::output::Output;
 use super::snapshot::Arrived;
@@ -14,8 +16,9 @@ use raft::{Ready, StateRole};
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Processes Readies until raft has nothing more to say without new input, and applies what they commit unless
-    /// somebody waits: an entry takes a millisecond to apply, which the other members and the disk can use.
+    /// Processes `Ready` values until raft-rs has no more, and applies the committed entries. If
+    /// messages or disk writes are waiting in the outbox, returns before applying. An entry can
+    /// take a millisecond to apply, and the other members and the disk can work during that time.
     pub(super) fn work(&mut self) -> Result<(), Fatal> {
         loop {
             self.process_readies()?;
@@ -38,8 +41,10 @@ impl<M: StateMachine> Replica<M> {
         let mut ready = self.node.ready();
         let number = ready.number();
         let mut messages = ready.take_messages();
-        // A lone voter leads without anybody's vote, so before its own is durable: a crash would lead the same term again,
-        // with other entries, and a learner that has the first ones would take both for the same.
+        // Hold back a leader's messages until its term is durable. A sole voter becomes the leader
+        // before its own vote is written. After a crash, it could lead the same term again with
+        // different entries, and a learner could not distinguish them from the entries that it
+        // already has.
         let mut early = Vec::new();
         if !self.term_is_durable() && !broken!(self.options, LeadBeforePersist) {
             std::mem::swap(&mut messages, &mut early);
@@ -51,7 +56,8 @@ impl<M: StateMachine> Replica<M> {
         early.extend(ready.take_persisted_messages());
         let committed = ready.take_committed_entries();
         let (batch, installs) = self.take_batch(&mut ready)?;
-        // raft reads entries back from the cache from here on; the disk follows in its own time.
+        // From here on, raft-rs reads these entries from the in-memory log. They are written to
+        // disk asynchronously.
         self.node.advance_append_async(ready);
         self.write(Work {
             ready: number,
@@ -63,7 +69,8 @@ impl<M: StateMachine> Replica<M> {
         Ok(())
     }
 
-    /// What a Ready wants written, put into the cache at once.
+    /// Builds the disk batch for a `Ready`, and adds its entries to the in-memory log right away.
+    /// Also returns the leader's snapshot if the `Ready` installs one.
     fn take_batch(&mut self, ready: &mut Ready) -> Result<(Batch, Option<Arrived>), Fatal> {
         let mut batch = Batch {
             must_sync: ready.must_sync(),
@@ -83,7 +90,8 @@ impl<M: StateMachine> Replica<M> {
         Ok((batch, installs))
     }
 
-    /// Groups messages by receiver, keeping their order; encoded here, so that nobody outside needs raft-rs.
+    /// Encodes the messages and queues one `Output::Send` per receiver, keeping their order.
+    /// Encoding them here means that code outside this crate does not depend on raft-rs.
     pub(super) fn send(&mut self, messages: Vec<Message>) {
         let mut by_receiver: Vec<(u64, Vec<bytes::Bytes>)> = Vec::new();
         for message in messages {
@@ -110,7 +118,8 @@ fn encode(message: &Message) -> Option<bytes::Bytes> {
     match message.write_to_bytes() {
         Ok(bytes) => Some(bytes.into()),
         Err(error) => {
-            // Only a message beyond protobuf's own limits; our entries are far smaller. raft sends again.
+            // This only happens if a message exceeds protobuf's size limit, and our entries are far
+            // smaller. Dropping the message is safe, because raft resends it.
             tracing::error!(%error, "cannot encode a raft message for another server, so it was dropped; this is a bug, please report it");
             None
         }

@@ -1,4 +1,4 @@
-//! What a replica says about itself.
+//! Reports a replica's role and status.
 
 use super::output::Output;
 use super::{Replica, convert};
@@ -9,7 +9,8 @@ use raft::{ProgressState, StateRole};
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Who leads, as of now.
+    /// Returns the replica's current role, including its term, the known leader, and whether it is
+    /// ready to serve as the leader.
     pub(super) fn current_role(&self) -> Role {
         let raft = &self.node.raft;
         let standing = match raft.state {
@@ -19,7 +20,8 @@ impl<M: StateMachine> Replica<M> {
             StateRole::Candidate | StateRole::PreCandidate => Standing::Candidate,
         };
         let leads = standing == Standing::Leader;
-        // A learner never campaigns, so raft would name a dead leader for ever.
+        // A learner never starts an election, so raft-rs would keep reporting a dead leader
+        // forever. Report no leader after two election timeouts without contact.
         let is_leader_silent =
             !raft.promotable() && raft.election_elapsed > 2 * self.options.election_ticks;
         Role {
@@ -39,12 +41,13 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// Who leads, as last announced.
+    /// Returns the role that was last reported in an `Output::Role`.
     pub fn role(&self) -> Role {
         self.role
     }
 
-    /// Plain numbers; `sync_micros` and `snapshot_micros` are the driver's.
+    /// Returns the replica's status. `sync_micros` and `snapshot_micros` are left at 0 for the
+    /// driver to fill in.
     pub fn status(&self) -> Status {
         let raft = &self.node.raft;
         Status {

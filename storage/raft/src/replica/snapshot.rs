@@ -1,7 +1,9 @@
-//! Snapshots: taken of this machine, offered by a leader, and on their way to other members.
+//! Handles snapshots: taking them of the local state machine, receiving them from the leader, and
+//! monitoring their transfer to other members.
 //!
-//! A snapshot message carries only what the snapshot covers. The chunks are fetched, staged and checked first;
-//! raft sees the message when they are here, so that it never waits for a transfer.
+//! A snapshot message carries only metadata. The receiver first downloads, stores and verifies the
+//! chunks, and only then passes the message to raft-rs. That way, raft-rs never waits for a
+//! transfer.
 
 use super::output::{Freeze, Output};
 use super::{Fatal, Replica, convert};
@@ -13,26 +15,32 @@ use raft::eraftpb::{Message, Snapshot};
 use raft::{ProgressState, SnapshotStatus};
 use std::collections::BTreeMap;
 
-/// Everything about snapshots that is under way.
+/// The state of all snapshots that are being taken, received or sent.
 #[derive(Default)]
 pub(crate) struct Snapshots {
-    /// The index of the image being encoded, or staged and not yet written.
+    /// The log index of the snapshot that this replica is taking. It is set while the snapshot is
+    /// being encoded or waits to be installed.
     taking: Option<u64>,
-    /// A member waits for that one.
+    /// True if the snapshot being taken is needed by another member, because of a membership change
+    /// or a request from raft-rs.
     is_needed: bool,
-    /// Staged, but somebody may be fetching the one whose place it takes.
+    /// A snapshot whose chunks are written, but which is not installed yet. It waits here while a
+    /// member is downloading the snapshot that it will replace.
     taken: Option<SnapshotMeta>,
-    /// Somebody needs one that knows a newer membership.
+    /// The log index of the last membership change. A new snapshot is needed if the newest one is
+    /// older than this.
     membership_index: u64,
-    /// The newest offer of a leader.
+    /// The latest message in which a leader offered a snapshot to this replica.
     offer: Option<Message>,
     fetching: Option<SnapshotMeta>,
     arrived: Option<Arrived>,
-    /// Members a snapshot is on its way to, and the tick of their last sign of life.
+    /// Maps each member that is downloading a snapshot from this leader to the tick of its last
+    /// progress.
     transfers: BTreeMap<u64, u64>,
 }
 
-/// A whole snapshot, checked and staged.
+/// A completely downloaded snapshot. Its checksum has been verified, and its chunks are in the
+/// store.
 pub(crate) struct Arrived {
     pub(crate) meta: SnapshotMeta,
     pub(crate) chunks: Vec<Bytes>,
@@ -47,7 +55,8 @@ impl Snapshots {
         }
     }
 
-    /// The next snapshot must know this membership, or raft ignores it at a member it lacks.
+    /// Records that the membership changed at `index`, which makes a new snapshot necessary. A new
+    /// member ignores any snapshot whose membership does not include it.
     pub(crate) fn note_membership(&mut self, index: u64) {
         self.membership_index = index;
     }
@@ -56,7 +65,8 @@ impl Snapshots {
 // === impl Replica: our own ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Freezes the machine when the log has grown enough, when the membership changed, or when a member needs it.
+    /// Starts a snapshot if one is due: when the log has grown enough, the membership has changed,
+    /// or a member needs a newer snapshot.
     pub(super) fn want_snapshot(&mut self) {
         let newest = self
             .node
@@ -71,8 +81,9 @@ impl<M: StateMachine> Replica<M> {
             || is_needed;
         self.snapshots.is_needed =
             is_needed || self.snapshots.is_needed && self.is_taking_snapshot();
-        // A new snapshot replaces the chunks a member may be reading just now.
-        // And one of an index that is just being written would be staged into the first one's place.
+        // Do not start during a transfer, because the new snapshot would replace the chunks that a
+        // member is reading. Also wait until the previous snapshot is installed, because a second
+        // one at the same index would overwrite its chunks.
         let is_free = self.snapshots.taking.is_none()
             && self.snapshots.transfers.is_empty()
             && !self.writes.is_taking();
@@ -93,7 +104,9 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.taking.is_some()
     }
 
-    /// Whether the snapshot that is being taken must not pause: a member waits for it, or the log grows fast meanwhile.
+    /// Returns true if the snapshot being taken should be encoded without pauses. That is the case
+    /// if a member is waiting for it, or if the log has grown by an eighth of
+    /// `snapshot_every_bytes` since it began.
     pub fn is_snapshot_urgent(&self) -> bool {
         self.snapshots.taking.is_some_and(|index| {
             let since_bytes = self.node.store().bytes_between(index, self.applied);
@@ -101,8 +114,9 @@ impl<M: StateMachine> Replica<M> {
         })
     }
 
-    /// Each member has a border of its own, up to three eighths higher: replicas that share a machine or a disk array, and
-    /// all have the same log, do not take theirs at once.
+    /// Returns how many bytes of applied entries trigger a snapshot on this member. The threshold
+    /// is up to three eighths above `snapshot_every_bytes`, depending on the member id. This keeps
+    /// replicas that share a machine or a disk array from taking their snapshots at the same time.
     fn snapshot_bytes(&self) -> u64 {
         let every = self.options.snapshot_every_bytes;
         every + every / 8 * (self.options.member % 4)
@@ -112,8 +126,12 @@ impl<M: StateMachine> Replica<M> {
         self.snapshots.taken = Some(meta);
     }
 
-    /// Makes the staged one the newest, once nobody fetches the one before it. Under load the next is due as soon as a
-    /// transfer has failed, and the one before is offered again meanwhile: replaced, it would fail again, and so on for ever.
+    /// Installs the snapshot that this replica has just taken, unless a member is still downloading
+    /// the previous one.
+    ///
+    /// Under load, a new snapshot is due as soon as a transfer fails, and the old one is offered
+    /// again in the meantime. If the new one replaced it at once, that transfer would fail too, and
+    /// this could repeat forever.
     pub(super) fn settle_taken(&mut self) {
         let is_fetched = !self.snapshots.transfers.is_empty();
         if is_fetched && !broken!(self.options, ReplaceFetchedSnapshot) {
@@ -128,7 +146,8 @@ impl<M: StateMachine> Replica<M> {
             .store()
             .snapshot_meta()
             .map_or(0, |newest| newest.index);
-        // The leader's snapshot may have overtaken it, and may be on its way to the disk now.
+        // Skip the snapshot if a newer one from the leader has been installed, or is being written
+        // right now.
         if meta.index > newest && meta.index > self.node.store().truncated_index() {
             self.node.mut_store().set_replaced_soon(true);
             self.write_snapshot(InstallSnapshot {
@@ -142,7 +161,8 @@ impl<M: StateMachine> Replica<M> {
 // === impl Replica: the leader's ===
 
 impl<M: StateMachine> Replica<M> {
-    /// A leader says that this member needs a snapshot.
+    /// Handles a leader's message that offers a snapshot. Starts the download, unless this replica
+    /// already has the snapshot or the entries that it covers.
     pub(super) fn snapshot_offered(&mut self, message: Message) -> Result<(), Fatal> {
         let Some(meta) = convert::snapshot_from_raft(message.get_snapshot()) else {
             return Ok(());
@@ -158,7 +178,8 @@ impl<M: StateMachine> Replica<M> {
             self.step(message);
             return Ok(());
         }
-        // A replica without a past is a learner until it has one. If it votes already, its promises are lost.
+        // A replica with an empty store must join as a learner. If the snapshot already lists it as
+        // a voter, its disk was wiped, and its earlier votes and acknowledgements are lost.
         if self.membership.voters.is_empty()
             && convert::is_voter(&meta.membership, self.options.member)
         {
@@ -218,7 +239,8 @@ impl<M: StateMachine> Replica<M> {
         {
             self.snapshots.fetching = None;
             let is_same = self.offered_index() == Some(index);
-            // The same one is not worth another try before the leader offers it again.
+            // Do not retry the failed snapshot until the leader offers it again. If a different
+            // snapshot was offered in the meantime, download that one.
             if is_same {
                 self.snapshots.offer = None;
             } else {
@@ -234,14 +256,16 @@ impl<M: StateMachine> Replica<M> {
             .map(|offer| offer.get_snapshot().get_metadata().index)
     }
 
-    /// raft has taken the snapshot: the log becomes its end, in the cache now, on the disk with the batch.
+    /// Handles raft-rs accepting a downloaded snapshot. Resets the in-memory log to the snapshot's
+    /// index, and returns the instruction to do the same on disk, together with the snapshot.
     pub(super) fn install_snapshot(
         &mut self,
         snapshot: &Snapshot,
     ) -> Result<(InstallSnapshot, Arrived), Fatal> {
         let index = snapshot.get_metadata().index;
         let offered = convert::snapshot_from_raft(snapshot);
-        // raft sees an offer only when its chunks are here.
+        // The snapshot must already be downloaded, because an offer is only passed to raft-rs after
+        // that.
         let arrived = self
             .snapshots
             .arrived
@@ -265,8 +289,12 @@ impl<M: StateMachine> Replica<M> {
 // === impl Replica: to the others ===
 
 impl<M: StateMachine> Replica<M> {
-    /// raft sends nothing to a member in Snapshot state until it hears how the transfer ended; a member that died in
-    /// the middle, or whose answer was lost, would stay behind for ever.
+    /// Monitors the snapshot transfers to other members, and reports a transfer as failed if it
+    /// makes no progress for `snapshot_patience_ticks`.
+    ///
+    /// raft-rs sends no entries to a member until it learns how the transfer ended. Without this
+    /// timeout, a member that crashed during the download, or whose response was lost, would stay
+    /// behind forever.
     pub(super) fn watch_snapshots(&mut self) {
         if !self.is_raft_leader() {
             self.snapshots.transfers.clear();
@@ -292,7 +320,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// A transfer failed: raft tries again once the member answers heartbeats.
+    /// Reports to raft-rs that the snapshot transfer to `member` failed, if one was in progress.
+    /// raft-rs retries once the member answers a heartbeat.
     pub(super) fn snapshot_lost(&mut self, member: u64) {
         if broken!(self.options, OmitSnapshotReport) {
             return;
@@ -302,7 +331,8 @@ impl<M: StateMachine> Replica<M> {
         }
     }
 
-    /// The lowest snapshot still on its way: its receiver needs every entry behind it next.
+    /// Returns the lowest index among the snapshots that members are downloading. The entries after
+    /// it must be kept, because the receiver needs them next.
     pub(super) fn lowest_transfer(&self) -> Option<u64> {
         let pending = self
             .snapshots

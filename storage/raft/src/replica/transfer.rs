@@ -1,20 +1,24 @@
-//! Handing the leadership over: bounded by the election timeout, and answered.
+//! Transfers the leadership to another voter. Every requested transfer ends with a result within
+//! two election timeouts.
 
 use super::Replica;
 use super::convert;
 use super::output::{Output, TransferRefused};
 use crate::state_machine::StateMachine;
 
-/// The hand-over under way.
+/// A leadership transfer that is in progress.
 pub(crate) struct Transfer {
-    /// None if nobody asked: a leader that is to be removed hands over first.
+    /// The id of the request. It is `None` if the leader started the transfer itself, because it is
+    /// about to be removed.
     id: Option<u64>,
     to: u64,
-    /// Ticks left until it counts as failed.
+    /// The tick at which the transfer counts as failed. It is set when the transfer is first
+    /// checked.
     deadline_tick: Option<u64>,
 }
 
-/// A hand-over is given this many election timeouts: one in which raft may still finish it, one to learn who leads.
+/// The time limit of a leadership transfer, in election timeouts. raft-rs gets one timeout to
+/// finish the transfer, and this replica gets another to learn who the new leader is.
 const TIMEOUTS: u64 = 2;
 
 // === impl Transfer ===
@@ -59,14 +63,16 @@ impl<M: StateMachine> Replica<M> {
         let Some(to) = to else {
             return self.best_successor().ok_or(TransferRefused::NoTarget);
         };
-        // The target must vote in the incoming half, or raft-rs ignores the transfer without a word.
+        // The target must be a voter in the new configuration, not just in the outgoing one.
+        // Otherwise raft-rs silently ignores the transfer.
         if to == self.options.member || !self.membership.voters.contains(&to) {
             return Err(TransferRefused::NotVoter(to));
         }
         Ok(to)
     }
 
-    /// The live voter that is furthest; of equals the smallest id.
+    /// Returns the responsive voter with the most up-to-date log, other than this replica. Ties go
+    /// to the smallest id.
     pub(super) fn best_successor(&self) -> Option<u64> {
         let others = self
             .membership
@@ -87,7 +93,8 @@ impl<M: StateMachine> Replica<M> {
             })
     }
 
-    /// Looks whether the hand-over has ended.
+    /// Checks whether the leadership transfer has succeeded or timed out, and reports the result if
+    /// so.
     pub(super) fn settle_transfer(&mut self) {
         let Some(mut transfer) = self.transfer.take() else {
             return;
@@ -98,7 +105,7 @@ impl<M: StateMachine> Replica<M> {
         let role = self.current_role();
         let result = match role.leader {
             Some(leader) if !role.leads() => Ok(leader),
-            // raft gave up: its own deadline is one election timeout.
+            // raft-rs has aborted the transfer, as it does after one election timeout.
             _ if role.leads() && self.node.raft.lead_transferee.is_none() => {
                 Err(TransferRefused::TimedOut(transfer.to))
             }

@@ -1,12 +1,15 @@
-//! A look at the raw bytes of a peer message, before protobuf 2.28 parses them: it follows unknown groups without a
-//! depth limit (RUSTSEC-2024-0437), and a deep enough nest overflows the stack. Our messages have no groups at all.
+//! Checks the raw bytes of a peer's message before protobuf 2.28 parses them. That version follows
+//! unknown groups without a depth limit (RUSTSEC-2024-0437), so deep nesting would overflow the
+//! stack. Valid raft messages contain no groups, so any group is rejected.
 
-/// Sub-messages of a raft message by field: entries, snapshot (metadata (membership)).
+/// The fields of a raft message that hold nested messages: 7 is the entries, and 9 is the snapshot.
+/// The snapshot contains its metadata, which contains the membership.
 const MESSAGE: &[(u64, &Shape)] = &[(7, &Shape(&[])), (9, &Shape(SNAPSHOT))];
 const SNAPSHOT: &[(u64, &Shape)] = &[(2, &Shape(METADATA))];
 const METADATA: &[(u64, &Shape)] = &[(1, &Shape(&[]))];
 
-/// Which fields of a message hold messages themselves. The tree is four deep, so walking it is bounded.
+/// Lists the fields of a protobuf message that hold nested messages, each with its own shape. The
+/// tree has four levels, which bounds the recursion.
 struct Shape(&'static [(u64, &'static Shape)]);
 
 const VARINT: u64 = 0;
@@ -14,7 +17,8 @@ const FIXED_64: u64 = 1;
 const LENGTH_DELIMITED: u64 = 2;
 const FIXED_32: u64 = 5;
 
-/// True if the bytes are a well-formed sequence of fields without groups, down to every known sub-message.
+/// Returns true if the bytes are well-formed protobuf fields with no groups. Known nested messages
+/// are checked too.
 pub(crate) fn is_plain(bytes: &[u8]) -> bool {
     walk(bytes, &Shape(MESSAGE)).is_some()
 }

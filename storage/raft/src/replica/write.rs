@@ -1,4 +1,5 @@
-//! Batches on their way to the disk, and the messages that must wait for them (R7).
+//! Tracks the batches that are being written to disk, and holds back the messages that may only be
+//! sent once those batches are durable.
 
 use super::output::Output;
 use super::snapshot::Arrived;
@@ -9,42 +10,45 @@ use crate::state_machine::StateMachine;
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 
-/// What was handed to the disk and is not durable yet, oldest first.
+/// The batches that have been handed to the driver and are not durable yet, and the state that has
+/// been written so far.
 pub(crate) struct Writes {
     in_flight: VecDeque<InFlight>,
     last_number: u64,
-    /// The commit index moved and nothing else: written with the next batch, or when a tick finds it still here.
+    /// True if the commit index has advanced but has not been written. It is written with the next
+    /// batch, or on the next tick if no batch comes first.
     has_lazy_commit: bool,
-    /// As of the newest Ready. raft's own is ahead of it between two Readies: its commit index may already mean entries
-    /// that were not handed to the disk, and stand for others there.
+    /// The hard state of the newest `Ready`, which every batch carries. The current hard state of
+    /// raft-rs must not be written instead. Its commit index may cover entries that have not been
+    /// handed to the disk yet, while the disk still has other entries at those indexes.
     hard_state: HardState,
     pub(crate) persisted_index: u64,
     persisted_term: u64,
 }
 
-/// What a Ready wants done by the disk.
+/// The disk write that one raft-rs `Ready` requires, and the actions that must wait for it.
 pub(crate) struct Work {
     pub(crate) ready: u64,
     pub(crate) batch: Batch,
-    /// The leader's snapshot in the batch.
+    /// The snapshot from the leader that the batch installs, if any.
     pub(crate) installs: Option<Arrived>,
-    /// Leave once it is durable.
+    /// The messages that may only be sent once the batch is durable.
     pub(crate) vouching: Vec<Message>,
 }
 
 struct InFlight {
     number: u64,
-    /// raft's number of the newest Ready in it; 0 if none.
+    /// The raft-rs number of the newest `Ready` that this batch completes, or 0 if there is none.
     ready: u64,
-    /// The term it makes durable.
+    /// The raft term in the hard state that this batch writes.
     term: u64,
-    /// The last index it makes durable; 0 if it has no entries.
+    /// The index of the last log entry in this batch, or 0 if it has no entries.
     last_index: u64,
-    /// Leave once it is durable.
+    /// The messages that may only be sent once this batch is durable.
     vouching: Vec<Message>,
-    /// The leader's snapshot it installs.
+    /// The snapshot from the leader that this batch installs, if any.
     installs: Option<Arrived>,
-    /// This replica's own snapshot it installs.
+    /// The snapshot of this replica's own state machine that this batch installs, if any.
     takes: Option<SnapshotMeta>,
 }
 
@@ -66,12 +70,13 @@ impl Writes {
         self.in_flight.len()
     }
 
-    /// This replica's own snapshot is on its way to the disk: it is the newest one and does not count as such yet.
+    /// Returns true if a batch that installs this replica's own snapshot is being written. Until it
+    /// is durable, the previous snapshot still counts as the newest.
     pub(crate) fn is_taking(&self) -> bool {
         self.in_flight.iter().any(|batch| batch.takes.is_some())
     }
 
-    /// A leader's snapshot is on its way to the disk.
+    /// Returns true if a batch that installs a snapshot from the leader is being written.
     pub(crate) fn is_installing(&self) -> bool {
         self.in_flight.iter().any(|batch| batch.installs.is_some())
     }
@@ -80,7 +85,8 @@ impl Writes {
 // === impl Replica ===
 
 impl<M: StateMachine> Replica<M> {
-    /// Hands a Ready's batch to the disk, or its messages on at once if there is nothing to make durable.
+    /// Queues the batch of a `Ready` for writing. If there is nothing to make durable, skips the
+    /// write and sends the messages as soon as all earlier batches are durable.
     pub(super) fn write(&mut self, work: Work) {
         let Work {
             ready,
@@ -94,7 +100,8 @@ impl<M: StateMachine> Replica<M> {
         }
         if batch.entries.is_empty() && batch.snapshot.is_none() && !batch.must_sync {
             self.writes.has_lazy_commit |= batch.hard_state.is_some();
-            // Nothing new to vouch for; but what went before must be durable first.
+            // This `Ready` has nothing new to make durable. Its messages must still wait for any
+            // earlier batches.
             match self.writes.in_flight.back_mut() {
                 Some(last) => {
                     last.ready = ready;
@@ -122,12 +129,14 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// Whether a crash now would leave the present term on the disk.
+    /// Returns true if the current raft term has been written durably, so that it would survive a
+    /// crash.
     pub(super) fn term_is_durable(&self) -> bool {
         self.node.raft.term <= self.writes.persisted_term
     }
 
-    /// Writes a membership as soon as it is applied, with a commit index that covers it.
+    /// Writes the membership that was just applied, together with a commit index that covers the
+    /// change.
     pub(super) fn write_membership(&mut self) {
         let batch = Batch {
             membership: Some(self.membership.clone()),
@@ -137,7 +146,8 @@ impl<M: StateMachine> Replica<M> {
         self.persist(batch, InFlight::nothing());
     }
 
-    /// Makes this replica's own snapshot the newest: pointer, membership and hard state in one batch.
+    /// Installs this replica's own snapshot as the newest one. The snapshot's metadata, the
+    /// membership and the hard state are written in one atomic batch.
     pub(super) fn write_snapshot(&mut self, install: crate::log_store::InstallSnapshot) {
         let takes = Some(install.meta.clone());
         let batch = Batch {
@@ -155,7 +165,8 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// On a tick: what was put off because nothing was being written anyway.
+    /// Writes an advanced commit index or a compaction step that no other batch has carried. Called
+    /// on each tick.
     pub(super) fn write_idle(&mut self) {
         let compact_to = self.compact_step();
         if !self.writes.has_lazy_commit && compact_to.is_none() {
@@ -171,8 +182,9 @@ impl<M: StateMachine> Replica<M> {
     }
 
     fn persist(&mut self, mut batch: Batch, mut in_flight: InFlight) {
-        // Every batch carries the newest hard state: entries never become durable without the commit index they came
-        // with, or a restart could forget a membership change that others already build on.
+        // Every batch carries the newest hard state, so that entries never become durable without
+        // the commit index that came with them. Otherwise a restart could forget a membership
+        // change that other members already rely on.
         batch.hard_state = Some(self.writes.hard_state);
         if broken!(self.options, HardStateAhead) {
             batch.hard_state = Some(convert::hard_state_from_raft(&self.node.raft.hard_state()));
@@ -190,7 +202,7 @@ impl<M: StateMachine> Replica<M> {
         self.outbox.push(Output::Persist { number, batch });
     }
 
-    /// The mutants of what is written.
+    /// Corrupts the batch if a test has enabled one of the deliberate bugs that affect disk writes.
     fn plant(&self, batch: &mut Batch) {
         if broken!(self.options, ForgetVote)
             && let Some(state) = &mut batch.hard_state
