@@ -1,4 +1,5 @@
-//! The pod annotations that Berth knows, and the spellings that it accepts.
+//! Defines the pod annotations that Berth reads, and normalizes the alternative spellings that it
+//! accepts.
 
 pub mod addresses;
 pub mod peers;
@@ -7,25 +8,32 @@ use berth_conventions::annotations::{NETWORKS, OWN};
 use berth_domain::id::{AttachmentKey, ClaimIdentity, ClaimName};
 use std::collections::BTreeMap;
 
-/// The pod's address, or a list that a StatefulSet's pods take by ordinal. Like `claim`, `static-address` and `vswitch`, the key may end in an
-/// interface or network: `.net1`.
+/// The pod's address, or a list that a StatefulSet's pods take by ordinal. Like `claim`,
+/// `static-address` and `vswitch`, the key may end in an interface or network: `.net1`.
 pub const ADDRESS_ANNOTATION: &str = "berth.io/address";
-/// Makes a claim at the pod's first ADD: "keep" (or "never"), "delete", "scale-down" or "ttl=10m".
+/// Creates a claim, which gives the pod a static address, at the pod's first ADD. The value says
+/// when the claim ends: "keep" (or "never"), "delete", "scale-down" or "ttl=10m".
 pub const STATIC_ANNOTATION: &str = "berth.io/static-address";
 /// The name of the vSwitch from which the pod gets its address.
 pub const VSWITCH_ANNOTATION: &str = "berth.io/vswitch";
-/// The key of a claim in the pod's namespace, whose address the pod gets: "vip" for the claim key=vip.
+/// Gives the pod the address of a claim in its namespace. The value is the claim's key, such as
+/// "vip" for the claim key=vip.
 pub const CLAIM_ANNOTATION: &str = "berth.io/claim";
-/// Says what the pod gets in another zone than its claim's address: "wait" (it has to be scheduled back) or "new-address".
+/// Chooses what happens if the pod is scheduled to a different zone than its claim's address. With
+/// "wait", the pod gets no address until it is scheduled back. With "new-address", it gets an
+/// address in the new zone.
 pub const OTHER_ZONE_ANNOTATION: &str = "berth.io/other-zone";
-/// Lists the interfaces that Berth gives the pod, as Multus writes them, each with a vSwitch if it needs a certain one:
-/// "storage@net1, backup@net2=vsw-backup". The one that is asked for first may be left out. A network is named by its definition in Kubernetes,
-/// and a plugin hears the name in its configuration: so what counts is the interface.
+/// Lists the pod's interfaces that Berth serves, in Multus' notation. An entry may name a vSwitch:
+/// "storage@net1, backup@net2=vsw-backup". The interface that is requested first may be left out.
+/// Berth matches entries by the interface name only, because a CNI plugin receives the network name
+/// from its configuration, which may differ from the name of the definition in Kubernetes.
 pub const INTERFACES_ANNOTATION: &str = "berth.io/interfaces";
-/// "false" keeps DataPath V2 from translating Services at the pod's sockets; "true" overrides the operator's detection.
+/// "false" keeps DataPath V2 from translating Services at the pod's sockets; "true" overrides the
+/// operator's detection.
 pub const SOCKET_SERVICES_ANNOTATION: &str = "berth.io/socket-services";
 
-/// These may end in the interface or network that they are for: "berth.io/address.net1".
+/// The annotations that can be limited to one interface or network by a suffix, as in
+/// "berth.io/address.net1".
 const PER_INTERFACE: [&str; 4] = [
     ADDRESS_ANNOTATION,
     STATIC_ANNOTATION,
@@ -43,22 +51,25 @@ const KNOWN: [&str; 7] = [
     SOCKET_SERVICES_ANNOTATION,
 ];
 
-/// An annotation that applies to an interface.
+/// A pod annotation that was found to apply to one of the pod's interfaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Said {
-    /// As the pod has it.
+    /// The annotation's name, as it is written on the pod.
     pub name: String,
-    /// In the form of Berth's own annotation.
+    /// The annotation's value. If the annotation belongs to another IP address manager, the value
+    /// is converted to Berth's format.
     pub value: String,
-    /// It names this very interface or network. Otherwise it is for the pod.
+    /// True if the annotation is specific to this interface or its network, and false if it applies
+    /// to the whole pod.
     pub is_exact: bool,
 }
 
-/// The names by which an annotation can mean one interface.
+/// The two names by which an annotation can refer to a pod's interface: the interface name and the
+/// network name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Link<'a> {
     pub interface: &'a str,
-    /// Empty if the caller does not know it.
+    /// The name of the interface's network. Empty if the caller does not know it.
     pub network: &'a str,
 }
 
@@ -80,7 +91,9 @@ impl<'a> Link<'a> {
     }
 }
 
-/// The annotation `known` for an interface: by its name, else by its network's, else the pod's.
+/// Looks up the annotation `known` for one of a pod's interfaces. A key with the interface's name
+/// as its suffix takes precedence, then a key with the network's name, and then the plain key. For
+/// a vSwitch, an entry in `berth.io/interfaces` comes before the plain key.
 pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>) -> Option<Said> {
     let get = |name: String, is_exact| {
         let value = all.get(&name)?.clone();
@@ -97,7 +110,8 @@ pub fn of_interface(all: &BTreeMap<String, String>, known: &str, link: Link<'_>)
         .or_else(|| get(known.to_owned(), false))
 }
 
-/// The vSwitch in the interface's own entry of the pod's list.
+/// Returns the vSwitch that the pod's `berth.io/interfaces` annotation specifies for this
+/// interface, if any.
 fn listed_vswitch(all: &BTreeMap<String, String>, link: Link<'_>) -> Option<Said> {
     all.get(INTERFACES_ANNOTATION)?
         .split(',')
@@ -111,19 +125,20 @@ fn listed_vswitch(all: &BTreeMap<String, String>, link: Link<'_>) -> Option<Said
         })
 }
 
-/// The interfaces and networks that annotations single out.
+/// Returns the names of the interfaces and networks that the keys of a pod's annotations refer to.
 pub fn named_links(all: &BTreeMap<String, String>) -> impl Iterator<Item = &str> {
     all.keys()
         .filter_map(|name| suffix(name).or_else(|| peers::network(name)))
 }
 
-/// The interface or network that an annotation's name ends in.
+/// Returns the interface or network suffix of an annotation name, such as "net1" for
+/// "berth.io/address.net1".
 pub fn suffix(name: &str) -> Option<&str> {
     let mut known = PER_INTERFACE.iter();
     known.find_map(|known| name.strip_prefix(known)?.strip_prefix('.'))
 }
 
-/// How many secondary networks the pod asks Multus for.
+/// Returns the number of secondary networks that the pod requests from Multus.
 pub fn secondary_networks(all: &BTreeMap<String, String>) -> usize {
     let text = all.get(NETWORKS).map_or("", String::as_str);
     match serde_json::from_str::<Vec<serde_json::Value>>(text) {
@@ -132,7 +147,8 @@ pub fn secondary_networks(all: &BTreeMap<String, String>) -> usize {
     }
 }
 
-/// The names of the definitions in Multus' annotation, in its order.
+/// Returns the names of the NetworkAttachmentDefinitions in the pod's Multus annotation, in the
+/// order listed.
 pub fn network_names(all: &BTreeMap<String, String>) -> Vec<String> {
     let text = all.get(NETWORKS).map_or("", String::as_str);
     let name = |entry: &str| {
@@ -155,7 +171,8 @@ pub fn network_names(all: &BTreeMap<String, String>) -> Vec<String> {
     }
 }
 
-/// Normalises the letter case and separators of known annotations, and the spaces in their values.
+/// Normalizes a pod's annotations. Corrects the letter case and separators in the names of Berth's
+/// annotations, and trims their values.
 pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String, String> {
     let (exact, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
         { said.into_iter() }.partition(|(name, _)| KNOWN.contains(&name.as_str()));
@@ -180,7 +197,9 @@ pub fn read(said: impl IntoIterator<Item = (String, String)>) -> BTreeMap<String
     read
 }
 
-/// "NET1" is net1, unless the pod asks Multus for that very spelling: to the kernel they are two names.
+/// Converts interface names such as "NET1" or "ETH0" in `list` to lowercase. A name is left
+/// unchanged if the pod's Multus annotation `networks` uses exactly that spelling, because the
+/// kernel's interface names are case-sensitive.
 fn with_usual_interfaces(list: &str, networks: &str) -> String {
     let part = |part: &str| {
         let interface = part.split([',', '=']).next().unwrap_or_default().trim();
@@ -194,7 +213,8 @@ fn with_usual_interfaces(list: &str, networks: &str) -> String {
     list.split('@').map(part).collect::<Vec<_>>().join("@")
 }
 
-/// The name that a value means: itself if it exists, else the only one that differs in letter case, else itself.
+/// Resolves `value` against `names`, ignoring letter case. Returns the matching name if there is
+/// exactly one, and otherwise `value` unchanged.
 pub fn meant<'a>(value: &'a str, names: impl Iterator<Item = &'a str>) -> &'a str {
     let mut alike = names.filter(|name| name.eq_ignore_ascii_case(value));
     match (alike.next(), alike.next()) {
@@ -203,7 +223,8 @@ pub fn meant<'a>(value: &'a str, names: impl Iterator<Item = &'a str>) -> &'a st
     }
 }
 
-/// The value of [`CLAIM_ANNOTATION`] that names this claim, if any does.
+/// Returns the value of [`CLAIM_ANNOTATION`] that refers to this claim. Returns `None` if the claim
+/// is not identified by a key.
 pub fn claim_key(name: &ClaimName) -> Option<&str> {
     match &name.identity {
         ClaimIdentity::Key(key) => Some(key.as_str()),
@@ -211,12 +232,12 @@ pub fn claim_key(name: &ClaimName) -> Option<&str> {
     }
 }
 
-/// Whether it is one of Berth's annotations of pods.
+/// Returns true if `name` is one of Berth's pod annotations, with or without an interface suffix.
 pub fn is_known(name: &str) -> bool {
     KNOWN.contains(&name) || suffix(name).is_some()
 }
 
-/// One warning for each unknown annotation with Berth's prefix.
+/// Returns a warning for each annotation that starts with `berth.io/` but is not recognized.
 pub fn unknown(said: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let own = said.keys().filter(|name| name.starts_with(OWN));
     let unknown = own.filter(|name| !is_known(name));
@@ -228,7 +249,8 @@ pub fn unknown(said: &BTreeMap<String, String>) -> impl Iterator<Item = String> 
     })
 }
 
-/// What [`SOCKET_SERVICES_ANNOTATION`] says, if it is there. The error is a sentence, as what a pod does.
+/// Parses the pod's [`SOCKET_SERVICES_ANNOTATION`] as a boolean. Returns `Ok(None)` if it is
+/// absent. The error message is worded to follow the pod's name ("has the annotation …").
 pub fn socket_services(said: &BTreeMap<String, String>) -> Result<Option<bool>, String> {
     let Some(value) = said.get(SOCKET_SERVICES_ANNOTATION) else {
         return Ok(None);
@@ -242,7 +264,8 @@ pub fn socket_services(said: &BTreeMap<String, String>) -> Result<Option<bool>, 
     }
 }
 
-/// In lower case, without spaces and separators.
+/// Converts `name` to lowercase and removes whitespace and separators, so that different spellings
+/// compare equal.
 pub fn plain(name: &str) -> String {
     let letters = name
         .chars()

@@ -1,5 +1,6 @@
-//! Compares the ledger with the addresses that nodes and Kubernetes report. Pure: reports and time come in, commands and findings go
-//! out. The leader has one [`Audit`] per term.
+//! Compares the ledger with the addresses that nodes and Kubernetes report as in use. This module
+//! does no I/O: it takes reports and the current time, and returns ledger commands and a list of
+//! problems. The leader keeps one [`Audit`] per Raft term.
 
 mod findings;
 mod index;
@@ -28,36 +29,44 @@ use std::sync::Arc;
 use withheld::{User, Withheld};
 use witnesses::Witnesses;
 
-/// Times are monotonic.
+/// The state of the audit, which repeatedly compares the addresses reported as in use with the
+/// ledger. An address that is in use without an allocation is "withheld", so that no pod can get
+/// it. All times are from a monotonic clock.
 #[derive(Debug, Default)]
 pub struct Audit {
     index: Index,
     services: Services,
     witnesses: Witnesses,
     withheld: Withheld,
-    /// As they were when all their addresses were last compared.
+    /// Each vSwitch as it was when all of its addresses were last scheduled for comparison. A
+    /// vSwitch that has changed since is compared again.
     vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
     findings: BTreeMap<IpAddr, Vec<Finding>>,
     last_round_ms: u64,
 }
 
-/// The result of one round.
+/// The result of one round of comparing reported addresses with the ledger.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// To propose. The next round repeats what has not taken effect.
+    /// The commands that the leader should propose to the ledger. If a command does not take
+    /// effect, the next round returns it again.
     pub commands: Vec<Command>,
-    /// Addresses that cannot be withheld before their agents return them. No ADD may get them.
+    /// Addresses that appear to be in use, but are currently lent to an agent for use without a
+    /// leader. They can only be blocked in the ledger once the agent returns them. Until then, no
+    /// ADD may get them.
     pub lent: BTreeSet<IpAddr>,
 }
 
 impl Audit {
-    /// Replaces the addresses that a node reports.
+    /// Records a node's complete scan of the addresses in use on it, replacing its previous report.
     pub fn report_node(&mut self, node: NodeName, sightings: Vec<Sighting>, now_ms: u64) {
         self.witnesses.hear(&node, String::new(), now_ms);
         self.index.set_node(node, sightings, |_| false);
     }
 
-    /// The same from a node that cannot see everything. The foreign addresses of its earlier reports may still be there.
+    /// Records an incomplete scan from a node, where `why` explains what the agent could not see.
+    /// Addresses that the node previously reported as not assigned by Berth are kept, because they
+    /// may still be in use.
     pub fn report_part(
         &mut self,
         node: NodeName,
@@ -70,7 +79,8 @@ impl Audit {
             .set_node(node, sightings, |earlier| earlier.kind == Kind::Foreign);
     }
 
-    /// All that `host-local`'s files name for one network, on a node without an agent.
+    /// Records all addresses in the `host-local` plugin's lease files for one network, on a node
+    /// that has no agent.
     pub fn report_leases(&mut self, node: NodeName, network: &str, addresses: &[IpAddr]) {
         let user = format!("host-local's file in /var/lib/cni/networks/{network}");
         let lease = |address: &IpAddr| Sighting {
@@ -86,33 +96,39 @@ impl Audit {
             });
     }
 
-    /// What Kubernetes says of one pod; none = it has no addresses of its own, or is gone.
+    /// Records the addresses that Kubernetes shows for a pod. `report` is `None` if the pod is gone
+    /// or has no addresses of its own.
     pub fn report_pod(&mut self, key: PodKey, report: Option<PodReport>) {
         self.index.set_pod(key, report);
     }
 
-    /// Replaces the addresses that Services have from load balancers, or as externalIPs.
+    /// Replaces the recorded load balancer addresses and externalIPs of all Services.
     pub fn report_services(&mut self, all: BTreeMap<ClusterName, ExternalAddresses>) {
         self.services.set(all);
     }
 
-    /// After a new list of a cluster: forgets the pods that it lacks.
+    /// Forgets the pods of `cluster` for which `exists` returns false. Called when a new full list
+    /// of the cluster's pods arrives.
     pub(crate) fn retain_pods(&mut self, cluster: &ClusterName, exists: impl Fn(&PodKey) -> bool) {
         self.index
             .retain_pods(|key| key.cluster != *cluster || exists(key));
     }
 
-    /// The state of each cluster's source. The pods of a cluster that is not listed count as current.
+    /// Records how up to date each Kubernetes cluster's reports are. The pods of a cluster that is
+    /// not in `sources` are treated as up to date.
     pub fn report_sources(&mut self, sources: BTreeMap<ClusterName, Kubernetes>) {
         self.witnesses.clusters = sources;
     }
 
-    /// Agents renew four times in a session's lifetime, so a longer one makes their silence count later.
+    /// Sets the lifetime of the agents' sessions. Agents report with each renewal, four times per
+    /// lifetime, so a longer lifetime makes the audit wait longer before it considers a report
+    /// overdue.
     pub fn set_session_ttl(&mut self, ttl_ms: u64) {
         self.witnesses.session_ttl_ms = ttl_ms;
     }
 
-    /// Whether a round would have nothing to look at.
+    /// Returns true if the audit has started and currently has no addresses to compare, so that a
+    /// round can be skipped.
     pub fn is_idle(&self) -> bool {
         self.witnesses.began_ms.is_some()
             && self.index.is_empty()
@@ -120,13 +136,15 @@ impl Audit {
             && self.services.is_empty()
     }
 
-    /// Lets an import on this node take a withheld address, unless it has a user elsewhere.
+    /// Lets an import on `node` allocate an address that the audit withholds from pods. Returns
+    /// false if the address is not withheld, or is in use on another node.
     pub fn allow_import(&mut self, address: IpAddr, node: &NodeName, now_ms: u64) -> bool {
         let is_local = self.index.users(address).all(|one| one.node() == node);
         is_local && self.withheld.pause(address, now_ms)
     }
 
-    /// The same for a new claim, if Kubernetes says that the claim's own pod is the user.
+    /// Lets a new claim take an address that the audit withholds from pods, provided that
+    /// Kubernetes shows the claim's own pod as the address's user. Returns true if this is allowed.
     pub fn allow_claim(&mut self, address: IpAddr, claim: &ClaimName, now_ms: u64) -> bool {
         let own = self.index.users(address).find(|one| one.is_pod_of(claim));
         if let Some(node) = own.map(|one| one.node().clone()) {
@@ -142,8 +160,12 @@ impl Audit {
         })
     }
 
-    /// Lets a pod take an address that only its own word withholds: its annotation, or its status if it `starts_on` the same node
-    /// again, which ends its former sandbox. Another pod's cooling period still holds.
+    /// Lets a pod take an address that the audit withholds only because of that same pod. Returns
+    /// true if this is allowed.
+    ///
+    /// The address may come from the pod's annotation. It may also come from the pod's status if
+    /// `starts_on` is the same node as before, since a new sandbox there replaces the old one. If
+    /// another pod released the address, its cooling period must be over.
     pub fn allow_pod(
         &mut self,
         address: IpAddr,
@@ -163,8 +185,12 @@ impl Audit {
         is_only_user && has_cooled && self.withheld.pause(address, now_ms)
     }
 
-    /// One round; call it each second. It judges the addresses whose reports or subnets have changed, those that still differ, and a
-    /// part of all others, whose state in the ledger may have changed.
+    /// Runs one round of the audit, and should be called once per second. A round compares these
+    /// addresses with the ledger:
+    ///
+    /// - addresses whose reports or subnets have changed,
+    /// - addresses that still differed in the previous round, and
+    /// - a share of all other addresses, since their state in the ledger may have changed.
     pub fn compare(&mut self, ledger: &Ledger, now_ms: u64) -> Verdict {
         if self.witnesses.began_ms.is_none() {
             self.witnesses.began_ms = Some(now_ms);
@@ -189,7 +215,7 @@ impl Audit {
         round.verdict()
     }
 
-    /// What is wrong as of the last round, the worst first.
+    /// Returns the problems found as of the last round, with the most severe first.
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
         let mut all: Vec<Finding> = self.findings.values().flatten().cloned().collect();
         all.extend(self.services.findings(ledger));
@@ -199,12 +225,13 @@ impl Audit {
         {
             all.push(findings::awaits_node(address, node));
         }
-        // The table lists the worst first.
+        // Reasons sort in the order of their table, which lists the most severe first.
         all.sort_by_key(|finding| finding.reason.clone());
         all
     }
 
-    /// What the ledger cannot be compared with.
+    /// Returns the parts of the cluster that cannot be compared with the ledger, because their
+    /// reports are missing or outdated.
     pub fn gaps(&self, ledger: &Ledger, now_ms: u64) -> Vec<Gap> {
         self.witnesses.gaps(ledger, now_ms)
     }
@@ -217,7 +244,8 @@ impl Audit {
             }
         }
         if ledger.is_recovering() {
-            // So that everything is compared when the recovery has closed.
+            // Forget the vSwitches, so that all their addresses are compared again once the
+            // recovery has finished.
             self.vswitches.clear();
             return;
         }

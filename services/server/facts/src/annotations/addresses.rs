@@ -1,12 +1,15 @@
-//! The value of `berth.io/address`: addresses and ranges. With both families, the n-th IPv4 address goes with the n-th IPv6 address.
+//! Parses the value of the `berth.io/address` annotation, which is a list of addresses and ranges.
+//! If the list has both address families, the n-th IPv4 address is paired with the n-th IPv6
+//! address.
 
 use berth_domain::address::{AddressRange, address, number, parse};
 use std::net::IpAddr;
 
-/// See the module. Never empty.
+/// The parsed value of a `berth.io/address` annotation: the addresses for one or more pods. The
+/// list is never empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressList {
-    /// IPv4 first; only the families that it has.
+    /// The ranges of each address family that occurs in the list, with IPv4 first.
     families: Vec<Vec<AddressRange>>,
 }
 
@@ -15,14 +18,16 @@ fn count(ranges: &[AddressRange]) -> u128 {
     sizes.fold(0, u128::saturating_add)
 }
 
-/// A prefix length after an address is the vSwitch's business.
+/// Parses one item of the list. A prefix length after an address is ignored, because the vSwitch
+/// determines the prefix length.
 fn item(text: &str) -> Result<Vec<AddressRange>, parse::Error> {
     match parse::address(text) {
         Ok(one) => Ok(vec![AddressRange {
             first: one,
             last: one,
         }]),
-        // Spaces may stand around a range's dash, or between two items.
+        // Try the text as a range first, since a range may have spaces around its dash. If that
+        // fails, treat the spaces as separators between items.
         Err(_) => parse::ranges(text).or_else(|error| {
             let words: Vec<&str> = text.split_whitespace().collect();
             let all = (words.len() > 1).then(|| words.into_iter().map(item).collect());
@@ -35,7 +40,8 @@ fn item(text: &str) -> Result<Vec<AddressRange>, parse::Error> {
 // === impl AddressList ===
 
 impl AddressList {
-    /// Also reads a JSON list, and semicolons, spaces or line ends in place of commas.
+    /// Parses a comma-separated list of addresses and ranges. Also accepts a JSON list, and
+    /// semicolons, spaces or newlines instead of commas.
     pub fn parse(text: &str) -> Result<Self, String> {
         let is_padding = |c: char| c.is_whitespace() || matches!(c, '[' | ']' | '"');
         let items = text.split([',', ';', '\n']);
@@ -58,12 +64,13 @@ impl AddressList {
         }
     }
 
-    /// For how many pods it has addresses.
+    /// Returns the number of pods for which the list has addresses.
     pub fn pods(&self) -> u128 {
         self.families.first().map_or(0, |ranges| count(ranges))
     }
 
-    /// Those of the pod at this place, IPv4 first; none = the list is shorter.
+    /// Returns the addresses for the pod with index `place`, with IPv4 first. Returns `None` if the
+    /// list is too short.
     pub fn nth(&self, place: u32) -> Option<Vec<IpAddr>> {
         let of_family = |ranges: &Vec<AddressRange>| {
             let mut left = u128::from(place);
@@ -76,7 +83,7 @@ impl AddressList {
         self.families.iter().map(of_family).collect()
     }
 
-    /// The addresses of all pods.
+    /// Returns all address ranges in the list, of both families.
     pub fn ranges(&self) -> Vec<AddressRange> {
         self.families.concat()
     }

@@ -1,6 +1,8 @@
-//! Translates the static-address annotations of Calico, kube-ovn, Spiderpool and Terway into Berth's own.
+//! Translates the static-address annotations of Calico, kube-ovn, Spiderpool and Terway into
+//! Berth's own annotations.
 //!
-//! A value that makes no sense is passed on as it is, and refused like a wrong value of Berth's annotation.
+//! An invalid value is passed on unchanged, so that it is rejected in the same way as an invalid
+//! value of Berth's annotation.
 
 use super::{ADDRESS_ANNOTATION, Link, STATIC_ANNOTATION, Said, VSWITCH_ANNOTATION};
 use berth_conventions::annotations::{
@@ -11,13 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 type Annotations = BTreeMap<String, String>;
 
-/// What they say for an interface in place of Berth's annotation `known`. `owner` is the pod's: "StatefulSet/db".
+/// Looks for another IP address manager's equivalent of Berth's annotation `known` that applies to
+/// the interface `link`. `owner` is the pod's owner, such as "StatefulSet/db".
 pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str) -> Option<Said> {
     let (name, value) = match known {
         ADDRESS_ANNOTATION => address(all, link),
         VSWITCH_ANNOTATION => spiderpool(all, link),
         STATIC_ANNOTATION => terway(all, link).or_else(|| {
-            // Spiderpool keeps the addresses of a StatefulSet's pods until it scales down.
+            // Spiderpool keeps the addresses of a StatefulSet's pods until the StatefulSet scales
+            // down, so use the same retention policy.
             let (name, _) = spiderpool(all, link).filter(|_| owner.starts_with("StatefulSet/"))?;
             Some((name, "scale-down".to_owned()))
         }),
@@ -30,7 +34,9 @@ pub fn of_interface(all: &Annotations, known: &str, link: Link<'_>, owner: &str)
     })
 }
 
-/// Those for the pod network say nothing about other interfaces: Calico or kube-ovn may be the main plugin.
+/// Returns the name and value of the Calico or kube-ovn annotation that requests an address for
+/// `link`. Annotations for the primary pod network do not apply to other interfaces, because Calico
+/// or kube-ovn may still be the main plugin.
 fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)> {
     let is_main = link.is_of_cluster_network();
     let is_for_it = |name: &str| match KUBE_OVN.iter().find_map(|end| name.strip_suffix(end)) {
@@ -42,7 +48,7 @@ fn address<'a>(all: &'a Annotations, link: Link<'_>) -> Option<(&'a str, String)
     Some((name, value.clone()))
 }
 
-/// The secondary network that one of kube-ovn's annotations is for.
+/// Returns the name of the secondary network that a kube-ovn annotation applies to.
 pub(super) fn network(annotation: &str) -> Option<&str> {
     let provider = KUBE_OVN
         .iter()
@@ -51,7 +57,8 @@ pub(super) fn network(annotation: &str) -> Option<&str> {
     provider.rsplit_once('.').map(|(name, _namespace)| name)
 }
 
-/// The vSwitch has the name of the first pool or subnet.
+/// Finds the Spiderpool annotation that applies to `link`. Returns the annotation's name and the
+/// first pool or subnet that it lists, which Berth uses as the vSwitch name.
 fn spiderpool(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     let mut present = SPIDERPOOL.into_iter();
     let (name, text) = present.find_map(|name| Some((name, all.get(name)?)))?;
@@ -63,7 +70,8 @@ fn spiderpool(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String
         None => {
             Some(&said).filter(|one| one["interface"].as_str().is_none_or(|of| of == interface))
         }
-        // Entries without an interface are in the order of Multus' default names.
+        // An entry without an interface name gets Multus' default name for its position: eth0,
+        // net1, net2 and so on.
         Some(list) => { list.iter().enumerate() }.find_map(|(place, one)| {
             let default = if place == 0 {
                 "eth0".to_owned()
@@ -105,15 +113,16 @@ fn terway(all: &Annotations, link: Link<'_>) -> Option<(&'static str, String)> {
     Some((TERWAY_NETWORKS, policy))
 }
 
-/// Where an interface's ENI is, by the cloud's ids.
+/// The cloud IDs of the vSwitch and the security groups of the ENI that carries a pod's interface.
 #[derive(Debug, Default)]
 pub struct CloudIds<'a> {
     pub vswitch: Option<&'a str>,
     pub groups: BTreeSet<&'a str>,
 }
 
-/// What Terway's `pod-networks` asks for in vain. Terway also writes it on the pods of its PodNetworkings, so defaults do not count,
-/// nor does what an interface has anyway.
+/// Lists the fields of Terway's `pod-networks` annotation that Berth does not honour. Terway also
+/// writes this annotation itself, on pods selected by its PodNetworkings. So fields with default
+/// values are skipped, as are fields that the interface already satisfies.
 pub fn ignored_terway_fields<'a>(
     text: &str,
     interface: impl Fn(&str) -> Option<CloudIds<'a>>,

@@ -1,4 +1,6 @@
-//! What the audit tells people, each with its remedy. A finding about a pod becomes an event in its namespace, so it names no other tenant.
+//! Builds the messages for the problems that the audit finds, each with advice on fixing it. A
+//! problem with a pod becomes a Kubernetes event in the pod's namespace, so its message must not
+//! name objects in other namespaces.
 
 use super::index::Source;
 use super::limits::Limit;
@@ -11,29 +13,30 @@ use berth_domain::row::{Allocation, Claim, VSwitch};
 use std::fmt;
 use std::net::IpAddr;
 
-/// An event's message has room for 1,024 bytes.
+/// The maximum number of users of an address that one message names, because an event's message is
+/// limited to 1,024 bytes.
 const USERS_NAMED_MAX: usize = 3;
 const OTHER_TENANT: &str = "a pod of another namespace";
 const READDRESS_SERVICE: &str = "give the Service another address, and take the vSwitch's range out of the load balancer's pool";
 
-/// One thing that is wrong with one object.
+/// A problem that the audit has found with one pod, node or vSwitch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     pub reason: Reason,
-    /// What gets the event.
+    /// The object that has the problem, and on which the Kubernetes event is recorded.
     pub object: Object,
-    /// The address that several users want.
+    /// The address in conflict, if the problem is that several users want the same address.
     pub contested: Option<IpAddr>,
-    /// The cause, and what to do.
+    /// A message that explains the cause of the problem and how to fix it.
     pub message: String,
 }
 
-/// What a finding is about.
+/// The object that a problem found by the audit is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
     /// A pod in Kubernetes.
     Pod(PodKey),
-    /// A node, where the pod is not known.
+    /// A node. Used when the affected pod is unknown.
     Node(NodeName),
     VSwitch(VSwitchName),
 }
@@ -71,7 +74,8 @@ impl Object {
         (!pod.name.as_str().is_empty()).then_some(Self::Pod(pod))
     }
 
-    /// Whether a finding about this object may name what is in that namespace.
+    /// Returns true if a message about this object may name objects in the given namespace. A
+    /// message about a pod may only name objects in that pod's namespace.
     fn may_name(&self, cluster: &ClusterName, namespace: &Namespace) -> bool {
         match self {
             Self::Pod(pod) => pod.cluster == *cluster && pod.namespace == *namespace,
@@ -107,7 +111,9 @@ fn about(user: &Source, reason: Reason, message: String) -> Finding {
     }
 }
 
-/// One finding for each object. If none of them may have all names, one about the vSwitch has them for the administrators.
+/// Creates a `Finding` for each of `objects`. Messages about pods hide the names of other
+/// namespaces' objects. If no message ends up with all the names, this adds a `Finding` about the
+/// vSwitch that shows them to administrators.
 fn about_each(
     ledger: &Ledger,
     address: IpAddr,
@@ -262,7 +268,8 @@ pub(super) fn awaits_node(address: IpAddr, node: NodeName) -> Finding {
     }
 }
 
-/// None if neither a pod nor a claim has the address.
+/// Reports that `service` uses an address that belongs to a pod or a claim. Returns `None` if
+/// neither a pod nor a claim has the address.
 pub(super) fn service_conflict(
     ledger: &Ledger,
     address: IpAddr,

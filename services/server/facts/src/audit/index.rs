@@ -1,4 +1,5 @@
-//! All reports by address, and the addresses that the next round must judge.
+//! Indexes all reports of addresses in use by address, and tracks which addresses the next audit
+//! round must compare with the ledger.
 
 use super::reports::{Kind, PodKey, PodReport, Sighting};
 use berth_domain::id::{ClaimName, NodeName};
@@ -8,13 +9,18 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// Every address is judged once in so many rounds: well before a wrongly released one has cooled.
+/// The number of audit rounds in which every address is compared at least once. At one round per
+/// second, a wrongly released address is noticed well before its cooling period ends and it is
+/// reused.
 const SWEEP_ROUNDS: usize = 10;
-/// A smaller cluster is swept in every round.
+/// The minimum number of addresses that each audit round sweeps. In a cluster with fewer addresses,
+/// all are compared in every round.
 const SWEEP_MIN: usize = 2_000;
-/// More than a renewal has room for. Partial reports must not pile up.
+/// The maximum number of reported addresses stored per node, so that incomplete reports cannot
+/// accumulate without limit. It is more than an agent can send in one session renewal.
 const NODE_SIGHTINGS_MAX: usize = 8_192;
 
+/// All reports of addresses in use, from nodes and from Kubernetes, indexed by address.
 #[derive(Debug, Default)]
 pub(super) struct Index {
     uses: BTreeMap<IpAddr, Vec<Use>>,
@@ -24,7 +30,7 @@ pub(super) struct Index {
     swept_to: Option<IpAddr>,
 }
 
-/// Each node's sightings, sorted.
+/// Maps each node to the addresses that it has reported as in use, sorted by address and sandbox.
 #[derive(Debug, Default)]
 pub(super) struct Scans(BTreeMap<NodeName, Vec<Arc<OnNode>>>);
 
@@ -40,7 +46,8 @@ pub(super) struct Pod {
     pub report: PodReport,
 }
 
-/// Who says that an address is in use.
+/// The origin of a report that an address is in use: a node's scan, a pod's status, or a pod's
+/// Multus annotation.
 #[derive(Clone, Debug)]
 pub(super) enum Source {
     Node(Arc<OnNode>),
@@ -48,27 +55,32 @@ pub(super) enum Source {
     Annotation(Arc<Pod>),
 }
 
-/// One report of one address, and how it has compared with the ledger.
+/// One report that an address is in use, together with the results of comparing it with the ledger.
 #[derive(Debug)]
 pub(super) struct Use {
     pub source: Source,
-    /// The ledger had it once. So a difference may only mean that the report is older than a DEL.
+    /// True if the ledger has recorded this use at some point. In that case, a mismatch may only
+    /// mean that the report predates a DEL.
     pub was_recorded: bool,
     pub differs_since_ms: Option<u64>,
-    /// Whether its pod was the address' last holder; none = there has been no holder since the report.
+    /// Whether the reporting pod was the last pod that the ledger assigned the address to. `None`
+    /// if the address has not been assigned since this report arrived.
     pub is_last_holder: Option<bool>,
     pub credit: Credit,
 }
 
-/// How far a report counts. Only Kubernetes' reports are ever less than believed.
+/// How much the audit trusts a report that an address is in use. Reports from nodes are always
+/// `Believed`. Only reports from Kubernetes can have a lower level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Credit {
     Believed,
-    /// Its node's agent has not confirmed it. It withholds the address, but makes no duplicate.
+    /// The agent on the pod's node has not confirmed the report. The address is withheld from other
+    /// pods, but is not reported as a duplicate.
     Doubted,
-    /// An annotation of a namespace that could not be given the address.
+    /// The report is a pod annotation that names an address which the pod's namespace is not
+    /// allowed to get.
     Barred,
-    /// A later scan shows that it has no sandbox.
+    /// A later scan of the node shows that no sandbox has the address.
     Refuted,
 }
 
@@ -117,18 +129,21 @@ impl Source {
         self.kind() == Some(Kind::Host)
     }
 
-    /// The pod whose annotation this is.
+    /// Returns the annotated pod if this report comes from a pod annotation, and `None` otherwise.
     pub(crate) fn author(&self) -> Option<&PodKey> {
         Some(&self.pod().filter(|_| self.is_annotation())?.key)
     }
 
-    /// By the kubelet's word: an annotation must not win a claim on another pod's address.
+    /// Returns true if this report is the status of the pod that `claim` is for. Only the status
+    /// counts, because the kubelet writes it. A forged annotation must not let a claim take another
+    /// pod's address.
     pub(crate) fn is_pod_of(&self, claim: &ClaimName) -> bool {
         matches!(self, Self::Status(pod)
             if claim.pod() == Some(&pod.key.name) && claim.namespace == pod.key.namespace && claim.cluster == pod.key.cluster)
     }
 
-    /// Whether one witness means the same user in both.
+    /// Returns true if both reports are about the same user of the address: the same sandbox on the
+    /// same node, or the same pod in Kubernetes.
     fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Node(one), Self::Node(other)) => {
@@ -140,7 +155,8 @@ impl Source {
 }
 
 impl Pod {
-    /// The status comes last, so that it replaces an annotation of the same address.
+    /// Returns each address that Kubernetes shows for the pod, with the origin of that report. The
+    /// status entries come last, so that they replace annotation entries for the same address.
     fn sources(self: &Arc<Self>) -> Vec<(IpAddr, Source)> {
         let annotated = self
             .report
@@ -161,7 +177,8 @@ impl Index {
         self.uses.is_empty() && self.due.is_empty()
     }
 
-    /// Those who may be using the address, as of the last round.
+    /// Returns the reports of everything that may be using `address` as of the last round. Reports
+    /// that were refuted or barred are left out.
     pub fn users(&self, address: IpAddr) -> impl Iterator<Item = &Source> {
         let uses = self.uses.get(&address).into_iter().flatten();
         uses.filter(|one| matches!(one.credit, Credit::Believed | Credit::Doubted))
@@ -175,13 +192,15 @@ impl Index {
         })
     }
 
-    /// The reports of one address, and the scans that they are weighed against.
+    /// Returns the reports for `address`, together with the nodes' scans against which they are
+    /// checked.
     pub(crate) fn uses_mut(&mut self, address: IpAddr) -> (&mut [Use], &Scans) {
         let uses = self.uses.get_mut(&address);
         (uses.map_or(&mut [], Vec::as_mut_slice), &self.scans)
     }
 
-    /// Replaces a node's sightings, except for those that `stays`. An unchanged one costs only a comparison.
+    /// Replaces the addresses that `node` has reported, but keeps the earlier entries for which
+    /// `stays` returns true. An unchanged entry costs only a comparison.
     pub fn set_node(
         &mut self,
         node: NodeName,
@@ -221,7 +240,8 @@ impl Index {
                     }),
             );
         }
-        // Last, because a new sighting may continue one of them.
+        // Remove the old entries last, because a new entry may be the continuation of an old one
+        // and must keep its history.
         for gone in ended.into_iter().chain(before) {
             self.remove(gone.sighting.address, &Source::Node(gone));
         }
@@ -261,7 +281,7 @@ impl Index {
         gone.into_iter().for_each(|key| self.set_pod(key, None));
     }
 
-    /// The next round judges it.
+    /// Schedules `address` to be compared with the ledger in the next round.
     pub(crate) fn mark(&mut self, address: IpAddr) {
         self.due.insert(address);
     }
@@ -275,7 +295,8 @@ impl Index {
         }
     }
 
-    /// The marked addresses, and the sweep's next part.
+    /// Returns the addresses to compare in this round: those that were marked, plus the next slice
+    /// of the periodic sweep over all addresses.
     pub fn take_due(&mut self) -> Vec<IpAddr> {
         let count = (self.uses.len() / SWEEP_ROUNDS + 1).max(SWEEP_MIN);
         let from = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
@@ -289,13 +310,14 @@ impl Index {
     }
 
     fn put(&mut self, address: IpAddr, source: Source) {
-        // Nearly every address has two: its node's, and Kubernetes'.
+        // Nearly every address has two reports: one from its node and one from Kubernetes.
         let uses = self
             .uses
             .entry(address)
             .or_insert_with(|| Vec::with_capacity(2));
         let was_recorded = matches!(source.kind(), Some(Kind::Assigned | Kind::Released));
-        // The id of a node's own namespace changes with each pod's link.
+        // Match a node's own addresses by node rather than by namespace ID, because the ID of the
+        // host's namespace changes with each pod's link.
         let is_same_host =
             |known: &Source| known.is_host() && source.is_host() && known.node() == source.node();
         match uses

@@ -1,6 +1,7 @@
-//! Compares the reports of one address with the ledger.
+//! Compares the reports about one address with the ledger.
 //!
-//! Reports are older than the ledger. So one that may only be late counts once its witness has repeated it.
+//! Reports always lag behind the ledger. So a mismatch that might be caused by this delay only
+//! counts once the node or Kubernetes has reported it again.
 
 mod ranks;
 
@@ -13,19 +14,25 @@ use berth_domain::id::{NodeId, NodeName};
 use berth_domain::row::{AddressState, Allocation};
 use std::net::IpAddr;
 
-/// An interface outlives its DEL by two seconds at most, and a scan is up to 2.5 s old.
+/// The longest time by which a node's report can lag behind the ledger. An interface exists for at
+/// most two seconds after its DEL, and a node's scan is up to 2.5 s old.
 const NODE_LAG_MS: u64 = 5_000;
-/// A kubelet updates a pod's status within seconds of its sandbox's end.
+/// The longest time by which a pod's status is expected to lag behind the ledger. The kubelet
+/// updates the status within seconds after the pod's sandbox ends.
 const KUBERNETES_LAG_MS: u64 = 15_000;
-/// By then every node has renewed its session, and so has had its say.
+/// How long a mismatch must last before it is reported as a problem. Within this time, every node
+/// renews its session and so sends a new report.
 const REPORTED_AFTER_MS: u64 = 17_000;
 
+/// The result of comparing the reports about one address with the ledger.
 #[derive(Default)]
 pub(super) struct Judged {
-    /// The witnesses of users that the ledger lacks: statuses, which name a pod, then nodes, then annotations.
+    /// The reports of uses that the ledger has no record of. Pod statuses come first, because they
+    /// name a pod, followed by node scans and then by annotations.
     pub users: Vec<Source>,
     pub findings: Vec<Finding>,
-    /// A difference is too young to tell.
+    /// True if a mismatch is too recent to decide on, so the address must be compared again in the
+    /// next round.
     pub is_undecided: bool,
 }
 
@@ -55,7 +62,9 @@ pub(super) fn address(
         return Judged::default();
     }
     if ledger.is_recovering() {
-        // The ledger lacks pods that their nodes are about to report. Only what no agent has a record of is known to be foreign.
+        // During a recovery, the ledger lacks pods that their nodes have not reported yet. So only
+        // count uses that the agent has no record of assigning, since those are certainly not
+        // Berth's.
         let mut sources = uses.iter().map(|one| &one.source);
         let user = sources
             .find(|one| matches!(one.kind(), Some(Kind::Foreign | Kind::Host)))
@@ -101,7 +110,9 @@ impl Case<'_> {
         }
     }
 
-    /// By name: a pod can forge the annotation that gives a static pod's uid.
+    /// Returns true if the ledger has assigned the address to `pod`. Pods are compared by name
+    /// rather than UID, because the UID of a kubelet static pod comes from an annotation that a pod
+    /// can forge.
     fn is_holder(&self, pod: &Pod) -> bool {
         self.holder
             .is_some_and(|row| match row.pod.name.as_str().is_empty() {
@@ -123,7 +134,8 @@ impl Case<'_> {
                 self.holder.is_some_and(|row| self.is_node(row.node, node)) || self.is_standby(node)
             }
             Kind::Foreign | Kind::Released => {
-                // Agents that share a kernel see each other's pods. The one that knows the sandbox speaks for it.
+                // Agents that share a kernel see each other's pods. If another agent has a record
+                // of this sandbox, rely on that agent's report instead.
                 let is_known =
                     |other: &Sighting| other.sandbox == seen.sandbox && other.kind != Kind::Foreign;
                 let mut others = all.iter().filter_map(|one| one.source.sighting());
@@ -133,7 +145,9 @@ impl Case<'_> {
         }
     }
 
-    /// A node may itself be the holder: by an attachment that is no pod's, or as a pod of another node in the same kernel.
+    /// Returns true if the ledger's allocation explains an address that was found on the node
+    /// itself. This is the case if the allocation is for an attachment without a pod, or if this
+    /// node runs as a pod of another node in the same kernel.
     fn is_holders_host(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
         let Some(holder) = self.holder else {
             return false;
@@ -143,7 +157,8 @@ impl Case<'_> {
             .filter(|one| self.is_node(holder.node, one.source.node()))
             .filter_map(|one| one.source.sighting())
             .find(|one| one.kind <= Kind::Released);
-        // A report after a restore does not say where on the node an address is.
+        // A sandbox ID of 0 comes from a report made after a restore, which does not say where on
+        // the node the address is. Accept it.
         seen.sandbox == 0
             || match own {
                 Some(own) => own.sandbox == seen.sandbox,
@@ -151,7 +166,9 @@ impl Case<'_> {
             }
     }
 
-    /// An agent has no record of a sandbox that was imported, or bound without it. So one sandbox on the holder's node passes for it.
+    /// Returns true if `seen` is taken to be the sandbox that the ledger assigned the address to.
+    /// An agent has no record of a sandbox that was imported or was set up without the agent. So
+    /// exactly one sandbox on the allocation's node is accepted as the legitimate user.
     fn is_holders_sandbox(&self, node: &NodeName, seen: &Sighting, all: &[Use]) -> bool {
         let Some(holder) = self.holder else {
             return false;
@@ -252,13 +269,16 @@ impl Case<'_> {
             .ledger
             .claim_with(self.address)
             .filter(|claim| claim.name.namespace == pod.key.namespace);
-        // Both pods of a migrating virtual machine show its address.
+        // While a virtual machine migrates, both of its pods show its address, so that is not a
+        // duplicate.
         if pod.report.is_terminating
             || claim.is_some_and(|claim| claim.name.has_owner() || claim.migration.is_some())
         {
             return false;
         }
-        // Kubernetes still shows the address of a former holder that is fenced, or whose node has died. Only its agent can tell.
+        // Kubernetes keeps showing the address on a previous pod that was fenced or whose node has
+        // died. If the node has an agent, only that agent can confirm that the old pod still uses
+        // the address.
         let has_no_agent = self
             .ledger
             .node_named(&pod.report.node)
@@ -282,7 +302,8 @@ impl Case<'_> {
                 wrong.map(|one| findings::wrong_annotation(self.address, &one.source)),
             );
         }
-        // A stray is known to the ledger, and has its route.
+        // Report nothing if a stray (a pod found during a recovery that has no allocation) uses the
+        // address. The ledger already tracks that pod, and it has a route.
         if self.ledger.is_contested(self.address) {
             return Vec::new();
         }
@@ -307,7 +328,9 @@ impl Case<'_> {
     }
 }
 
-/// A pod and a sandbox on its node count as one user, under the pod's name. So do all nodes, which may share a gateway's address.
+/// Removes reports that refer to the same user of an address. A pod and a sandbox on its node count
+/// as one user, represented by the pod. All nodes that have the address themselves also count as
+/// one user, because they may share it as a gateway address.
 fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
     let others = sources.iter().copied().filter(|one| !one.is_host());
     let (mut users, seen): (Vec<&Source>, Vec<&Source>) =
@@ -319,7 +342,8 @@ fn distinct_users<'a>(sources: &[&'a Source]) -> Vec<&'a Source> {
         let is_near = |one: &&Source| one.node() == pod.node();
         let own = sandboxes.iter().copied().find(is_near).and_then(sandbox);
         sandboxes.retain(|one| sandbox(one) != own);
-        // An annotation adds no user to those that its node's agent has counted.
+        // Drop a pod that is known only from its annotation if all sandboxes that its node's agent
+        // reported already belong to other pods.
         own.is_some() || !pod.is_annotation() || !seen.iter().any(is_near)
     });
     sandboxes.sort_by_key(|one| sandbox(one));

@@ -1,4 +1,6 @@
-//! How many addresses a namespace's annotations may withhold: none that it could not be given, and never more than they leave.
+//! Limits how many addresses a namespace can block for other pods just by naming them in
+//! annotations. A namespace cannot block addresses that it could not be assigned, nor more
+//! addresses than it leaves available.
 
 use super::reports::PodKey;
 use berth_domain::Ledger;
@@ -8,7 +10,7 @@ use berth_domain::row::{Phase, VSwitch};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Why an annotation withholds nothing.
+/// The limit that prevented a pod annotation from blocking an address for other pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Limit {
     Namespace,
@@ -16,12 +18,13 @@ pub(super) enum Limit {
     Half,
 }
 
-/// A subnet, or what one network may use of it.
+/// A part of a vSwitch to which the limits apply separately: either a whole subnet, or the ranges
+/// in it that one network may use.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Part {
     vswitch: VSwitchId,
     is_ipv6: bool,
-    /// An index into [`VSwitch::networks`]; none = the whole subnet.
+    /// An index into [`VSwitch::networks`], or `None` for the whole subnet.
     network: Option<usize>,
 }
 
@@ -31,24 +34,31 @@ struct Room {
     available: u128,
 }
 
-/// What one namespace's annotations withhold.
+/// Counts the addresses that are withheld from other pods because one namespace's annotations name
+/// them.
 #[derive(Default)]
 struct Taken {
-    /// IPv4 and IPv6. A quota counts one of each once.
+    /// The number of IPv4 and of IPv6 addresses. They are counted separately, because a quota
+    /// counts one address of each family as a single address.
     by_family: [u128; 2],
     by_part: BTreeMap<Part, u128>,
 }
 
-/// The counts of one round.
+/// The counters that one audit round uses to limit how many addresses each namespace's annotations
+/// can block.
 pub(super) struct Limits<'a> {
     ledger: &'a Ledger,
-    /// A former leader withheld these. They count for every namespace, or one could take another half after each election.
+    /// The number of addresses that a previous leader withheld from pods and whose user is not
+    /// known yet. They count against every namespace. Otherwise a namespace could block another
+    /// half of the subnet after each election.
     unexplained: BTreeMap<Part, u128>,
     taken: BTreeMap<(ClusterName, Namespace), Taken>,
     rooms: BTreeMap<Part, Room>,
 }
 
-/// How many more addresses the pod's namespace could be given where this one is; never 0.
+/// Returns how many more addresses the pod's namespace may get under its quota, which is never 0.
+/// Returns an error if the quota is used up, or if the namespace may not use the vSwitch that
+/// contains `address`.
 pub(super) fn allowance(ledger: &Ledger, pod: &PodKey, address: IpAddr) -> Result<u128, Limit> {
     let vswitch = ledger.vswitch_containing(address);
     if vswitch.is_some_and(|row| row.check_namespace(&pod.namespace).is_err()) {
@@ -76,7 +86,8 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// Adds the address to its namespace's counts, or with -1 takes it out.
+    /// Adjusts the counters of the pod's namespace for `address`. `step` is 1 to add the address,
+    /// or -1 to remove it.
     pub fn count(&mut self, pod: &PodKey, address: IpAddr, step: i128) {
         let parts = parts(self.ledger, address);
         let taken = self.taken_by(pod);
@@ -87,7 +98,9 @@ impl<'a> Limits<'a> {
         }
     }
 
-    /// Counts the address if it fits. One that `was_admitted` stays while other pods fill the subnet, because its user may be real.
+    /// Counts `address` against the namespace's limits, or returns the limit that it would exceed.
+    /// If `was_admitted` is true, the address remains blocked even when other pods have since
+    /// filled the subnet, because it may really be in use.
     pub fn admit(
         &mut self,
         pod: &PodKey,
@@ -163,7 +176,8 @@ impl Room {
     }
 }
 
-/// Those that contain the address.
+/// Returns the parts of a vSwitch that contain `address`: each network whose ranges include it, and
+/// the whole subnet.
 fn parts(ledger: &Ledger, address: IpAddr) -> Vec<Part> {
     let Some(vswitch) = ledger.vswitch_containing(address) else {
         return Vec::new();

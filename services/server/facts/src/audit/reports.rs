@@ -1,63 +1,72 @@
-//! What nodes and Kubernetes tell the audit.
+//! The reports of addresses in use that nodes and Kubernetes send to the audit.
 
 use berth_domain::id::{ClusterName, Namespace, NodeName, PodName};
 use std::net::IpAddr;
 
-/// One address on a node.
+/// An address that a node has found in use, either in a sandbox or on the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sighting {
-    /// In any subnet: Berth may get that subnet later.
+    /// The address that was found. It may be outside all of Berth's subnets, because its subnet may
+    /// be added to Berth later.
     pub address: IpAddr,
-    /// Identifies the network namespace, also across nodes; 0 = not known.
+    /// An ID of the network namespace that has the address, comparable across nodes. 0 if unknown.
     pub sandbox: u64,
-    /// What the node knows of it.
+    /// How the address came to be there, according to the node's records.
     pub kind: Kind,
-    /// For people: "pod shop/web-0".
+    /// A human-readable description of the address's user, such as "pod shop/web-0".
     pub user: String,
 }
 
-/// How an address came onto a node.
+/// Describes how an address that a node reports came to be on that node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// The agent gave it to this sandbox.
+    /// The agent assigned the address to this sandbox.
     Assigned,
-    /// The same, but the sandbox cannot become a second user: it has a fence, or lacks the address.
+    /// The agent assigned the address to this sandbox, but the sandbox cannot use it: it is fenced,
+    /// or its interface lacks the address. So it cannot cause a conflict.
     Silent,
-    /// The agent has no record of giving it to this sandbox.
+    /// The agent has no record of assigning the address to this sandbox.
     Foreign,
-    /// The sandbox's allocation has ended, but the address is still there.
+    /// The sandbox's allocation has been released, but its interface still has the address.
     Released,
-    /// The node itself has it. Many nodes may, as their pods' gateway.
+    /// The node itself has the address. Many nodes may have the same address, as their pods'
+    /// gateway.
     Host,
-    /// A file of `host-local` names it. The file may have outlived its pod.
+    /// A lease file of the `host-local` plugin contains the address. The file's pod may no longer
+    /// exist.
     Lease,
 }
 
-/// Names a pod.
+/// Identifies a pod by its cluster, namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PodKey {
-    /// Its Kubernetes cluster.
+    /// The Kubernetes cluster that the pod belongs to.
     pub cluster: ClusterName,
     pub namespace: Namespace,
     pub name: PodName,
 }
 
-/// The addresses of a pod that has not finished, and is not on its host's network.
+/// The addresses that Kubernetes shows for a pod. There is no report for a pod that has finished or
+/// that uses the host network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodReport {
-    /// Where it runs.
+    /// The node on which the pod runs.
     pub node: NodeName,
-    /// From `status.podIPs`, which the kubelet writes.
+    /// The addresses in the pod's `status.podIPs`, which the kubelet writes.
     pub status: Vec<IpAddr>,
-    /// From Multus' network status, which the pod's author can write.
+    /// The addresses in the pod's Multus network-status annotation. The pod's author can forge this
+    /// annotation.
     pub annotated: Vec<IpAddr>,
-    /// It may show addresses that it has given back.
+    /// True if the pod is terminating. Such a pod may still show addresses that it has already
+    /// released.
     pub is_terminating: bool,
-    /// gVisor or a virtual machine may have its addresses, where no scan finds them.
+    /// True if the pod runs in gVisor or a virtual machine, where a scan of the node cannot find
+    /// its addresses.
     pub has_own_kernel: bool,
 }
 
-/// Whether a pod with this `PodFact.unconfined` has a network stack of its own. The API promises these words.
+/// Returns true if the text in `PodFact.unconfined` indicates that the pod has its own network
+/// stack. The API guarantees that the text contains "virtual machine" in that case.
 pub fn has_own_kernel(unconfined: &str) -> bool {
     unconfined.contains("virtual machine")
 }

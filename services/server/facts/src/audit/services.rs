@@ -1,4 +1,6 @@
-//! Finds Services whose load balancer or externalIPs take an announced address. A node answers for them, so no agent sees a stranger.
+//! Finds Services whose load balancer address or externalIPs lie in a subnet that Berth announces
+//! to the outside network. The agents cannot detect these conflicts, because a cluster node answers
+//! for the address rather than an unknown host.
 
 use super::findings::{self, Finding};
 use super::reports::PodKey;
@@ -9,20 +11,24 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Of one vSwitch. Half of an IPv6 subnet is no limit for what a tenant makes up.
+/// The maximum number of addresses per vSwitch that are withheld from pods because Services use
+/// them. Tenants can list arbitrary externalIPs, and the usual limit of half the subnet is no real
+/// limit for IPv6.
 const WITHHELD_MAX: usize = 1_024;
 
-/// One cluster's external addresses, by their Service's namespace and name.
+/// Maps the namespace and name of each Service in one cluster to its load balancer addresses and
+/// externalIPs.
 pub type ExternalAddresses = Arc<BTreeMap<(String, String), Vec<IpAddr>>>;
 
-/// A Service is named as a pod is.
+/// Identifies a Service by its cluster, namespace and name, in the same way as a pod.
 pub(super) type ServiceKey = PodKey;
 
 #[derive(Debug, Default)]
 pub(super) struct Services {
     reported: BTreeMap<ClusterName, ExternalAddresses>,
     by_address: BTreeMap<IpAddr, Arc<ServiceKey>>,
-    /// Those in announced vSwitches, as of the last round.
+    /// The Service addresses that lie in vSwitches announced to the outside network, as of the last
+    /// audit round.
     in_range: BTreeMap<IpAddr, Arc<ServiceKey>>,
 }
 
@@ -47,7 +53,8 @@ impl Services {
         self.by_address.is_empty() && self.in_range.is_empty()
     }
 
-    /// Returns the addresses that this round must judge.
+    /// Recomputes which Service addresses lie in announced vSwitches. Returns the addresses from
+    /// both before and after the update, all of which this audit round must compare.
     pub fn follow(&mut self, ledger: &Ledger) -> Vec<IpAddr> {
         let all = announced(ledger).flat_map(|row| self.inside(row).take(WITHHELD_MAX));
         let now = all

@@ -1,4 +1,5 @@
-//! Decides which addresses are withheld, and when they are free again.
+//! Decides which addresses to withhold from pods because they are in use without an allocation, and
+//! when to free them again.
 
 use super::Verdict;
 use super::findings::{self, Finding};
@@ -16,44 +17,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// An import frees a withheld address, and binds it within this time.
+/// How long the audit leaves an address alone so that an import can take it. The import first frees
+/// the withheld address, and then assigns it within this time.
 const IMPORT_MS: u64 = 5_000;
 
+/// Tracks the addresses that are withheld from pods because they are in use without an allocation.
 #[derive(Debug, Default)]
 pub(super) struct Withheld {
     entries: BTreeMap<IpAddr, Entry>,
-    /// A former leader withheld these, on the word of a witness that this one may not have heard yet.
+    /// The addresses that a previous leader withheld from pods. The node or cluster that reported
+    /// them in use may not have reported to this leader yet.
     inherited: BTreeSet<IpAddr>,
-    /// Named only by annotations, beyond their namespace's limit.
+    /// The addresses that are not withheld, because only pod annotations name them and their
+    /// namespace has reached a limit.
     over_limit: BTreeMap<IpAddr, (Source, Limit)>,
 }
 
 #[derive(Debug)]
 struct Entry {
     vswitch: VSwitchId,
-    /// None = the address is about to be freed.
+    /// The reported user of the address, or `None` if the address is about to be freed.
     user: Option<User>,
-    /// Withholding must not cut a cooling period short.
+    /// The time at which the address's cooling period (the delay before reuse) ends. The address is
+    /// not freed earlier, so that withholding it cannot shorten that period.
     cools_until_ms: u64,
     paused_until_ms: u64,
 }
 
-/// On whose word an address is withheld.
+/// The reported user of an address, because of which the address is withheld from pods.
 #[derive(Debug)]
 pub(super) enum User {
     Reported(Source),
-    /// It has findings of its own.
+    /// A Service has the address as a load balancer address or an external IP. The `services`
+    /// module reports those problems separately.
     Service(Arc<ServiceKey>),
 }
 
-/// What one round has decided so far.
+/// Collects the addresses that one audit round has decided to withhold from pods or to free.
 pub(super) struct Round<'a> {
     ledger: &'a Ledger,
     now_ms: u64,
     withhold: BTreeMap<VSwitchId, Vec<IpAddr>>,
     free: BTreeMap<VSwitchId, Vec<IpAddr>>,
     lent: BTreeSet<IpAddr>,
-    /// Counted when the first annotation needs it.
+    /// The per-namespace counters, computed when the round first needs them for an annotation or a
+    /// Service.
     limits: Option<Limits<'a>>,
 }
 
@@ -65,7 +73,8 @@ impl User {
         }
     }
 
-    /// The object into which a tenant may have written the address.
+    /// Returns the pod or Service if the address comes from a field that a tenant can write: a pod
+    /// annotation or a Service. Returns `None` for reports from a node or the kubelet.
     fn author(&self) -> Option<&PodKey> {
         match self {
             Self::Reported(source) => source.author(),
@@ -99,13 +108,16 @@ impl Withheld {
         !self.inherited.is_empty()
     }
 
-    /// The addresses that a former leader withheld, and that no node has reported to this one.
+    /// Returns the addresses that a previous leader withheld from pods, and that no node has
+    /// reported to this leader yet.
     fn unconfirmed(&self, ledger: &Ledger) -> impl Iterator<Item = IpAddr> {
         let all = self.inherited.iter().copied();
         all.filter(move |address| ledger.address_state(*address) == Some(AddressState::Foreign))
     }
 
-    /// One of those that only a silent witness keeps from the pods, or from the pod whose annotation names it.
+    /// Returns an address that stays withheld only because some node or cluster has not reported to
+    /// this leader yet. The address has either no known user, or only one named by an annotation or
+    /// a Service.
     pub(crate) fn awaiting_witness(&self, ledger: &Ledger) -> Option<IpAddr> {
         self.unconfirmed(ledger).find(|address| {
             self.user(*address)
@@ -113,7 +125,8 @@ impl Withheld {
         })
     }
 
-    /// Whether a witness that this leader has not heard may know a user.
+    /// Returns true if a previous leader withheld `address`, and its user may be known only to a
+    /// node or cluster that has not reported to this leader yet.
     pub(crate) fn is_inherited(&self, address: IpAddr) -> bool {
         self.inherited.contains(&address)
     }
@@ -131,7 +144,8 @@ impl Withheld {
         std::mem::take(&mut self.inherited)
     }
 
-    /// Leaves a withheld address alone for a moment. False if it is not withheld.
+    /// Suspends the withholding of `address` for `IMPORT_MS`, so that the caller can free and
+    /// assign it. Returns false if the address is not withheld.
     pub fn pause(&mut self, address: IpAddr, now_ms: u64) -> bool {
         let Some(entry) = self.entries.get_mut(&address) else {
             return self.inherited.contains(&address);
@@ -140,7 +154,8 @@ impl Withheld {
         true
     }
 
-    /// Whether the next round must look at the address again.
+    /// Decides whether to withhold or free `address`, given its reported `users`, and records the
+    /// decision in `round`. Returns true if the next round must check the address again.
     pub fn decide(&mut self, round: &mut Round<'_>, address: IpAddr, users: Vec<User>) -> bool {
         self.over_limit.remove(&address);
         let ledger = round.ledger;
@@ -175,7 +190,9 @@ impl Withheld {
             self.entries.remove(&address);
             return false;
         }
-        // Kubernetes' word may be refuted later, and must not take the place of a node that has not spoken yet.
+        // Only a node's report confirms an address that a previous leader withheld. A report from
+        // Kubernetes may be refuted later, while a node that has not reported yet may still use the
+        // address.
         if users
             .iter()
             .filter_map(User::source)
@@ -211,7 +228,9 @@ impl Withheld {
         true
     }
 
-    /// Limits apply only to annotations and Services, and anew each time: they may have changed since the address was withheld.
+    /// Returns the first of `users` that is allowed to block `address` for other pods. Limits apply
+    /// only to annotations and Services. They are checked every time, because they may have changed
+    /// since the address was first withheld.
     fn first_within_limits(
         &mut self,
         round: &mut Round<'_>,
@@ -269,7 +288,9 @@ impl Withheld {
         true
     }
 
-    /// One for each vSwitch, and one for each namespace that is over its limit. The nodes' own addresses need no attention.
+    /// Returns one problem report for each vSwitch with withheld addresses, and one for each
+    /// namespace that exceeds a limit. The nodes' own addresses are not reported, because they need
+    /// no action.
     pub fn findings(&self, ledger: &Ledger) -> Vec<Finding> {
         let mut by_vswitch = BTreeMap::new();
         for (address, entry) in &self.entries {

@@ -1,4 +1,5 @@
-//! Weighs what Kubernetes says of a pod against what the agent of its node sees.
+//! Decides how much to trust the addresses that Kubernetes shows for a pod, by checking them
+//! against the scans of the agent on the pod's node.
 
 use super::{Case, NODE_LAG_MS};
 use crate::audit::index::{Credit, Pod, Use};
@@ -20,7 +21,8 @@ impl Case<'_> {
         let should_be_seen = is_unseen
             && self.witnesses.is_scanned(node, self.now_ms)
             && !self.may_be_hidden(one, pod);
-        // An earlier scan may be older than the sandbox.
+        // Only a sufficiently late scan can refute the report, because an earlier scan may have run
+        // before the sandbox was created.
         if should_be_seen && self.witnesses.node_scanned_ms(node) >= since_ms + NODE_LAG_MS {
             Credit::Refuted
         } else if is_annotation && limits::allowance(self.ledger, &pod.key, self.address).is_err() {
@@ -32,7 +34,9 @@ impl Case<'_> {
         }
     }
 
-    /// Whether this may be the pod's sandbox. The holder's is not, and neither is one whose DEL the scan has not seen yet.
+    /// Returns true if the node report `other` could be the sandbox of `pod`. The sandbox that the
+    /// ledger assigned the address to does not qualify. Neither does a sandbox that may have been
+    /// deleted since the scan.
     fn confirms(&self, other: &Use, pod: &Pod) -> bool {
         *other.source.node() == pod.report.node
             && match other.source.kind() {
@@ -43,7 +47,8 @@ impl Case<'_> {
             }
     }
 
-    /// Whether the pod may use the address where no scan finds it: in a guest, or with DPDK beside the sandbox's first interface.
+    /// Returns true if the pod might use the address somewhere that a scan of the node cannot see:
+    /// inside a virtual machine, or through DPDK on a secondary interface.
     fn may_be_hidden(&self, one: &Use, pod: &Pod) -> bool {
         let report = &pod.report;
         if !one.source.is_annotation() {
@@ -51,7 +56,8 @@ impl Case<'_> {
         }
         let mut status = report.status.iter();
         let has_sandbox = status.any(|at| self.scans.has_sandbox_with(&report.node, *at));
-        // An annotation that has named another pod's address does not inherit it.
+        // If the annotation named the address while another pod held it, do not assume that this
+        // pod uses the address now.
         one.is_last_holder != Some(false) && (report.has_own_kernel || has_sandbox)
     }
 }
