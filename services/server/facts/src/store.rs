@@ -1,4 +1,6 @@
-//! Stores each cluster's facts: a full list, then changes, with the source's epoch and version.
+//! Stores the state that is reported for each Kubernetes cluster, called its "facts". A reporter
+//! (usually the operator) sends a full list of objects and then incremental changes. The reporter's
+//! epoch and a version number order the reports.
 
 mod addresses;
 pub mod age;
@@ -43,94 +45,106 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Facts older than this decide nothing, unless an option says otherwise.
+/// The default age after which the reported Kubernetes state is too stale to base decisions on.
 pub const STALE_AFTER_MS: u64 = 120_000;
-/// A source says something every ten seconds. What is older does not tell that nothing has changed.
+/// The maximum age of the last report for the Kubernetes state to count as fresh. The operator
+/// reports at least every ten seconds, so after a longer pause we cannot assume that nothing has
+/// changed.
 const FRESH_MS: u64 = 30_000;
-/// Epochs with a fencing token are above: those without one are milliseconds since 1970, or small numbers.
+/// The lowest epoch that contains a fencing token, as an operator's epoch does. Other reporters use
+/// milliseconds since 1970 or small numbers as their epoch, which are always lower.
 pub const FENCED: u64 = 1 << 42;
 
-/// What Kubernetes says of one pod.
+/// The state of one pod, as reported from Kubernetes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodFact {
     pub uid: String,
-    /// Where it is scheduled.
+    /// The node to which the pod is scheduled.
     pub node: String,
-    /// As the source said them.
+    /// The pod's labels.
     pub labels: Arc<Labels>,
-    /// As the source said them.
+    /// The pod's annotations, with the spelling of Berth's own annotations normalized.
     pub annotations: BTreeMap<String, String>,
-    /// "StatefulSet/web"; empty for a bare pod.
+    /// The pod's owner, such as "StatefulSet/web". Empty if the pod has no owner.
     pub owner: String,
-    /// The owner's API group; empty for Kubernetes' own kinds.
+    /// The API group of the pod's owner. Empty for built-in Kubernetes kinds.
     pub owner_group: String,
-    /// The owner of that owner: "CronJob/export" or "Rollout/pay"; empty = it has none.
+    /// The owner of the pod's owner, such as "CronJob/export" or "Rollout/pay". Empty if there is
+    /// none.
     pub parent: String,
-    /// It needs no address: it is on its host's network, or has ended.
+    /// True if the pod needs no address, because it uses the host network or has finished.
     pub no_address: bool,
-    /// It runs on its host's network.
+    /// True if the pod uses the host network.
     pub host_network: bool,
-    /// Its containers' named ports.
+    /// The named ports of the pod's containers.
     pub ports: Vec<v1::NamedPort>,
-    /// Why a filter inside the pod would not bind it; empty = it would.
+    /// The reason why the pod could bypass a packet filter inside its network namespace. Empty if
+    /// it cannot.
     pub unconfined: String,
-    /// The IPAMClaim that it names, by interface.
+    /// Maps each interface to the IPAMClaim that the pod references for it.
     pub ipam_claims: BTreeMap<String, String>,
-    /// What it requests of Berth's extended resources, by name.
+    /// The names and quantities of Berth's extended resources that the pod requests.
     pub requests: Vec<(String, u32)>,
-    /// Its status shows an address.
+    /// True if the pod's status contains an IP address.
     pub has_address: bool,
-    /// Those of its status.
+    /// The IP addresses in the pod's status.
     pub addresses: Box<[std::net::IpAddr]>,
-    /// Terway has served it.
+    /// True if Terway assigned the pod's addresses.
     pub is_terways: bool,
-    /// Its status may show addresses that it has given back.
+    /// True if the pod is terminating. Its status may then still show addresses that it has already
+    /// released.
     pub is_terminating: bool,
-    /// When a terminating pod's grace period ends, by the API server's clock.
+    /// The time at which a terminating pod's grace period ends, according to the API server's
+    /// clock.
     pub grace_ends_wall_ms: Option<u64>,
-    /// The pod's creation by the same clock; 0 = unknown.
+    /// The pod's creation time according to the API server's clock, or 0 if unknown.
     pub created_wall_ms: u64,
 }
 
-/// What is known of a pod.
+/// The result of looking up a pod in the reported Kubernetes state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// No source speaks for this cluster: decide without facts.
+    /// Nothing reports the state of this Kubernetes cluster, so the caller must decide without it.
     NoSource,
-    /// A source has begun and not synced, or has been silent too long; the reason is for people.
+    /// The cluster has a reporter, but its state is still loading or is stale. Contains a
+    /// human-readable reason.
     Missing(String),
-    /// Synced, and there is no such pod.
+    /// The cluster's state is fully loaded, and the pod does not exist.
     Gone(FactsVersion),
     Known(Arc<PodFact>, FactsVersion),
 }
 
-/// The evidence that a node's pods are gone.
+/// Evidence from Kubernetes that a node's pods are no longer running.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeGone {
     /// An administrator has set the taint node.kubernetes.io/out-of-service.
     OutOfService(String, FactsVersion),
-    /// There is no such node.
+    /// The Node object does not exist.
     Gone(String, FactsVersion),
 }
 
-/// A node's state in Kubernetes.
+/// The state of a node as reported from Kubernetes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kubelet {
-    /// Nobody has said anything lately.
+    /// There is no recent information about the node.
     Unsaid,
-    /// It is one of its nodes.
+    /// The node exists in Kubernetes.
     There {
-        /// Kubernetes hears of its kubelet.
+        /// True if the Node is Ready, which means that its kubelet is reporting to Kubernetes.
         is_ready: bool,
-        /// In which boot it is; empty = nobody says it.
+        /// The node's current boot ID. Empty if it was not reported.
         boot: String,
     },
-    /// It was deleted, or an administrator has taken it out of service. Of a node that a source has not spoken of before only if it names others of
-    /// ours: else it speaks of other nodes, or of none at all, and its silence says nothing.
+    /// The Node was deleted, or an administrator has marked it as out of service.
+    ///
+    /// A node that is merely absent from the reported list counts as deleted only if the list
+    /// contains other nodes registered with Berth. Otherwise the list may cover a different set of
+    /// nodes or none at all, so the absence proves nothing.
     Gone,
 }
 
-/// All clusters' facts. Clones share their state.
+/// The leader's store of the state reported for all Kubernetes clusters: pods, nodes, Services and
+/// so on. Clones share the same data.
 #[derive(Clone)]
 pub struct Facts {
     inner: Arc<Inner>,
@@ -149,16 +163,19 @@ struct FactsState {
     allows_few_pods: bool,
     sessions: u64,
     clusters: HashMap<ClusterName, Cluster>,
-    /// None while no node watches NetworkPolicies.
+    /// Records recent changes that affect NetworkPolicies. `None` while no node is watching
+    /// NetworkPolicies.
     policy_journal: Option<Journal>,
-    /// Wakes the streams that wait for facts about their node.
+    /// Notifies the streams that are waiting for their node to appear or change in the reported
+    /// Kubernetes state.
     nodes_changed: watch::Sender<()>,
     heard: Observed,
-    /// Called when facts of a cluster become usable that were not before.
+    /// Called when a cluster's reported state becomes usable, after it was missing or stale.
     on_usable: Option<OnUsable>,
-    /// Called with the node when a pod is scheduled to it.
+    /// Called with the node's name when a pod is scheduled to that node.
     on_scheduled: Option<OnScheduled>,
-    /// Called when a node is said to be gone or out of service.
+    /// Called when a node is reported as deleted or out of service, or when a virtual machine has
+    /// moved.
     on_node_gone: Option<OnNodeGone>,
 }
 
@@ -169,26 +186,31 @@ type OnUsable = Box<dyn Fn(&ClusterName) + Send>;
 #[derive(Default)]
 struct Cluster {
     stale_after_ms: u64,
-    /// Which stream may speak.
+    /// The number of the only stream that may currently report for this cluster.
     session: u64,
     epoch: u64,
-    /// The highest epoch with a fencing token that has begun, unless its source fell silent and another followed.
+    /// The highest epoch with a fencing token that has opened a stream. It can decrease if that
+    /// reporter stopped responding and another one took over.
     fenced: u64,
-    /// The list that decides, once one is complete.
+    /// The last complete list of the cluster's objects, which answers all queries. `None` until the
+    /// first list is complete.
     current: Option<List>,
-    /// The list under way; takes the place of `current` when it is complete.
+    /// The list that is still being received. It replaces `current` once it is complete.
     coming: Option<List>,
     services: Services,
     age: Age,
-    /// A source spoke under the former leader: it is waited for until this monotonic time, ms.
+    /// Set if the cluster had a reporter under the previous leader. This leader waits for it to
+    /// reconnect until this monotonic time.
     expected_until_ms: Option<u64>,
-    /// The source ended its stream in good order: once its facts are stale they are forgotten.
+    /// True if the reporter closed its stream cleanly. Once its data becomes stale, the cluster is
+    /// treated as having no reporter.
     ended: bool,
-    /// Its stream is open.
+    /// True while the reporter's stream is open.
     speaks: bool,
 }
 
-/// One stream of one source.
+/// One open stream on which a reporter (usually the operator) sends the state of a Kubernetes
+/// cluster.
 #[derive(Debug)]
 pub struct Session {
     facts: Facts,
@@ -196,24 +218,26 @@ pub struct Session {
     number: u64,
 }
 
-/// The state of one cluster's facts, for the console and metrics.
+/// Summary statistics about one Kubernetes cluster's reported state, for the console and for
+/// metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// The Kubernetes cluster that the facts are about.
+    /// The Kubernetes cluster that these statistics describe.
     pub cluster: ClusterName,
-    /// Pods in the list that decides.
+    /// The number of pods in the last complete list.
     pub pods: usize,
     pub nodes: usize,
     pub namespaces: usize,
     pub workloads: usize,
-    /// Since the API server last confirmed the list; none = no complete list yet.
+    /// The time since the API server last confirmed that the list is up to date. `None` if there is
+    /// no complete list yet.
     pub age_ms: Option<u64>,
 }
 
 // === impl Facts ===
 
 impl Facts {
-    /// Empty; takes nothing in before [`Facts::lead`].
+    /// Creates an empty store. It rejects all reports until [`Facts::lead`] is called.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let state = Mutex::new(FactsState {
             stale_after_ms: STALE_AFTER_MS,
@@ -224,13 +248,17 @@ impl Facts {
         }
     }
 
-    /// Facts of sources that begin from now on decide nothing when they are older than this.
+    /// Sets the age after which reported Kubernetes state is too stale to use. Clusters that are
+    /// already known keep their previous limit.
     pub fn expire_after(&self, stale_after_ms: u64) {
         self.state().stale_after_ms = stale_after_ms;
     }
 
-    /// Starts a stream, on the leader only. A newer epoch of a cluster replaces an older one, and an older one is refused.
-    /// A source without a fencing token, which a person starts, also replaces one that has ended or is silent.
+    /// Opens a stream of reports for a Kubernetes cluster. Fails unless this server is the leader.
+    ///
+    /// A stream with a newer epoch replaces the cluster's current stream, and one with an older
+    /// epoch is refused. A reporter without a fencing token, which a user starts manually, may also
+    /// replace a stream that has ended or stopped reporting.
     pub fn begin(&self, begin: &v1::FactsBegin) -> Result<Session, Failure> {
         let cluster = ClusterName::new(&begin.cluster)
             .map_err(|error| invalid("begin.cluster", error.to_string()))?;
@@ -275,7 +303,7 @@ impl Facts {
         })
     }
 
-    /// What is known of a pod now.
+    /// Looks up a pod in the current Kubernetes state.
     pub fn pod(&self, cluster: &ClusterName, namespace: &Namespace, name: &PodName) -> Lookup {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -289,7 +317,8 @@ impl Facts {
         }
     }
 
-    /// Whether the kubelet has reported the pod's end. Its deletion alone is no proof.
+    /// Returns true if the kubelet has reported that the pod has finished. Deletion of the Pod
+    /// object alone does not prove that its containers have stopped.
     pub fn has_ended(&self, cluster: &ClusterName, pod: &PodIdentity) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
@@ -298,14 +327,17 @@ impl Facts {
         };
         let fact = list.pods.get(&(pod.namespace.clone(), pod.name.clone()));
         let uid = pod.uid.as_str();
-        // A restore of etcd can bring an ended pod back, and its kubelet then starts it again.
+        // Prefer the pod's current state over the set of finished pods. A restore of etcd can bring
+        // a finished pod back, and its kubelet then starts it again.
         match fact.filter(|fact| fact.uid == uid) {
             Some(fact) => fact.no_address,
             None => list.ended_pods.contains(uid),
         }
     }
 
-    /// The last facts about this very pod, however old. Its annotations are older than its sandbox.
+    /// Returns the last reported state of the pod with exactly this UID, even if that state is
+    /// stale. Stale data is still useful, because the pod's annotations were set before its sandbox
+    /// was created.
     pub fn last_of(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Arc<PodFact>> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
@@ -314,8 +346,9 @@ impl Facts {
         is_it.then(|| Arc::clone(fact))
     }
 
-    /// Whether a pod that the list lacks does not exist, for an ADD that arrived at that time. The source must have reported since:
-    /// the stream of an operator whose machine has died stays open for a while.
+    /// Returns true if a pod that is missing from the list can be assumed not to exist, for an ADD
+    /// that arrived at `since_ms`. An operator must have reported since that time, because its
+    /// stream stays open for a while after its machine has died.
     pub fn is_complete(&self, cluster: &ClusterName, since_ms: u64) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
@@ -326,7 +359,7 @@ impl Facts {
         })
     }
 
-    /// Whether the cluster's source has reported since then.
+    /// Returns true if a report for `cluster` has arrived at or after `since_ms`.
     pub fn is_heard_since(&self, cluster: &ClusterName, since_ms: u64) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
@@ -334,7 +367,9 @@ impl Facts {
         list.is_some_and(|list| list.heard_at_ms >= since_ms)
     }
 
-    /// The last version from a silent source; epoch 0 = a former leader received it. None = the cluster has no source.
+    /// Returns the version of the last report for `cluster`, even if it is stale. The epoch is 0 if
+    /// this leader has no complete list yet, for example because only a previous leader received
+    /// reports. Returns `None` if the cluster has no reporter.
     pub fn last_version(&self, cluster: &ClusterName) -> Option<FactsVersion> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -347,7 +382,8 @@ impl Facts {
         Some(last.unwrap_or(FactsVersion { epoch, version }))
     }
 
-    /// The clusters that have a source, or expect one.
+    /// Returns the sorted names of the clusters that have a reporter, or are waiting for one to
+    /// reconnect.
     pub fn clusters_with_source(&self) -> Vec<ClusterName> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -360,12 +396,14 @@ impl Facts {
         names
     }
 
-    /// What is known of the pod that a claim is for; none = it is for several, one at a time.
+    /// Looks up the pod that a claim belongs to. Returns `None` if the claim is not tied to one pod
+    /// name, but can be used by different pods in turn.
     pub fn of_claim(&self, name: &ClaimName) -> Option<Lookup> {
         Some(self.pod(&name.cluster, &name.namespace, name.pod()?))
     }
 
-    /// A namespace's labels, including its name, and whether it was reported. Without facts it has none.
+    /// Returns a namespace's labels, including the label with its name, and whether the namespace
+    /// was reported. The labels are empty if the cluster's state is unavailable.
     pub fn namespace(&self, cluster: &ClusterName, namespace: &Namespace) -> (Labels, bool) {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -377,7 +415,7 @@ impl Facts {
         })
     }
 
-    /// Records what the runtime has sent about a pod with its ADD.
+    /// Records the pod annotations that the container runtime sent with an ADD.
     pub fn hear(
         &self,
         cluster: &ClusterName,
@@ -389,7 +427,9 @@ impl Facts {
         }
     }
 
-    /// The evidence in synced facts that a node's pods are gone. `is_ours` tells which nodes are registered: see [`Kubelet::Gone`].
+    /// Returns evidence that a node's pods are gone, if the current Kubernetes state contains any.
+    /// `is_ours` must return true for nodes that are registered with Berth. See [`Kubelet::Gone`]
+    /// for why this is needed.
     pub fn node(
         &self,
         cluster: &ClusterName,
@@ -410,7 +450,8 @@ impl Facts {
         }
     }
 
-    /// A node's state, from a source that has reported within 30 s. `is_ours` tells which nodes are registered.
+    /// Returns the state of a node in Kubernetes, or `Unsaid` if no report has arrived in the last
+    /// 30 s. `is_ours` must return true for nodes that are registered with Berth.
     pub fn kubelet(
         &self,
         cluster: &ClusterName,
@@ -436,7 +477,8 @@ impl Facts {
         }
     }
 
-    /// Whether a source that has reported within 30 s has lost the node, and no other has it.
+    /// Returns true if the node is gone from every Kubernetes cluster that has reported in the last
+    /// 30 s. Returns false if no cluster has reported in that time.
     pub fn has_lost_node(&self, name: &str, is_ours: impl Fn(&str) -> bool + Copy) -> bool {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -448,7 +490,8 @@ impl Facts {
         lists.peek().is_some() && lists.all(|list| list.has_lost_node(name, is_ours))
     }
 
-    /// The pods that are scheduled to a node and need an address, of all clusters whose facts can be used now.
+    /// Returns the pods that are scheduled to `node` and need an address, from all clusters whose
+    /// reported state is usable.
     pub fn scheduled(&self, node: &str) -> Vec<(ClusterName, Namespace, PodName)> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -478,7 +521,9 @@ impl Facts {
         seen
     }
 
-    /// Begins a term without facts. The `expected` clusters had a source under the former leader, and are awaited for two minutes.
+    /// Resets the store when this server becomes the leader. The `expected` clusters had a reporter
+    /// under the previous leader, so the store waits for them to reconnect (two minutes by
+    /// default).
     pub fn lead(&self, expected: impl IntoIterator<Item = ClusterName>) {
         let now_ms = self.inner.clock.now_ms();
         let mut state = self.state();
@@ -495,35 +540,41 @@ impl Facts {
         state.heard = Observed::default();
     }
 
-    /// The leadership is lost: everything is forgotten and every stream is refused.
+    /// Clears the store when this server loses the leadership. All streams are refused from then
+    /// on.
     pub fn resign(&self) {
         let mut state = self.state();
         state.leading = false;
         state.clusters.clear();
     }
 
-    /// Sets the callback for facts that become usable. It must be short, and must not call back.
+    /// Sets the callback that runs when a cluster's reported state becomes usable. It runs under
+    /// the store's lock, so it must be quick and must not call into the store.
     pub fn on_usable(&self, call: impl Fn(&ClusterName) + Send + 'static) {
         self.state().on_usable = Some(Box::new(call));
     }
 
-    /// Sets the callback for a pod that is scheduled to a node. It must be short, and must not call back.
+    /// Sets the callback that runs when a pod is scheduled to a node. It runs under the store's
+    /// lock, so it must be quick and must not call into the store.
     pub fn on_scheduled(&self, call: impl Fn(&str) + Send + 'static) {
         self.state().on_scheduled = Some(Box::new(call));
     }
 
-    /// Sets the callback for a node that is deleted or out of service, or a guest that has moved. It must be short, and must not call back.
+    /// Sets the callback that runs when a node is deleted or marked out of service, or when a
+    /// virtual machine has moved. It runs under the store's lock, so it must be quick and must not
+    /// call into the store.
     pub fn on_node_gone(&self, call: impl Fn() + Send + 'static) {
         self.state().on_node_gone = Some(Box::new(call));
     }
 
-    /// The monotonic clock by which facts age.
+    /// Returns the current time on the monotonic clock that is used to measure the age of reports.
     pub fn now_ms(&self) -> u64 {
         self.inner.clock.now_ms()
     }
 
     fn state(&self) -> MutexGuard<'_, FactsState> {
-        // Nothing in here panics between two writes, so a poisoned state is whole.
+        // Ignore lock poisoning. No code under this lock can panic between two related writes, so
+        // the state is always consistent.
         self.inner
             .state
             .lock()
@@ -540,7 +591,7 @@ impl fmt::Debug for Facts {
 // === impl Session ===
 
 impl Session {
-    /// Applies one report, and returns the version to acknowledge.
+    /// Applies one report from the stream, and returns the version to acknowledge to the sender.
     pub fn report(&mut self, message: v1::FactsReport) -> Result<u64, Failure> {
         let now_ms = self.facts.inner.clock.now_ms();
         let state = &mut *self.facts.state();
@@ -598,7 +649,8 @@ impl Session {
         Ok(version)
     }
 
-    /// The source ended its stream in good order: its facts hold until they are stale and are forgotten then.
+    /// Records that the reporter closed its stream cleanly. Its data stays valid until it becomes
+    /// stale. After that, the cluster is treated as having no reporter.
     pub fn end(self) {
         let mut state = self.facts.state();
         if let Some(known) = state.clusters.get_mut(&self.cluster)
@@ -610,7 +662,8 @@ impl Session {
 }
 
 impl Drop for Session {
-    /// Whatever ended it, what the source did not say by now it does not say here.
+    /// Marks the cluster's reporter as disconnected, however the stream ended, since no more
+    /// reports can arrive on it.
     fn drop(&mut self) {
         let mut state = self.facts.state();
         if let Some(known) = state.clusters.get_mut(&self.cluster)
@@ -635,14 +688,16 @@ impl Cluster {
         }
     }
 
-    /// Whether a stream of this epoch may take the place of what there is.
+    /// Checks whether a new stream with this `epoch` may replace the cluster's current stream.
     fn check_begin(&self, epoch: u64, now_ms: u64) -> Result<(), Failure> {
         let lists = self.current.iter().chain(&self.coming);
         let last = lists.max_by_key(|list| list.heard_at_ms);
         let silent_ms = last.map_or(0, |list| now_ms.saturating_sub(list.heard_at_ms));
         let is_over = self.ended || silent_ms > self.stale_after_ms;
         let newest = match epoch >= FENCED {
-            // A restore of etcd can roll the token back. A deposed operator ends within its Lease, so one that still asks holds it.
+            // Accept any token once the previous operator has stopped reporting, because a restore
+            // of etcd can roll the token back. A deposed operator exits before its Lease expires,
+            // so an operator that still connects must hold the Lease.
             true if silent_ms > self.stale_after_ms => 0,
             true => self.fenced,
             false if is_over => 0,
@@ -661,7 +716,9 @@ impl Cluster {
         Err(invalid("begin.epoch", reason))
     }
 
-    /// The list that decides; none if nobody speaks for the cluster; else why there is no list.
+    /// Returns the cluster's list of objects if it is complete and not stale. Returns `Ok(None)` if
+    /// the cluster has no reporter, and otherwise an error that explains why the list is
+    /// unavailable.
     fn usable(&self, now_ms: u64) -> Result<Option<&List>, String> {
         if let Some(list) = &self.current {
             let age_ms = now_ms.saturating_sub(list.heard_at_ms);
@@ -682,7 +739,8 @@ impl Cluster {
 
     fn take(&mut self, message: v1::FactsReport, now_ms: u64) -> Result<(), Failure> {
         let Some(report) = message.report else {
-            // A newer source's kind of report decodes as none. Skipping it lets each new kind have its own message.
+            // A report type added in a newer operator decodes as `None`. Skip it, so that new
+            // report types can be added without breaking older servers.
             return Ok(());
         };
         let is_complete = self.coming.is_none() || matches!(report, Report::Synced(_));

@@ -1,56 +1,64 @@
-//! When each witness last spoke, and what the ledger cannot be compared with.
+//! Tracks when each node and each Kubernetes cluster last reported to the audit, and which parts of
+//! the cluster cannot be compared with the ledger as a result.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, NodeName};
 use berth_domain::row::Node;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Two renewals of an agent, or three heartbeats of the operator, and some slack.
+/// The time without a report after which an agent or operator counts as unresponsive. It covers two
+/// session renewals by an agent, or three operator heartbeats, plus a margin.
 const SILENT_AFTER_MS: u64 = 35_000;
 
-/// The source of one Kubernetes cluster's facts.
+/// The status of the reporter (usually the operator) that sends one Kubernetes cluster's state to
+/// the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kubernetes {
-    /// When its list was last known to be current; none = this leader has no list.
+    /// The time at which the reporter's list of objects was last known to be up to date. `None` if
+    /// this leader has not received a list.
     pub heard_ms: Option<u64>,
-    /// It is an operator, or a former leader relied on it. A list that a person has reported may just end.
+    /// True if missing reports are a problem, because the reporter is an operator or a previous
+    /// leader relied on it. Reports sent manually by a user may simply stop.
     pub is_expected: bool,
-    /// It is too old to report the pods' addresses.
+    /// True if the operator's version is too old to report pod addresses.
     pub lacks_addresses: bool,
 }
 
-/// Something that the ledger cannot be compared with.
+/// A part of the cluster that the audit cannot compare with the ledger, because reports about it
+/// are missing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// None = it is not about one node.
+    /// The affected node, or `None` if the gap is not about a single node.
     pub node: Option<NodeName>,
-    /// "the pods on node worker-1"
+    /// A description of what cannot be compared, such as "the pods on node worker-1".
     pub what: String,
-    /// The cause, and what to do.
+    /// An explanation of why the reports are missing and how to fix that.
     pub why: String,
-    /// For how long, as far as this leader knows.
+    /// How long the reports have been missing, as far as this leader can tell.
     pub for_ms: u64,
-    /// False if the cluster is set up without this witness.
+    /// False if no reports are expected, because the cluster is set up without this reporter.
     pub needs_attention: bool,
 }
 
+/// Tracks when each source of the audit's reports (an agent, a CNI plugin or an operator) last
+/// reported.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
-    /// The first round.
+    /// The time of the first audit round.
     pub began_ms: Option<u64>,
     pub session_ttl_ms: u64,
     pub clusters: BTreeMap<ClusterName, Kubernetes>,
     agents: BTreeMap<NodeName, Agent>,
-    /// Nodes without an agent that have reported `host-local`'s files.
+    /// The nodes that have no agent, but have reported the lease files of the `host-local` plugin.
     plugins: BTreeSet<NodeName>,
 }
 
 #[derive(Debug, Default)]
 struct Agent {
     heard_ms: u64,
-    /// Its last complete scan.
+    /// The time of the agent's last complete scan of its node.
     complete_ms: Option<u64>,
-    /// Why its last scan was not complete; empty = it was.
+    /// The reason why the agent's last scan was incomplete. Empty if the scan was complete.
     incomplete: String,
 }
 
@@ -67,7 +75,7 @@ impl Witnesses {
         self.plugins.insert(node.clone());
     }
 
-    /// Forgets the nodes that the ledger no longer has.
+    /// Forgets the nodes that have been removed from the ledger, and returns their names.
     pub(crate) fn take_removed(&mut self, ledger: &Ledger) -> Vec<NodeName> {
         let names = self.agents.keys().chain(&self.plugins);
         let removed: Vec<NodeName> = names
@@ -85,7 +93,7 @@ impl Witnesses {
         self.agents.get(node).map_or(0, |agent| agent.heard_ms)
     }
 
-    /// When its last complete scan came.
+    /// Returns the time at which the node's last complete scan arrived, or 0 if there was none.
     pub(crate) fn node_scanned_ms(&self, node: &NodeName) -> u64 {
         let agent = self.agents.get(node);
         agent.and_then(|agent| agent.complete_ms).unwrap_or(0)
@@ -97,20 +105,24 @@ impl Witnesses {
             .map_or(u64::MAX, |source| source.heard_ms.unwrap_or(0))
     }
 
-    /// Whether the node's agent has lately seen all its namespaces.
+    /// Returns true if the node's agent has recently completed a scan of all network namespaces.
     pub(crate) fn is_scanned(&self, node: &NodeName, now_ms: u64) -> bool {
         let complete_ms = self.agents.get(node).and_then(|agent| agent.complete_ms);
         complete_ms.is_some_and(|at_ms| now_ms <= at_ms + self.agent_patience_ms())
     }
 
-    /// Whether everybody on whose word a former leader may have withheld an address has reported to this one.
+    /// Returns true if all nodes and Kubernetes clusters have reported to this leader. Until then,
+    /// an address that a previous leader withheld from pods may have a user that this leader has
+    /// not learned about.
     pub(crate) fn have_all_spoken(&self, ledger: &Ledger, now_ms: u64) -> bool {
         self.age_ms(None, now_ms) > SILENT_AFTER_MS
             && self.kubernetes_gaps(ledger, now_ms).is_empty()
             && self.overdue_node(ledger, now_ms).is_none()
     }
 
-    /// A node that should have reported to this leader by now. One without allocations may still run another IPAM's pods.
+    /// Returns a node that should have reported to this leader by now, but has not. Nodes without
+    /// allocations count too, because they may run pods whose addresses come from another IP
+    /// address manager.
     pub(crate) fn overdue_node(&self, ledger: &Ledger, now_ms: u64) -> Option<NodeName> {
         let has_kubernetes = self
             .clusters
@@ -194,7 +206,8 @@ impl Witnesses {
                 needs_attention: true,
             })
         };
-        // A leader that has never heard of the operator knows of Kubernetes by the nodes.
+        // If no operator has ever reported to this leader, use the node records to detect that the
+        // cluster runs on Kubernetes.
         if self.clusters.is_empty() && ledger.nodes().any(|node| node.joined || node.uid.is_some())
         {
             return Vec::from_iter(gap("Kubernetes' pods".into(), &Kubernetes::default()));
@@ -210,7 +223,7 @@ impl Witnesses {
             .collect()
     }
 
-    /// Since then, or else since the first round.
+    /// Returns the time elapsed since `at_ms`, or since the first audit round if `at_ms` is `None`.
     fn age_ms(&self, at_ms: Option<u64>, now_ms: u64) -> u64 {
         at_ms
             .or(self.began_ms)

@@ -1,4 +1,5 @@
-//! Passes the pods' addresses on to the audit. A list keeps only what the audit has not taken yet.
+//! Forwards the pod addresses reported by Kubernetes to the audit. Only the changes that the audit
+//! has not consumed yet are stored.
 
 use super::{FENCED, Facts};
 use crate::audit::{Audit, Kubernetes, PodKey, PodReport, has_own_kernel};
@@ -7,14 +8,17 @@ use berth_domain::id::{Namespace, NodeName, PodName};
 use berth_proto::v1;
 use std::collections::{BTreeMap, HashMap};
 
-/// Sixteen interfaces of two families.
+/// The maximum number of addresses read from a pod's status or annotation. It allows 16 interfaces
+/// with an IPv4 and an IPv6 address each.
 const POD_ADDRESSES_MAX: usize = 32;
 
 #[derive(Default)]
 pub(super) struct Addresses {
-    /// None = the pod has no addresses any more.
+    /// The pods whose addresses have changed since the audit last read them. The value is `None` if
+    /// the pod no longer has addresses.
     changes: HashMap<(Namespace, PodName), Option<PodReport>>,
-    /// Until the audit has taken them once, `changes` has all pods.
+    /// True once the audit has read `changes` for the first time. Until then, `changes` contains
+    /// all pods.
     is_followed: bool,
     is_unreported: bool,
 }
@@ -51,7 +55,8 @@ fn report(pod: &v1::PodFact) -> Option<PodReport> {
 }
 
 impl Facts {
-    /// Passes the changes since the last call to the audit, without holding the lock.
+    /// Passes all changes since the last call to `audit`. The store's lock is released before the
+    /// audit processes them.
     pub fn tell(&self, audit: &mut Audit) {
         let now_ms = self.now_ms();
         let (mut sources, mut lists) = (BTreeMap::new(), Vec::new());
@@ -88,7 +93,8 @@ impl Facts {
             );
             let is_whole = !std::mem::replace(&mut list.addresses.is_followed, true);
             let changes = std::mem::take(&mut list.addresses.changes);
-            // An older operator's list would free what a newer one has reported.
+            // Skip the list of an operator that is too old to report addresses. Otherwise the audit
+            // would free addresses that a newer operator reported as in use.
             lists.extend((!lacks_addresses).then(|| (name.clone(), is_whole, changes)));
         }
         audit.report_services(services);
@@ -112,7 +118,7 @@ impl Facts {
         }
     }
 
-    /// Whether a cluster's first list is expected, or under way.
+    /// Returns true if any cluster's first list of objects is still expected or is being received.
     pub fn is_loading(&self) -> bool {
         let now_ms = self.now_ms();
         self.state()

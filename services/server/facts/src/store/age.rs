@@ -1,32 +1,40 @@
-//! The age of a cluster's facts: the time since the API server last confirmed them. No two machines' clocks are compared.
+//! Tracks the age of each cluster's reported Kubernetes state, which is the time since the API
+//! server last confirmed it. The calculation never compares the clocks of two machines.
 
 use super::{Cluster, FENCED, Facts};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::facts_report::Report;
 use std::time::Duration;
 
-/// How often a stream of policies tells its node the age.
+/// The interval at which a node's stream of NetworkPolicies sends the age of the Kubernetes state
+/// to that node.
 pub const AGE_EVERY: Duration = Duration::from_secs(3);
-/// A source that says ages does so every 2 s.
+/// The longest pause between reports for which an operator still counts as live. An operator that
+/// reports the age of its data does so every 2 s.
 const SILENT_AT_MOST_MS: u64 = 3_500;
-/// A restarted operator has its Lease by then. Nodes report older facts themselves.
+/// The time that a restarted operator needs at most to acquire its Lease. If the Kubernetes state
+/// gets older than this, the nodes report the problem themselves.
 const RESTART_MS: u64 = 40_000;
-/// The nodes have reported the effect of a new list by then.
+/// The time that the nodes need at most to apply a new list of Kubernetes objects and report the
+/// result.
 const SPREAD_MS: u64 = 15_000;
 
-/// Times are on this server's monotonic clock, and may lie before its start.
+/// Tracks when the API server last confirmed a cluster's reported state. The times are on this
+/// server's monotonic clock, and are negative if they predate the server's start.
 #[derive(Default)]
 pub(super) struct Age {
-    /// Of the list that the open stream reports. None = its source says no ages.
+    /// The latest confirmation time for the list on the currently open stream. `None` if the
+    /// reporter does not report ages.
     reported_at_ms: Option<i64>,
-    /// What the source said last. It goes back when the source has lost its watch.
+    /// The confirmation time from the reporter's most recent message. It moves backwards if the
+    /// reporter has lost its watch on the API server.
     latest_at_ms: Option<i64>,
-    /// Of the list that decides.
+    /// The confirmation time of the last complete list, which is the one that answers queries.
     confirmed_at_ms: Option<i64>,
 }
 
 impl Facts {
-    /// Whether the cluster has a source that has not synced yet, or has been silent too long.
+    /// Returns true if the cluster has a reporter whose state is still loading or has become stale.
     pub fn is_awaited(&self, cluster: &ClusterName) -> bool {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -34,7 +42,9 @@ impl Facts {
         known.is_some_and(|known| known.usable(now_ms).is_err())
     }
 
-    /// The age by the source's latest word. None unless a change would arrive now: the source is connected, synced and not silent.
+    /// Returns the age of the cluster's state according to the reporter's latest message. Returns
+    /// `None` unless changes are currently flowing: the reporter must be connected, have sent its
+    /// full list, and have reported recently.
     pub fn live_age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -50,17 +60,22 @@ impl Facts {
             .then(|| now_ms.saturating_sub_signed(at_ms))
     }
 
-    /// Whether the cluster's facts may not show yet what happened at this wall time. No finding about it may rest on them then.
+    /// Returns true if the cluster's reported state may be older than an event at the wall-clock
+    /// time `wall_ms`. In that case, the state must not be used to report a problem about that
+    /// event.
     pub fn predate(&self, cluster: &ClusterName, wall_ms: u64, now_wall_ms: u64) -> bool {
         let now_ms = self.now_ms();
-        // A former leader's fast clock must not hide findings until this one has caught up.
+        // Use the absolute difference. A timestamp from a previous leader whose clock ran ahead
+        // must not hide problems until this leader's clock catches up.
         let ago_ms = now_wall_ms.abs_diff(wall_ms);
         let state = self.state();
         let known = state.clusters.get(cluster);
         known.is_some_and(|known| known.is_older_than(ago_ms, now_ms))
     }
 
-    /// [`Self::predate`] for a node, whose cluster is not known, and for a time on the facts' own clock.
+    /// Returns true if any cluster's reported state may be older than `at_ms`, a time on this
+    /// store's monotonic clock. Use this instead of [`Self::predate`] for a node, whose cluster is
+    /// not known.
     pub fn any_predate(&self, at_ms: u64) -> bool {
         let now_ms = self.now_ms();
         let ago_ms = now_ms.saturating_sub(at_ms);
@@ -69,7 +84,8 @@ impl Facts {
             .any(|(_, known)| known.is_older_than(ago_ms, now_ms))
     }
 
-    /// Whether an operator has just fallen silent, or has just come back.
+    /// Returns true if an operator seems to be restarting: it stopped reporting a short time ago,
+    /// or has only just sent a new full list.
     pub fn is_operator_restarting(&self) -> bool {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -83,7 +99,8 @@ impl Facts {
         })
     }
 
-    /// For how long every source has itself seen the Nodes missing that its list lacks.
+    /// Returns how long the Nodes that are absent from the reported lists have been missing, as
+    /// observed by the reporters themselves. With several clusters, this is the shortest such time.
     pub fn nodes_missing_ms(&self) -> u64 {
         let state = self.state();
         let lists = state.real_clusters().map(|(_, known)| &known.current);
@@ -91,14 +108,16 @@ impl Facts {
         times.min().unwrap_or(0)
     }
 
-    /// None while the cluster has no complete list.
+    /// Returns the time since the API server last confirmed the cluster's state. Returns `None` if
+    /// the cluster has no complete list yet.
     pub fn age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.state().clusters.get(cluster)?.age.ms(self.now_ms())
     }
 }
 
 impl Cluster {
-    /// A list that a person reports is current by that person's word.
+    /// Returns true if the cluster's state was last confirmed more than `ago_ms` ago, or is still
+    /// loading. A complete list that a user reported manually always counts as up to date.
     fn is_older_than(&self, ago_ms: u64, now_ms: u64) -> bool {
         match (self.usable(now_ms), self.age.ms(now_ms)) {
             (Ok(None), _) => false,
@@ -114,7 +133,8 @@ impl Age {
         self.latest_at_ms = self.reported_at_ms;
     }
 
-    /// Takes a report that completes the list, or follows its completion.
+    /// Updates the confirmation times from a report. Call this only for the report that completes
+    /// the list, and for later reports.
     pub(super) fn take(&mut self, report: &Report, now_ms: u64) {
         let now_ms = now_ms as i64;
         if let Report::Heartbeat(heartbeat) = report {

@@ -1,4 +1,5 @@
-//! Berth's own Kubernetes objects: how far each is applied, and which pods it concerns.
+//! Tracks Berth's own custom resources in Kubernetes: whether each has been applied to the ledger,
+//! and which pods it affects.
 
 use super::list::FACTS_MAX;
 use super::{Facts, NamedPod, PodFact};
@@ -16,22 +17,25 @@ pub const CLAIM: &str = "IPClaim";
 pub const TEMPLATE: &str = "IPClaimTemplate";
 pub const RULE: &str = "PodNetworking";
 pub const VSWITCH: &str = "VSwitch";
-/// Helm creates a release's custom objects last, so its pods may be this much faster.
+/// How long before a custom resource a pod may start and still count as part of the same
+/// installation. Helm creates a release's custom resources last, so the release's pods can start
+/// earlier.
 const HEAD_START_MS: u64 = 60_000;
 
-/// One object.
+/// One of Berth's custom resources, such as an IPClaim or a VSwitch, as reported by the operator.
 #[derive(Clone, Debug)]
 pub struct Declared {
     pub kind: String,
-    /// Empty for kinds without one.
+    /// The object's namespace. Empty for cluster-scoped kinds.
     pub namespace: String,
     pub name: String,
     pub fact: DeclaredFact,
-    /// The monotonic time at which it was first reported in its present state.
+    /// The monotonic time at which the object was first reported in its current state.
     pub since_ms: u64,
-    /// How old the object was then.
+    /// The object's age at the time `since_ms`.
     pub age_ms: u64,
-    /// The workloads and bare pods that were created while it was terminating, as namespace and "KIND/NAME".
+    /// The workloads and ownerless pods that were created while this object was terminating. Each
+    /// is identified by its namespace and "KIND/NAME".
     newcomers: BTreeSet<Key>,
     pub is_gone: bool,
     claim: Option<ClaimIdentity>,
@@ -39,24 +43,27 @@ pub struct Declared {
     namespaces: Option<LabelSelector>,
 }
 
-/// Namespace and "KIND/NAME".
+/// Identifies a Kubernetes object by its namespace and "KIND/NAME".
 type Key = (String, String);
 
-/// One cluster's objects. An ADD looks only at the unsettled ones, which are few.
+/// Berth's custom resources in one cluster. Those that are pending, refused or terminating are
+/// stored separately, because an ADD only has to check these few.
 #[derive(Default)]
 pub(super) struct Objects {
     applied: BTreeMap<Key, Arc<Declared>>,
-    /// An object that is gone stays here for as long as it has newcomers.
+    /// The objects that are pending, refused or terminating. A deleted object stays here as long as
+    /// a workload exists that was created while the object was terminating.
     unsettled: BTreeMap<Key, Arc<Declared>>,
 }
 
-/// Whether an ADD made the claim at most a minute before an object was created, or later.
+/// Returns true if an ADD created `claim` no earlier than one minute before `created_wall_ms`, the
+/// creation time of a custom resource.
 pub fn is_young(claim: &Claim, created_wall_ms: u64) -> bool {
     claim.first_add_wall_ms != 0
         && claim.first_add_wall_ms.saturating_add(HEAD_START_MS) >= created_wall_ms
 }
 
-/// Whether the annotation has this value, for any interface.
+/// Returns true if the pod has `annotation` with this `value`, with or without an interface suffix.
 fn names(pod: &PodFact, annotation: &str, value: &str) -> bool {
     let mut all = pod.annotations.iter();
     all.any(|(name, said)| name.starts_with(annotation) && said.trim().eq_ignore_ascii_case(value))
@@ -83,7 +90,8 @@ impl Declared {
         }
     }
 
-    /// Keeps what an earlier report of the same object in the same state has gathered.
+    /// Carries over the timestamps and the list of new workloads from `before`, if it is an earlier
+    /// report of the same object in the same state.
     fn follow(&mut self, before: &Self) {
         if self.fact.state == before.fact.state
             && self.fact.created_wall_ms == before.fact.created_wall_ms
@@ -94,7 +102,8 @@ impl Declared {
         }
     }
 
-    /// The claim that an IPClaim declares.
+    /// Returns the name of the claim that this object declares, or `None` if the object is not an
+    /// IPClaim.
     pub fn claim(&self, cluster: &ClusterName) -> Option<ClaimName> {
         Some(ClaimName {
             cluster: cluster.clone(),
@@ -103,7 +112,9 @@ impl Declared {
         })
     }
 
-    /// Whether it has a say in the pod's addresses. Unless the pod `is_reported`, it may have any labels and owners.
+    /// Returns true if this object can affect the pod's addresses. If `is_reported` is false,
+    /// Kubernetes has not reported the pod yet, so it is assumed that the pod could have any labels
+    /// and owners.
     pub fn concerns(&self, pod: &NamedPod, is_reported: bool) -> bool {
         if !self.namespace.is_empty() && self.namespace != pod.namespace.as_str() {
             return false;
@@ -137,7 +148,7 @@ impl Declared {
         }
     }
 
-    /// Whether the pod, or its workload, was created while this object was terminating.
+    /// Returns true if the pod or its workload was created while this object was terminating.
     pub fn is_newcomer(&self, pod: &NamedPod) -> bool {
         let workload = match pod.fact.workload() {
             "" => format!("Pod/{}", pod.name),
@@ -147,7 +158,8 @@ impl Declared {
             .contains(&(pod.namespace.to_string(), workload))
     }
 
-    /// Why the ledger lacks what it declares, and what to do.
+    /// Returns a message that explains why this object is not in effect in the ledger, and how to
+    /// fix that.
     pub fn trouble(&self) -> String {
         let mut object = format!("{}.berth.io {}", self.kind.to_lowercase(), self.name);
         if !self.namespace.is_empty() {
@@ -194,7 +206,8 @@ impl Objects {
         }
     }
 
-    /// Takes the place of an older list's objects.
+    /// Carries over the state of pending, refused and terminating objects from the list that this
+    /// one replaces.
     pub(super) fn follow(&mut self, before: Self) {
         for (key, object) in before.unsettled {
             self.inherit(key, object);
@@ -210,7 +223,9 @@ impl Objects {
         }
     }
 
-    /// A workload or a bare pod was created or deleted. Helm takes a terminating object for its own, and does not create it again.
+    /// Records that a workload or an ownerless pod was created or deleted, for the custom resources
+    /// that are terminating at that time. This detects a reinstall that will lose such a resource:
+    /// Helm treats a terminating object as existing, and does not create it again.
     pub(super) fn note_workload(&mut self, workload: &Key, is_deleted: bool) {
         self.unsettled.retain(|(namespace, _), object| {
             let is_near = namespace.is_empty() || *namespace == workload.0;
@@ -236,7 +251,8 @@ impl Objects {
 }
 
 impl Facts {
-    /// Reads a cluster's objects. Stale facts count too, so that an operator's crash lets no pod pass its object.
+    /// Calls `read` with Berth's custom resources in `cluster`. Stale data is used too, so that a
+    /// crash of the operator cannot let a pod start before its custom resource is applied.
     fn objects<T>(&self, cluster: &ClusterName, read: impl FnOnce(&Objects) -> T) -> Option<T> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -245,7 +261,8 @@ impl Facts {
         Some(read(&list.declared))
     }
 
-    /// The pending, refused and terminating objects of a namespace, and those without one.
+    /// Returns Berth's custom resources that are pending, refused or terminating, and are either in
+    /// `namespace` or cluster-scoped.
     pub fn unsettled_in(&self, cluster: &ClusterName, namespace: &Namespace) -> Vec<Arc<Declared>> {
         let found = self.objects(cluster, |objects| {
             let all = objects
@@ -256,7 +273,8 @@ impl Facts {
         found.unwrap_or_default()
     }
 
-    /// The unsettled objects of all namespaces, and those that went although a new workload needs them.
+    /// Returns Berth's custom resources in all namespaces that are pending, refused or terminating.
+    /// Also includes deleted ones that a newly created workload may still need.
     pub fn unsettled(&self, cluster: &ClusterName) -> Vec<Arc<Declared>> {
         let found = self.objects(cluster, |objects| {
             objects.unsettled.values().cloned().collect()
@@ -264,7 +282,8 @@ impl Facts {
         found.unwrap_or_default()
     }
 
-    /// Whether an IPClaim declares the claim, or an IPClaimTemplate its slot.
+    /// Returns true if an IPClaim declares this claim, or if the claim is a slot of an
+    /// IPClaimTemplate that exists in Kubernetes.
     pub fn is_declared(&self, claim: &ClaimName) -> bool {
         let namespace = claim.namespace.as_str();
         let declares = |object: &Declared| match &claim.identity {
@@ -287,7 +306,7 @@ impl Facts {
         found == Some(true)
     }
 
-    /// An object that the ledger has as it is declared.
+    /// Returns the custom resource with this kind and name, if it has been applied to the ledger.
     pub fn applied(
         &self,
         cluster: &ClusterName,

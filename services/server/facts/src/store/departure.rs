@@ -1,21 +1,24 @@
-//! Tells a node that is taken away on purpose from one that has failed. Only findings go by this; it proves nothing about pods.
+//! Distinguishes a node that is being removed on purpose from one that has failed. The result only
+//! affects which problems are reported. It does not prove that the node's pods have stopped.
 
 use super::list::{List, said};
 use super::{Facts, PodFact};
 use berth_domain::Ledger;
 use berth_domain::id::NodeName;
 
-/// Why a node may fall silent without a fault.
+/// A deliberate action that explains why a node has stopped reporting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Departure {
-    /// The Node is deleted, or out of service.
+    /// The Node has been deleted or marked as out of service.
     Deleted,
-    /// The Node is cordoned, and has only the pods that a drain leaves.
+    /// The Node is cordoned, and only runs pods that a drain does not evict.
     Drained,
 }
 
 impl Facts {
-    /// The node's departure by the last lists, however old, so that an operator's restart does not undo it.
+    /// Returns how `node` is being removed, or `None` if there is no sign of a deliberate removal.
+    /// Stale Kubernetes state is used too, so that a restart of the operator does not change the
+    /// answer.
     pub fn departure(&self, ledger: &Ledger, node: &str) -> Option<Departure> {
         let name = said(node);
         let row = NodeName::said(node)
@@ -29,7 +32,9 @@ impl Facts {
         };
         let Some((list, fact)) = lists().find_map(|list| Some((list, list.nodes.get(&name)?)))
         else {
-            // A machine that an administrator registered may never have had a Node, and a list that is still to come may have it.
+            // A missing Node only counts as deleted if the node registered itself and all clusters
+            // have a complete list. A machine that an administrator registered may never have had a
+            // Node, and a list that is still loading may contain it.
             let had_node = row.is_some_and(|row| row.joined)
                 && lists().count() == state.real_clusters().count();
             let is_deleted = lists().any(|list| list.has_lost_node(&name, |_| had_node));
@@ -38,7 +43,8 @@ impl Facts {
         if fact.out_of_service {
             return Some(Departure::Deleted);
         }
-        // Kubernetes notices a stopped machine before its session ends.
+        // If the Node is still Ready but has no session, only its agent is down, which is a fault.
+        // Kubernetes notices a stopped machine before the agent's session expires.
         let lacks_only_agent =
             fact.ready && row.is_none_or(|row| ledger.open_session(row.id).is_none());
         (fact.cordoned && !lacks_only_agent && list.is_drained(&name)).then_some(Departure::Drained)

@@ -1,4 +1,5 @@
-//! One source's list of one cluster's pods, nodes, namespaces, workloads and NetworkPolicies.
+//! Stores the pods, nodes, namespaces, workloads and NetworkPolicies of one Kubernetes cluster, as
+//! sent on one stream of reports.
 
 use super::addresses::Addresses;
 use super::declared;
@@ -19,48 +20,56 @@ use berthd_replica::failure::Failure;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-/// Facts of one kind in one cluster; Kubernetes ends at 150,000 pods, so more is a runaway source.
+/// The maximum number of objects of one kind stored per cluster. Kubernetes supports at most
+/// 150,000 pods, so exceeding this limit indicates a faulty reporter.
 pub(super) const FACTS_MAX: usize = 500_000;
 
-/// One list, and the changes since.
+/// One Kubernetes cluster's objects, built from a reporter's full list and the changes that it has
+/// sent since.
 #[derive(Default)]
 pub(super) struct List {
     pub(super) epoch: u64,
-    /// Its name, as it says it.
+    /// The name that the reporter gave for itself.
     pub(super) source: String,
     pub(super) version: u64,
     pub(super) heard_at_ms: u64,
     pub(super) pods: ShardedMap<(Namespace, PodName), Arc<PodFact>>,
     pub(super) addresses: Addresses,
     pub(super) pod_ips: PodIps,
-    /// Those that need an address, by their node.
+    /// Maps each node to the pods that are scheduled to it and need an address.
     pub(super) scheduled: HashMap<String, BTreeSet<(Namespace, PodName)>>,
     pub(super) nodes: ShardedMap<String, v1::NodeFact>,
-    /// Nodes that it has said are gone, which is more than not to name them.
+    /// The nodes that were explicitly reported as deleted. This is stronger evidence than a node's
+    /// absence from `nodes`.
     pub(super) gone_nodes: HashSet<String>,
-    /// See [`v1::FactsHeartbeat::nodes_missing_ms`].
+    /// How long the reporter has observed the absence of the Nodes that this list lacks. See
+    /// [`v1::FactsHeartbeat::nodes_missing_ms`].
     pub(super) nodes_missing_ms: u64,
-    /// Uids of pods that are gone, and had ended before: of one that was deleted by force the sandbox may live on.
+    /// The UIDs of deleted pods that had finished before their deletion. Force-deleted pods are not
+    /// included, because their sandboxes may still be running.
     pub(super) ended_pods: HashSet<String>,
     pub(super) namespaces: ShardedMap<String, v1::NamespaceFact>,
     pub(super) workloads: ShardedMap<(String, String), v1::WorkloadFact>,
-    /// The pods of each Job, whose fact may come after theirs.
+    /// Maps each Job to its pods. A Job may be reported after its pods, which must then be updated.
     pub(super) job_pods: HashMap<(String, String), HashSet<(Namespace, PodName)>>,
     pub(super) vms: Vms,
     pub(super) network: Option<v1::ClusterNetworkFact>,
     pub(super) failed_sandboxes: HashMap<(String, String), FailedSandbox>,
-    /// The operator's own findings, by the names of their facts.
+    /// The problems that the operator itself has detected, keyed by the name under which it
+    /// reported them.
     pub(super) findings: ShardedMap<String, v1::FindingFact>,
     pub(super) declared: declared::Objects,
     pub(super) policies: ShardedMap<(String, String), Arc<v1::NetworkPolicyFact>>,
-    /// Without this, an empty `policies` says nothing.
+    /// True if the reporter sends NetworkPolicies. If false, an empty `policies` map does not mean
+    /// that the cluster has none.
     pub(super) reports_policies: bool,
     pub(super) policy_mode: v1::NetworkPolicyMode,
     pub(super) synced_at_ms: u64,
     pub(super) is_synced: bool,
 }
 
-/// A pod with all that a PodNetworking looks at.
+/// A pod together with its name and its namespace's labels. This is everything that a PodNetworking
+/// rule needs to select the pod.
 #[derive(Clone, Debug)]
 pub struct NamedPod {
     pub cluster: ClusterName,
@@ -73,7 +82,7 @@ pub struct NamedPod {
 // === impl NamedPod ===
 
 impl NamedPod {
-    /// As a PodNetworking sees it.
+    /// Returns the properties of the pod that a PodNetworking rule matches against.
     pub fn subject(&self) -> Subject<'_> {
         Subject {
             labels: &self.fact.labels,
@@ -100,7 +109,8 @@ impl List {
         }
     }
 
-    /// Takes the place of an older one, which may have been told of a node's end.
+    /// Carries over the information from the previous list that a fresh list lacks, such as which
+    /// nodes were deleted and which pods have finished.
     pub(super) fn follow(&mut self, before: Self) {
         let gone = before.gone_nodes.into_iter();
         let gone = gone.filter(|name| !self.nodes.contains_key(name));
@@ -110,14 +120,18 @@ impl List {
         self.pod_ips.follow(before.pod_ips);
     }
 
-    /// Whether there is no such node. `is_ours` knows the nodes that Berth has: a source that names none of them speaks of other nodes, or of
-    /// none at all, and its silence says nothing.
+    /// Returns true if the node no longer exists in Kubernetes. `is_ours` must return true for
+    /// nodes that are registered with Berth.
+    ///
+    /// Unless its deletion was reported, an absent node only counts if the list contains some
+    /// registered node. Otherwise the list may cover a different set of nodes or none at all.
     pub(super) fn has_lost_node(&self, name: &str, is_ours: impl Fn(&str) -> bool) -> bool {
         !self.nodes.contains_key(name)
             && (self.gone_nodes.contains(name) || self.nodes.keys().any(|name| is_ours(name)))
     }
 
-    /// A namespace's labels, its name among them, which it has even if it was not named.
+    /// Returns a namespace's labels. They always include the label with the namespace's name, even
+    /// if the namespace was not reported.
     pub(super) fn namespace(&self, namespace: &Namespace) -> Labels {
         namespace_labels(&self.namespaces, namespace)
     }
@@ -185,7 +199,7 @@ impl List {
                 "begin",
                 "was sent twice in one stream of Kubernetes reports; this is a bug in berth-operator or the client that sent it".into(),
             )),
-            // `services` keeps these.
+            // Services and EndpointSlices are stored by the `services` module.
             Report::Service(_) | Report::EndpointSlice(_) => Ok(()),
             Report::Synced(_) => Ok(()),
             Report::Heartbeat(heartbeat) => {
@@ -195,7 +209,8 @@ impl List {
         }
     }
 
-    /// Keeps the pods of each node that need an address.
+    /// Updates `scheduled`, the per-node index of pods that need an address, for a pod that has
+    /// changed or is gone.
     fn schedule(&mut self, key: &(Namespace, PodName), gone: bool, fact: &PodFact) {
         if let Some(before) = self.pods.get(key)
             && let Some(pods) = self.scheduled.get_mut(&before.node)
@@ -211,13 +226,16 @@ impl List {
         }
     }
 
-    /// A kubelet says that a pod has ended before Kubernetes deletes it. People who report facts say `gone` of what has ended.
+    /// Handles a pod's deletion, and records its UID if the pod had finished. The kubelet reports
+    /// that a pod has finished before Kubernetes deletes it, except in a forced deletion. In manual
+    /// reports, `gone` always means that the pod has finished.
     fn note_end(&mut self, key: &(Namespace, PodName), uid: &str) {
         let before = self.pods.get(key);
         let has_ended = before.is_some_and(|fact| fact.uid == uid && fact.no_address);
         if !has_ended && self.epoch >= FENCED {
             if before.is_some() {
-                // It may have ended once, before a restore of etcd brought it back.
+                // Remove any earlier record that the pod finished, since a restore of etcd may have
+                // brought the pod back after that.
                 self.ended_pods.remove(uid);
             }
             return;
@@ -281,7 +299,8 @@ impl List {
     }
 }
 
-/// A node's name as Berth compares it. Kubernetes says it so; people who report facts may not.
+/// Normalizes a node name to the form in which Berth compares names. Kubernetes already uses this
+/// form, but manual reports may not.
 pub(super) fn said(node: &str) -> String {
     NodeName::said(node).map_or_else(|_| node.to_owned(), |name| name.to_string())
 }
@@ -296,7 +315,7 @@ pub(super) fn namespace_labels(
         .collect()
 }
 
-/// False for a virtual or Windows node, whose pods ask Berth for nothing.
+/// Returns false for a virtual or Windows node, whose pods never request addresses from Berth.
 pub(super) fn is_supported(node: &v1::NodeFact) -> bool {
     let label = |key: &str| node.labels.get(key).map(String::as_str);
     !UNSUPPORTED

@@ -1,10 +1,11 @@
-//! A load test reports a simulated cluster. Its facts say nothing about real nodes, and end with its stream.
+//! Handles the simulated Kubernetes clusters that load tests report. Their state is ignored for
+//! real nodes, and is discarded when the test's stream closes.
 
 use super::{Cluster, Facts, FactsState};
 use berth_domain::id::ClusterName;
 
 impl Facts {
-    /// The clusters whose source has an open stream, sorted.
+    /// Returns the sorted names of the clusters whose reporter currently has an open stream.
     pub fn reporting_clusters(&self) -> Vec<String> {
         let state = self.state();
         let open = state.clusters.iter().filter(|(_, known)| known.speaks);
@@ -21,7 +22,8 @@ impl FactsState {
             .filter(|(name, _)| !name.is_load_test())
     }
 
-    /// Frees the list at once. The test may only be reconnecting, so its ADDs wait as they do after an election.
+    /// Discards a load test's simulated cluster immediately, to free its memory. The test may just
+    /// be reconnecting, so its ADDs wait for a new list, as they do after a leader election.
     pub(super) fn end_load_test(&mut self, name: &ClusterName, now_ms: u64) {
         let awaited = Cluster {
             expected_until_ms: Some(now_ms + self.stale_after_ms),

@@ -1,4 +1,5 @@
-//! A cluster's own networks, and the pods whose sandboxes got none.
+//! Stores each Kubernetes cluster's network configuration, and the kubelet's errors for pods whose
+//! network setup failed.
 
 use super::list::{FACTS_MAX, List, is_supported};
 use super::{Facts, NamedPod};
@@ -7,12 +8,13 @@ use berth_proto::v1;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// What one Kubernetes cluster uses beside its pods' subnets.
+/// The networks and addresses that a Kubernetes cluster uses apart from its pod subnets.
 #[derive(Clone, Debug)]
 pub struct ClusterNetwork {
     pub cluster: ClusterName,
     pub fact: v1::ClusterNetworkFact,
-    /// The addresses of all Nodes but virtual and Windows ones: a virtual Node may show its pod's.
+    /// Maps each Node address to the Node's name. Virtual and Windows nodes are left out, because a
+    /// virtual Node may show its pod's address as its own.
     pub nodes: BTreeMap<IpAddr, String>,
 }
 
@@ -42,7 +44,8 @@ impl List {
 }
 
 impl Facts {
-    /// The clusters whose pod network is Berth's, however old the facts are.
+    /// Returns the network configuration of each cluster in which Berth is the primary pod network.
+    /// Stale data is used too.
     pub fn pod_networks(&self) -> Vec<ClusterNetwork> {
         let state = self.state();
         let lists = Vec::from_iter(state.real_clusters().filter_map(|(cluster, known)| {
@@ -66,7 +69,8 @@ impl Facts {
         found.collect()
     }
 
-    /// Whether Berth runs beside another pod network in this cluster, however old the facts are.
+    /// Returns true if Berth runs alongside another pod network in this cluster. Stale data is used
+    /// too.
     pub fn has_other_network(&self, cluster: &ClusterName) -> bool {
         let state = self.state();
         let known = state.clusters.get(cluster);
@@ -74,8 +78,9 @@ impl Facts {
         beside.is_some_and(|beside| !beside.cidrs.is_empty())
     }
 
-    /// The kubelet's last message about the pod's network, if the first came at least `for_ms` ago.
-    /// The messages themselves must span that time if `must_repeat` is set.
+    /// Returns the kubelet's latest error about setting up the pod's network, if the first such
+    /// error was at least `for_ms` ago. If `must_repeat` is true, the first and the latest error
+    /// must also be at least `for_ms` apart.
     pub fn sandbox_failure(
         &self,
         pod: &NamedPod,

@@ -1,4 +1,6 @@
-//! Remembers what ADDs said about their pods, and why pods and nodes wait. Facts may lack both.
+//! Records the pod annotations sent with CNI ADD requests, and why a pod is still waiting for an
+//! address or a node for a session. The state reported from Kubernetes may not include this
+//! information.
 
 use super::{NamedPod, PodFact};
 use berth_conventions::reason::Reason;
@@ -8,19 +10,24 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
-/// With more it begins anew: it is for whoever asks what is wrong, and nothing is decided by it.
+/// The maximum number of entries in each map of recorded pods, nodes and claims. A full map is
+/// simply cleared. That is safe, because the data is only used for diagnostics and never for
+/// decisions.
 const NOTED_MAX: usize = 20_000;
 
-/// Enough for a list of addresses; an unknown value is not shown.
+/// The maximum number of characters stored of an annotation's value. This is enough for a list of
+/// addresses, and the values of unknown annotations are never shown.
 const VALUE_CHARS_MAX: usize = 1_024;
 
-/// Who was not heard of for so long waits no more: a kubelet tries again within this time, and an agent each five seconds.
+/// The time after its last refused request at which a pod or node no longer counts as waiting. A
+/// kubelet retries within this time, and an agent retries every five seconds.
 const WAITS_MS: u64 = 300_000;
 
-/// A pod's place, as its name says it.
+/// Identifies a pod by its cluster, namespace and name.
 pub(super) type Place = (ClusterName, Namespace, PodName);
 
-/// Of all clusters.
+/// The annotations and refusals that the leader has seen in requests from pods and nodes, across
+/// all clusters.
 #[derive(Default)]
 pub(super) struct Observed {
     pods: HashMap<Place, ObservedPod>,
@@ -34,18 +41,21 @@ struct ObservedPod {
     waits: Option<Wait>,
 }
 
-/// Why a pod or node is refused. Times are monotonic.
+/// Describes why the requests of a pod or node are being refused, and for how long. The times are
+/// from a monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Of a pod; empty if its runtime does not say it.
+    /// The pod's UID, or `None` if this is not about a pod. The UID is empty if the container
+    /// runtime did not send it.
     pub uid: Option<PodUid>,
-    /// None = the caller will just try again, so nobody needs to know.
+    /// The reason to report for the refusal. `None` if the caller will simply retry, so that there
+    /// is nothing to report.
     pub reason: Option<Reason>,
-    /// In a sentence, with what to do.
+    /// A sentence that explains the refusal and how to fix it.
     pub why: String,
-    /// Since when nothing else was heard.
+    /// The time of the first refusal in the current unbroken series.
     pub since_ms: u64,
-    /// When it was said last.
+    /// The time of the most recent refusal.
     pub at_ms: u64,
 }
 
@@ -64,7 +74,8 @@ impl Wait {
         }
     }
 
-    /// Whether it has lasted for so long, and was said lately.
+    /// Returns true if the refusals should be reported: they have a reason, began at least `for_ms`
+    /// ago, and have not expired.
     fn lasts(&self, for_ms: u64, now_ms: u64) -> bool {
         self.reason.is_some() && now_ms >= self.since_ms + for_ms && now_ms <= self.at_ms + WAITS_MS
     }
@@ -73,7 +84,7 @@ impl Wait {
 // === impl Observed ===
 
 impl Observed {
-    /// Its runtime says its annotations.
+    /// Records the annotations that the container runtime sent with a pod's ADD.
     pub(super) fn say(
         &mut self,
         cluster: &ClusterName,
@@ -92,7 +103,7 @@ impl Observed {
         self.of(cluster, pod).fact = Arc::new(fact);
     }
 
-    /// Its ADD waits, or was refused.
+    /// Records that a pod's ADD is waiting or was refused, and why.
     pub(super) fn wait(
         &mut self,
         cluster: &ClusterName,
@@ -104,7 +115,8 @@ impl Observed {
         heard.waits = Some(Wait::new(Some(pod.uid.clone()), failure, now_ms, before));
     }
 
-    /// Its agent gets no session; none = it has one.
+    /// Records why a node's agent was refused a session. If `why` is `None`, the agent now has a
+    /// session and the record is removed.
     pub(super) fn node(&mut self, node: &NodeName, why: Option<&Failure>, now_ms: u64) {
         let before = self.nodes.remove(node);
         if let Some(failure) = why {
@@ -113,7 +125,7 @@ impl Observed {
         }
     }
 
-    /// An ADD that named this claim was refused.
+    /// Records that an ADD which referred to the claim `name` was refused.
     pub(super) fn claim(&mut self, name: ClaimName, failure: &Failure, now_ms: u64) {
         room(&mut self.claims, &name).insert(name, Wait::new(None, failure, now_ms, None));
     }
@@ -129,7 +141,7 @@ impl Observed {
         self.pods.get(place)?.waits.as_ref()
     }
 
-    /// Pods that have waited for so long.
+    /// Returns the pods that have been waiting for an address for at least `for_ms`.
     pub(super) fn waiting(
         &self,
         for_ms: u64,
@@ -140,7 +152,7 @@ impl Observed {
         waits.filter(move |(_, wait)| wait.lasts(for_ms, now_ms))
     }
 
-    /// Nodes that have waited for so long.
+    /// Returns the nodes that have been refused a session for at least `for_ms`.
     pub(super) fn refused(
         &self,
         for_ms: u64,
@@ -149,7 +161,7 @@ impl Observed {
         { self.nodes.iter() }.filter(move |(_, wait)| wait.lasts(for_ms, now_ms))
     }
 
-    /// The pods whose runtimes have sent annotations.
+    /// Returns the pods for which the container runtime has sent annotations with an ADD.
     pub(super) fn pods(&self) -> Vec<NamedPod> {
         let no_labels = Arc::default();
         let said = { self.pods.iter() }.filter(|(_, heard)| !heard.fact.annotations.is_empty());

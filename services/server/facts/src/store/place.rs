@@ -1,4 +1,4 @@
-//! Reads a node's zone, pool, instance and boot from its Node object.
+//! Reads a node's zone, pool, cloud instance and boot ID from its Kubernetes Node object.
 
 use super::Facts;
 use super::list::is_supported;
@@ -13,48 +13,53 @@ pub const POOL_LABEL: &str = "berth.io/pool";
 /// The label of a Node that names its instance type. Without it, Berth asks the cloud.
 pub const TYPE_LABEL: &str = "node.kubernetes.io/instance-type";
 
-/// The zone's label, also under its name from before Kubernetes 1.17.
+/// The Node labels that name the zone: the current label, and the one used before Kubernetes 1.17.
 const ZONE_LABELS: [&str; 2] = [ZONE_LABEL, "failure-domain.beta.kubernetes.io/zone"];
-/// The instance type's label, also under its name from before Kubernetes 1.17.
+/// The Node labels that name the instance type: the current label, and the one used before
+/// Kubernetes 1.17.
 const TYPE_LABELS: [&str; 2] = [TYPE_LABEL, "beta.kubernetes.io/instance-type"];
 
-/// The fields of a Node object that registration needs.
+/// The fields of a Kubernetes Node object that are needed to register the node with Berth.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodePlace {
     /// The zone in the Node's labels.
     pub zone: Option<Zone>,
-    /// The name of the pool that it is to join: its label's, or the default one.
+    /// The name of the pool that the node should join. It comes from the Node's `berth.io/pool`
+    /// label, or else is the default pool.
     pub pool: Option<String>,
     pub has_pool_label: bool,
-    /// Its first IPv4 address, which is the internal one.
+    /// The Node's first IPv4 address, which is its internal address.
     pub address: Option<Ipv4Addr>,
     pub instance_type: Option<String>,
     pub instance: Option<NodeIdentity>,
-    /// In which boot its kubelet is.
+    /// The node's current boot ID, as reported by its kubelet.
     pub boot: Option<BootId>,
-    /// Which Node object this is.
+    /// The UID of the Node object.
     pub uid: Option<NodeUid>,
 }
 
 // === impl Facts ===
 
 impl Facts {
-    /// The pool of the Nodes that have no label for one.
+    /// Sets the pool for Nodes that have no `berth.io/pool` label.
     pub fn set_default_pool(&self, pool: Option<&NodePoolName>) {
         self.state().default_pool = pool.map(ToString::to_string);
     }
 
-    /// Whether Nodes join their pools even if their instance types have room for few pods.
+    /// Sets whether Nodes may join their pool even if their instance type has room for only a few
+    /// pods.
     pub fn set_allow_few_pods(&self, is_allowed: bool) {
         self.state().allows_few_pods = is_allowed;
     }
 
-    /// See [`Self::set_allow_few_pods`].
+    /// Returns true if Nodes may join their pool even if their instance type has room for only a
+    /// few pods.
     pub fn allows_few_pods(&self) -> bool {
         self.state().allows_few_pods
     }
 
-    /// The node's Node object, from the synced facts of any cluster.
+    /// Returns the registration details from the node's Node object. Searches all clusters whose
+    /// reported state is usable.
     pub fn place(&self, name: &NodeName) -> Option<NodePlace> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -64,7 +69,7 @@ impl Facts {
         node.map(|node| NodePlace::of(node, state.default_pool.as_ref()))
     }
 
-    /// The internal and external addresses in the node's Node object.
+    /// Returns the internal and external addresses in the node's Node object.
     pub fn node_addresses(&self, name: &NodeName) -> Vec<IpAddr> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -75,7 +80,7 @@ impl Facts {
         addresses.filter_map(|text| text.parse().ok()).collect()
     }
 
-    /// The instances that the Node objects of all clusters name.
+    /// Returns the cloud instance IDs from the Node objects of all clusters.
     pub fn instances(&self) -> Vec<NodeIdentity> {
         let now_ms = self.inner.clock.now_ms();
         let state = self.state();
@@ -110,7 +115,8 @@ impl NodePlace {
     }
 }
 
-/// Clouds write theirs behind provider, region or zone: "cn-hangzhou.i-bp1", "alicloud://cn-hangzhou.i-bp1", "aws:///eu-west-1a/i-0ab".
+/// Extracts the instance ID from a Node's provider ID. The instance ID is the last component, as in
+/// "cn-hangzhou.i-bp1", "alicloud://cn-hangzhou.i-bp1" or "aws:///eu-west-1a/i-0ab".
 fn instance(provider_id: &str) -> Option<NodeIdentity> {
     let last = provider_id.rsplit(['/', '.']).next();
     let last = last.filter(|last| !last.is_empty())?;

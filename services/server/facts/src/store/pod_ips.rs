@@ -1,4 +1,5 @@
-//! Finds pods by the addresses in their status, which is the only record of another network plugin's addresses.
+//! Indexes pods by the IP addresses in their status. For addresses that another network plugin
+//! assigned, the status is the only record that Berth has.
 
 use super::list::List;
 use super::{Facts, PodFact};
@@ -9,42 +10,49 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-/// The limit keeps a cluster's ended holdings at about 10 MB.
+/// The maximum number of past address owners that are remembered per cluster. This limits their
+/// memory use to about 10 MB.
 const ENDED_MAX: usize = 10_000;
 
 type PodKey = (Namespace, PodName);
 
-/// One address in one pod's status.
+/// An IP address in a pod's status, together with that pod.
 #[derive(Clone, Debug)]
 pub struct PodIp {
     pub address: IpAddr,
     pub pod: PodKey,
     pub fact: Arc<PodFact>,
-    /// The time at which the pod lost the address; 0 = it still has it.
+    /// The time at which the pod lost the address, or 0 if it still has the address.
     pub until_wall_ms: u64,
 }
 
 #[derive(Default)]
 pub(super) struct PodIps {
-    /// The pods that show each address. A status can outlast its sandbox, so only the last one is the owner.
+    /// Maps each address to the pods whose status shows it. A status can be outdated after its
+    /// sandbox ends, so only the last pod in each list is treated as the owner.
     shown: HashMap<IpAddr, Vec<PodIp>>,
-    /// Former owners, the oldest first. They are kept only beside another network, for the names in flows.
+    /// The previous owners of addresses, oldest first. They are only recorded when Berth runs
+    /// alongside another pod network, so that recorded flows can show pod names.
     ended: VecDeque<PodIp>,
 }
 
-/// Whether the address is none of Berth's. After a restore, a stray's subnet may be missing.
+/// Returns true if Berth does not manage `address`. Besides the vSwitches, this checks for strays
+/// (pods found during a recovery that have no allocation), whose subnet may be missing after a
+/// restore.
 pub fn is_outside(ledger: &Ledger, address: IpAddr) -> bool {
     ledger.vswitch_containing(address).is_none() && ledger.stray_holder(address).is_none()
 }
 
 impl PodFact {
-    /// Whether the pod runs, and has all addresses of its status from another network plugin.
+    /// Returns true if the pod has addresses in its status, and all of them come from another
+    /// network plugin.
     pub fn is_on_other_network(&self, ledger: &Ledger) -> bool {
         let own = self.pod_ips();
         !own.is_empty() && own.iter().all(|address| is_outside(ledger, *address))
     }
 
-    /// The status' addresses, unless they are the node's or the pod has ended.
+    /// Returns the addresses in the pod's status. Returns none if the pod uses the host network or
+    /// has finished.
     fn pod_ips(&self) -> &[IpAddr] {
         if self.no_address {
             &[]
@@ -59,7 +67,7 @@ impl PodIps {
         self.shown.get(&address)?.last()
     }
 
-    /// The fact without the addresses that other pods have taken over.
+    /// Returns the pod's state `fact` without any addresses that other pods have since taken over.
     pub(super) fn owned(&self, key: &PodKey, mut fact: Arc<PodFact>) -> Arc<PodFact> {
         let owns = |address: &IpAddr| self.owner(*address).is_some_and(|one| one.pod == *key);
         if !fact.pod_ips().iter().all(owns) {
@@ -69,17 +77,19 @@ impl PodIps {
         fact
     }
 
-    /// Takes the place of an older list's index.
+    /// Carries over the previous owners of addresses from the index that this one replaces.
     pub(super) fn follow(&mut self, before: Self) {
         self.ended = before.ended;
     }
 
-    /// Changes the pods that show an address. Returns its owner if that is no longer among them.
+    /// Applies `change` to the list of pods whose status shows `address`. Returns the previous
+    /// owner if it is no longer in the list.
     fn edit(&mut self, address: IpAddr, change: impl FnOnce(&mut Vec<PodIp>)) -> Option<PodIp> {
         let mut pods = self.shown.remove(&address).unwrap_or_default();
         let former = pods.last().cloned();
         change(&mut pods);
-        // A terminating pod gets no new sandbox, so it never regains an address.
+        // Drop terminating pods other than the current owner. They get no new sandbox, so they can
+        // never own the address again.
         let owner = pods.pop();
         pods.retain(|one| !one.fact.is_terminating);
         pods.extend(owner);
@@ -93,7 +103,8 @@ impl PodIps {
 }
 
 impl List {
-    /// Updates the index, before the pod's fact is replaced. None = the pod is gone.
+    /// Updates the address index for a pod whose new state is `fact`, or `None` if the pod is gone.
+    /// Must be called before the pod's stored state is replaced.
     pub(super) fn index_pod_ips(&mut self, key: &PodKey, fact: Option<&Arc<PodFact>>) {
         let mut kept = Vec::new();
         let mut ended = Vec::new();
@@ -112,7 +123,9 @@ impl List {
             }
         }
         if let Some(fact) = fact {
-            // The latest report wins. But a full list has no order, and a terminating pod's report may be late.
+            // Normally the most recently reported pod owns the address. But a full list arrives in
+            // no particular order, and a terminating pod's report may be late. In those cases, sort
+            // so that the newest running pod owns it.
             let is_unordered = !self.is_synced || fact.is_terminating;
             for address in fact.pod_ips().iter().filter(|one| !kept.contains(one)) {
                 ended.extend(self.pod_ips.edit(*address, |pods| {
@@ -145,7 +158,8 @@ impl List {
         }
     }
 
-    /// The pods that show one of this pod's addresses, and so may own it after this pod's next change.
+    /// Returns the pods whose status shows any of this pod's addresses. One of them may become the
+    /// address's owner when this pod changes.
     pub(super) fn rivals(&self, key: &PodKey) -> impl Iterator<Item = PodKey> {
         let addresses = self
             .pods
@@ -158,14 +172,15 @@ impl List {
 }
 
 impl Facts {
-    /// The pod that has this address by its status, however old the facts are.
+    /// Returns the pod that owns `address` according to the pods' statuses. Stale data is used too.
     pub fn pod_with_ip(&self, cluster: &ClusterName, address: IpAddr) -> Option<PodKey> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
         Some(list.pod_ips.owner(address)?.pod.clone())
     }
 
-    /// The owners of the wanted addresses, each address' in the order of time.
+    /// Returns the past and present owners of each address for which `wants` returns true. The
+    /// owners of one address are in chronological order.
     pub fn pod_ips(&self, wants: impl Fn(IpAddr) -> bool) -> Vec<(ClusterName, PodIp)> {
         let state = self.state();
         let mut found = Vec::new();
