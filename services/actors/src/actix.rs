@@ -1,4 +1,5 @@
-//! The one file that says actix. It runs without an actix `System`, on any `LocalSet`.
+//! The adapter that runs actors on actix. This is the only file that uses actix. It needs no actix
+//! `System`, and runs on any tokio `LocalSet`.
 
 use std::sync::Arc;
 
@@ -10,9 +11,10 @@ use crate::body::Body;
 use crate::{Actor, Address, Clock};
 
 struct Shell<A: Actor> {
-    /// Boxed, so that actors need not be `Unpin`.
+    /// The actor and its context. They are boxed so that actors need not be `Unpin`.
     body: Box<Body<A>>,
-    /// One actix timer for all of ours: actix looks at each of its own whenever it wakes up.
+    /// The due time and handle of the pending actix timer. A single actix timer serves all of the
+    /// actor's timers, because actix polls every one of its timers each time it wakes up.
     armed: Option<(Instant, actix::SpawnHandle)>,
 }
 
@@ -32,7 +34,8 @@ pub(crate) fn spawn<A: Actor>(actor: A, capacity: usize, clock: Arc<dyn Clock>) 
 // === impl Shell ===
 
 impl<A: Actor> Shell<A> {
-    /// After each turn: stop, or see that the next timer is armed.
+    /// Stops the actix actor if our actor has stopped, and otherwise arms the actix timer for the
+    /// next due time. Called after every message and timer.
     fn settle(&mut self, context: &mut actix::Context<Self>) {
         if self.body.is_stopped() {
             context.stop();
@@ -88,7 +91,8 @@ impl<A: Actor> Mailbox<A> for Queue<A> {
     }
 
     fn push(&self, job: Job<A>) {
-        // Not `try_send`: the bound is kept in `Core`, the same for every adapter.
+        // Use `do_send`, which ignores actix's mailbox limit. `Core` enforces the limit, so that it
+        // is the same for every adapter.
         self.0.do_send(Work(job));
     }
 }

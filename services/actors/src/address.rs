@@ -1,4 +1,5 @@
-//! How an actor is reached: from any thread, without waiting, within a bound.
+//! Handles for sending messages to an actor. Sending works from any thread and never blocks, and
+//! the mailbox is bounded.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,20 +8,23 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::reply::{Reply, Unanswered, Waiting};
 use crate::{Actor, Context, Handler};
 
-/// Reaches one actor. When the last one is dropped the actor ends, after what it was sent before.
+/// A handle for sending messages to one actor. When the last handle is dropped, the actor handles
+/// the messages that are already queued, and then ends.
 pub struct Address<A: Actor> {
     core: Arc<Core<A>>,
 }
 
-/// Whoever handles `M`: an [`Address`] that names the message only.
+/// A type-erased [`Address`]: a handle to any actor that handles messages of type `M`.
 pub trait Recipient<M>: fmt::Debug + Send + Sync {
-    /// As [`Address::try_send`].
+    /// Queues the message, or returns it if the mailbox is full or the actor has ended. See
+    /// [`Address::try_send`].
     fn try_send(&self, message: M) -> Result<(), Undelivered<M>>;
-    /// As [`Address::deliver`].
+    /// Queues the message even if the mailbox is full. See [`Address::deliver`] for when that is
+    /// allowed.
     fn deliver(&self, message: M);
 }
 
-/// The message was not taken; here it is back.
+/// The error for a message that could not be queued. It contains the message.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Undelivered<M> {
     /// The mailbox is full.
@@ -31,29 +35,32 @@ pub enum Undelivered<M> {
     Closed(M),
 }
 
-/// Why there is no answer.
+/// The reason why [`Address::ask`] got no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// The mailbox is full; nothing was started.
+    /// The mailbox is full, so the request had no effect.
     #[error("an internal queue is full")]
     Busy,
-    /// The actor has ended; nothing was started.
+    /// The actor has ended, so the request had no effect.
     #[error("an internal task has stopped")]
     Closed,
-    /// See [`Unanswered`].
+    /// The request was queued, but its reply was dropped. It may or may not have taken effect.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
 }
 
-/// A message with its handler.
+/// A queued message, in the form of a closure that calls the actor's handler with it.
 pub(crate) type Job<A> = Box<dyn FnOnce(&mut A, &mut Context<A>) + Send>;
 
-/// The queue, as an adapter has it. Not bounded: [`Core`] counts, so that every adapter refuses at the same message.
+/// An adapter's unbounded message queue. [`Core`] counts the messages and enforces the limit, so
+/// that all adapters reject messages at the same point.
 pub(crate) trait Mailbox<A: Actor>: Send + Sync {
     fn is_open(&self) -> bool;
     fn push(&self, job: Job<A>);
 }
 
+/// The state that an actor shares with all its addresses: the mailbox, its capacity, and the
+/// numbers of queued messages and of live addresses.
 pub(crate) struct Core<A: Actor> {
     mailbox: Box<dyn Mailbox<A>>,
     capacity: usize,
@@ -73,7 +80,7 @@ impl<A: Actor> Core<A> {
         })
     }
 
-    /// A message left the mailbox.
+    /// Records that a message has left the mailbox, which makes room for another.
     pub(crate) fn taken(&self) {
         self.waiting.fetch_sub(1, Ordering::AcqRel);
     }
@@ -101,7 +108,7 @@ impl<A: Actor> Address<A> {
         Self { core }
     }
 
-    /// Puts a message into the mailbox, or gives it back.
+    /// Queues a message, or returns it if the mailbox is full or the actor has ended.
     pub fn try_send<M: Send + 'static>(&self, message: M) -> Result<(), Undelivered<M>>
     where
         A: Handler<M>,
@@ -118,8 +125,11 @@ impl<A: Actor> Address<A> {
         Ok(())
     }
 
-    /// Puts a message into the mailbox even if it is full. Only for what the actor itself asked for, so that its own
-    /// questions are the bound, and for what it must not miss (the feed). An ended actor drops it.
+    /// Queues a message even if the mailbox is full. If the actor has ended, the message is
+    /// dropped.
+    ///
+    /// Use this only for answers to the actor's own requests, whose number the actor limits itself,
+    /// and for messages that it must not miss, such as the feed of ledger changes.
     pub fn deliver<M: Send + 'static>(&self, message: M)
     where
         A: Handler<M>,
@@ -128,7 +138,8 @@ impl<A: Actor> Address<A> {
             .push_beyond_capacity(Box::new(|actor, context| actor.handle(message, context)));
     }
 
-    /// Sends a message that carries a reply, and waits. For the door and for tests; a handler cannot wait.
+    /// Sends a message that carries a [`Reply`], and waits for the answer. This is for callers
+    /// outside the actors, such as API handlers and tests. An actor's handler cannot wait.
     pub async fn ask<M, T>(&self, build: impl FnOnce(Reply<T>) -> M) -> Result<T, AskError>
     where
         A: Handler<M>,
@@ -139,7 +150,8 @@ impl<A: Actor> Address<A> {
         Ok(waiting.await?)
     }
 
-    /// How the actor stands, asked behind the messages it has now; a full mailbox does not refuse this.
+    /// Requests a summary of the actor's state. The request is queued behind the current messages,
+    /// and is accepted even if the mailbox is full.
     pub fn observe(&self) -> Waiting<A::Observation> {
         let (reply, waiting) = Reply::new();
         self.core
@@ -147,18 +159,18 @@ impl<A: Actor> Address<A> {
         waiting
     }
 
-    /// Ends the actor, after what it was sent before.
+    /// Ends the actor once it has handled the messages that are already queued.
     pub fn stop(&self) {
         self.core
             .push_beyond_capacity(Box::new(|_, context| context.stop()));
     }
 
-    /// False once the actor has ended.
+    /// Returns true until the actor has ended.
     pub fn is_open(&self) -> bool {
         self.core.mailbox.is_open()
     }
 
-    /// How many messages wait.
+    /// Returns the number of messages in the mailbox.
     pub fn depth(&self) -> usize {
         self.core.waiting.load(Ordering::Acquire)
     }
@@ -201,7 +213,7 @@ impl<A: Actor> fmt::Debug for Address<A> {
 // === impl Undelivered ===
 
 impl<M> Undelivered<M> {
-    /// The message, to be answered or sent elsewhere.
+    /// Returns the undelivered message, so that the caller can answer it or send it elsewhere.
     pub fn into_message(self) -> M {
         match self {
             Undelivered::Busy(message) | Undelivered::Closed(message) => message,

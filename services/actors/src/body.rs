@@ -1,4 +1,5 @@
-//! An actor with its context: all that an adapter has to drive. Adapters differ in how they wait, in nothing else.
+//! Bundles an actor with its context, and runs its messages and timers. Both adapters use this
+//! code, so they differ only in how they wait for work.
 
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ impl<A: Actor> Body<A> {
         self.actor.started(&mut self.context);
     }
 
-    /// Handles one message.
+    /// Handles one message, or drops it if the actor has stopped.
     pub(crate) fn run(&mut self, job: Job<A>) {
         self.core.taken();
         if !self.is_stopped() {
@@ -46,7 +47,7 @@ impl<A: Actor> Body<A> {
         }
     }
 
-    /// When `run_due` has something to do.
+    /// Returns the time at which the next timer is due, or `None` if no timer is pending.
     pub(crate) fn next_due(&self) -> Option<Instant> {
         self.context.next_due()
     }

@@ -1,26 +1,31 @@
-//! What time it is, for actors and for those who test them.
+//! The clocks that actors read, including a manual clock for tests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 use tokio::time::Instant;
 
-/// The time for code that reads no clock itself.
+/// A source of time. Code takes a `Clock` instead of reading the system time, so that tests can
+/// control the time.
 pub trait Clock: Send + Sync + 'static {
-    /// ms since some fixed moment before the clock was made. It never goes back.
+    /// Returns the monotonic time in ms, counted from an arbitrary fixed moment. It never
+    /// decreases.
     fn now_ms(&self) -> u64;
 
-    /// ms since 1970. It may jump, so use it only beside other machines' times.
+    /// Returns the wall-clock time in ms since 1970. It may jump, so use it only together with
+    /// times from other machines.
     fn wall_ms(&self) -> u64;
 }
 
-/// tokio's clock since it was made: real time, or virtual time where the runtime's is paused.
+/// A clock that measures the time since its creation with tokio's clock. That is real time, or
+/// virtual time if the runtime's clock is paused.
 #[derive(Clone, Copy, Debug)]
 pub struct MonotonicClock {
     origin: Instant,
 }
 
-/// A clock moved by hand, for tests of pure state. It wakes nobody: timers follow tokio's clock.
+/// A clock that a test advances manually, for testing pure state machines. Advancing it fires no
+/// timers, because timers follow tokio's clock.
 #[derive(Debug, Default)]
 pub struct ManualClock {
     now_ms: AtomicU64,
@@ -29,7 +34,7 @@ pub struct ManualClock {
 // === impl MonotonicClock ===
 
 impl MonotonicClock {
-    /// Starts at 0.
+    /// Creates a clock whose monotonic time starts at 0.
     pub fn start() -> Self {
         let origin = Instant::now();
         Self { origin }
@@ -54,7 +59,7 @@ impl ManualClock {
     /// The wall time at which the clock starts: 2026-01-01.
     pub const START_WALL_MS: u64 = 1_767_225_600_000;
 
-    /// Moves it forward.
+    /// Advances the clock by `by_ms` milliseconds.
     pub fn advance(&self, by_ms: u64) {
         self.now_ms.fetch_add(by_ms, Ordering::SeqCst);
     }

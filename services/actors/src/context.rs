@@ -1,4 +1,5 @@
-//! What a handler may do besides changing its actor: look at the clock, set timers, hand out its address, stop.
+//! The context that every handler receives. It lets the handler read the clock, set timers, get the
+//! actor's address, and stop the actor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 use crate::address::Core;
 use crate::{Actor, Address, Clock};
 
-/// Given to every handler.
+/// Gives a handler access to its actor's clock, timers and address.
 pub struct Context<A: Actor> {
     core: Arc<Core<A>>,
     clock: Arc<dyn Clock>,
@@ -18,11 +19,12 @@ pub struct Context<A: Actor> {
     stopping: bool,
 }
 
-/// Names a timer, to cancel it.
+/// Identifies a pending timer, so that it can be cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timer {
     due: Instant,
-    /// Timers of one moment run in the order in which they were set.
+    /// A sequence number. It makes timers with the same due time run in the order in which they
+    /// were set.
     number: u64,
 }
 
@@ -41,17 +43,20 @@ impl<A: Actor> Context<A> {
         }
     }
 
-    /// The spawner's clock.
+    /// Returns the monotonic time in ms, from the clock of the [`Spawner`](crate::Spawner) that
+    /// started the actor.
     pub fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
-    /// The actor's own address. An actor that keeps it must stop itself: it is never the last to be dropped.
+    /// Returns the actor's own address. An actor that stores this address must be stopped
+    /// explicitly, because its last address is then never dropped.
     pub fn address(&self) -> Address<A> {
         Address::of(&self.core)
     }
 
-    /// Runs `alarm` on this actor, `after_ms` from now. Any number of timers may be pending at little cost.
+    /// Runs `alarm` on this actor after `after_ms` milliseconds. Timers are cheap, so any number of
+    /// them may be pending.
     pub fn run_later(
         &mut self,
         after_ms: u64,
@@ -66,12 +71,13 @@ impl<A: Actor> Context<A> {
         timer
     }
 
-    /// Drops a timer. False if it had run or was cancelled before.
+    /// Cancels a timer. Returns false if the timer has already run or was already cancelled.
     pub fn cancel(&mut self, timer: Timer) -> bool {
         self.timers.remove(&timer).is_some()
     }
 
-    /// Ends the actor when the handler returns. Nothing more is handled, not even what was sent before.
+    /// Ends the actor when the current handler returns. No further message is handled, even if it
+    /// is already queued.
     pub fn stop(&mut self) {
         self.stopping = true;
     }

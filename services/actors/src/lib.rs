@@ -1,14 +1,19 @@
-//! Actors: state that one thread changes one message at a time, behind our own traits.
+//! A small actor library. An actor is state that one thread changes, one message at a time. Actors
+//! implement this crate's own traits, and an adapter (actix or plain tokio) runs them.
 //!
-//! Knows nothing of addresses, networks or disks. The rules, the same under every adapter:
+//! This crate knows nothing of addresses, networks or disks. These rules hold under both adapters:
 //!
-//! * A handler is synchronous and never waits for another actor. What has to be answered later travels on in the message
-//!   as a [`Reply`]; dropping a reply unanswered is an answer too ([`Unanswered`]).
-//! * A mailbox is bounded. A full one is a value ([`Undelivered::Busy`]) that gives the message back; nothing blocks.
-//! * An actor ends when it stops itself, when [`Address::stop`] is handled, or when its last [`Address`] is dropped.
-//!   What its mailbox still holds is dropped, and with it the replies.
-//! * Addresses and replies may cross threads; actors stay on the `LocalSet` on which they were spawned.
-//!   Everything follows tokio's clock, so under paused time a test decides what time it is.
+//! * A handler is synchronous and never waits for another actor. A request that must be answered
+//!   later carries a [`Reply`] in its message. If the reply is dropped, the caller receives
+//!   [`Unanswered`].
+//! * A mailbox is bounded. Sending to a full mailbox does not block, but returns the message in
+//!   [`Undelivered::Busy`].
+//! * An actor ends when it stops itself, when [`Address::stop`] is handled, or when its last
+//!   [`Address`] is dropped. The messages left in its mailbox are dropped, together with their
+//!   replies.
+//! * Addresses and replies may be sent to other threads, but an actor stays on the `LocalSet` on
+//!   which it was spawned. All timers follow tokio's clock, so a test can control them by pausing
+//!   that clock.
 
 mod actor;
 pub use actor::{Actor, Handler};

@@ -1,8 +1,9 @@
-//! One timer for everything that an actor waits for: it looks at all of it, and says anew when to look again.
+//! A single timer for all of an actor's deadlines. When the timer fires, the actor checks
+//! everything that it is waiting for, and sets the timer again.
 
 use crate::{Actor, Context, Timer};
 
-/// The earliest of the times that were asked for.
+/// A timer that keeps only the earliest of the requested times.
 #[derive(Debug, Default)]
 pub struct OneTimer {
     pending: Option<(u64, Timer)>,
@@ -11,8 +12,8 @@ pub struct OneTimer {
 // === impl OneTimer ===
 
 impl OneTimer {
-    /// Runs `alarm` at `at_ms` of the actor's clock, unless something is to run before. The alarm has to begin with
-    /// [`OneTimer::rang`].
+    /// Runs `alarm` at the time `at_ms` on the actor's clock. Does nothing if the timer is already
+    /// set for that time or an earlier one. The alarm must call [`OneTimer::rang`] first.
     pub fn at<A: Actor>(
         &mut self,
         at_ms: u64,
@@ -29,7 +30,7 @@ impl OneTimer {
         self.pending = Some((at_ms, context.run_later(after_ms, alarm)));
     }
 
-    /// The time has come: nothing is pending.
+    /// Records that the timer has fired, so that it can be set again.
     pub fn rang(&mut self) {
         self.pending = None;
     }

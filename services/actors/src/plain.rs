@@ -1,4 +1,4 @@
-//! The second adapter: one tokio task per actor, nothing else.
+//! The adapter that runs each actor as a plain tokio task, without actix.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ async fn run<A: Actor>(mut body: Body<A>, mut inbox: mpsc::UnboundedReceiver<Job
         tokio::select! {
             biased;
             () = wait_until(due) => body.run_due(Instant::now()),
-            // The body holds a sender, so the inbox does not end by itself.
+            // `recv` never returns `None` here, because `body` holds a sender of this channel.
             job = inbox.recv() => if let Some(job) = job { body.run(job) },
         }
     }
@@ -47,7 +47,8 @@ impl<A: Actor> Mailbox<A> for Queue<A> {
     }
 
     fn push(&self, job: Job<A>) {
-        // An error means that the actor has ended; the job's replies are dropped with it.
+        // Sending fails only if the actor has ended. The message is then dropped, together with any
+        // replies in it.
         drop(self.0.send(job));
     }
 }

@@ -1,4 +1,5 @@
-//! The way back: it travels with the message, through as many actors as need be.
+//! One-shot replies to requests. A reply is part of the request message, and can be passed through
+//! any number of actors before it is answered.
 
 use std::fmt;
 use std::future::Future;
@@ -7,20 +8,23 @@ use std::task::{self, Poll};
 
 use tokio::sync::oneshot;
 
-/// Where the answer goes. Whoever holds it answers once; dropping it tells the other side [`Unanswered`].
+/// The sending end for the answer to a request. It can be answered once. If it is dropped instead,
+/// the caller receives [`Unanswered`].
 #[must_use = "a dropped reply is answered with `Unanswered`"]
 pub struct Reply<T> {
     path: Option<Path<T>>,
 }
 
-/// The other end of a [`Reply`]: a future of the answer. Dropping it tells the holder that nobody waits any more.
+/// The receiving end of a [`Reply`]: a future that resolves to the answer. After it is dropped,
+/// [`Reply::is_wanted`] returns false.
 #[derive(Debug)]
 #[must_use = "an answer that nobody waits for is lost"]
 pub struct Waiting<T> {
     receiver: oneshot::Receiver<T>,
 }
 
-/// The reply was dropped: its actor ended, or its term did. Whether the effect took place is not known.
+/// The error for a [`Reply`] that was dropped without an answer, because its actor or the leader's
+/// term ended. The request may or may not have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an internal task stopped before it replied; the request may or may not have taken effect")]
 pub struct Unanswered;
@@ -33,31 +37,33 @@ enum Path<T> {
 // === impl Reply ===
 
 impl<T> Reply<T> {
-    /// A reply, and the future that it completes.
+    /// Creates a reply, and the future that resolves to its answer.
     pub fn new() -> (Self, Waiting<T>) {
         let (sender, receiver) = oneshot::channel();
         let path = Some(Path::Channel(sender));
         (Self { path }, Waiting { receiver })
     }
 
-    /// A reply that runs `call` where it is answered or dropped; that is how an actor is sent its answer as a message.
-    /// Keep it to a send: it runs inside whoever answers.
+    /// Creates a reply that runs the callback `call` when it is answered or dropped. An actor uses
+    /// this to receive an answer as a message. The callback runs inside the code that answers, so
+    /// it should do no more than send that message.
     pub fn call(call: impl FnOnce(Result<T, Unanswered>) + Send + 'static) -> Self {
         let path = Some(Path::Call(Box::new(call)));
         Self { path }
     }
 
-    /// Gives the answer. If nobody waits any more it is dropped.
+    /// Sends the answer. The answer is dropped if the caller is no longer waiting.
     pub fn answer(mut self, value: T) {
         match self.path.take() {
-            // An error means that the caller gave up: nobody is left to be told.
+            // Sending fails only if the caller has stopped waiting, so the error can be ignored.
             Some(Path::Channel(sender)) => drop(sender.send(value)),
             Some(Path::Call(call)) => call(Ok(value)),
             None => {}
         }
     }
 
-    /// False once the caller has given up. For work that is not worth starting for nobody.
+    /// Returns false once the caller has stopped waiting. Use it to skip work whose result would be
+    /// discarded.
     pub fn is_wanted(&self) -> bool {
         match &self.path {
             Some(Path::Channel(sender)) => !sender.is_closed(),
@@ -66,7 +72,8 @@ impl<T> Reply<T> {
         }
     }
 
-    /// A reply of another type, which answers this one through `convert`.
+    /// Returns a reply of another type, whose answer is converted with `convert` and then sent
+    /// through this reply.
     pub fn map<U>(self, convert: impl FnOnce(U) -> T + Send + 'static) -> Reply<U>
     where
         T: Send + 'static,

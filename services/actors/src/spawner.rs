@@ -1,11 +1,13 @@
-//! Where actors are started: the choice of the adapter, made once.
+//! Starts actors. This is the only place that chooses between the actix adapter and the plain tokio
+//! adapter.
 
 use std::fmt;
 use std::sync::Arc;
 
 use crate::{Actor, Address, Clock};
 
-/// Starts actors. Handed to whoever starts some, so that nothing names an adapter.
+/// Starts actors. Code that starts actors is given a `Spawner`, so that it does not depend on a
+/// particular adapter.
 #[derive(Clone)]
 pub struct Spawner {
     adapter: Adapter,
@@ -21,27 +23,30 @@ enum Adapter {
 // === impl Spawner ===
 
 impl Spawner {
-    /// Actors run by actix. What the server uses.
+    /// Creates a spawner that runs actors on actix. The server uses this adapter.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         let adapter = Adapter::Actix;
         Self { adapter, clock }
     }
 
-    /// Actors run by a bare tokio task each. Shows that nothing depends on actix; as fit for use as the other.
+    /// Creates a spawner that runs each actor as a plain tokio task. This adapter shows that no
+    /// actor depends on actix, and it is equally fit for use.
     pub fn plain(clock: Arc<dyn Clock>) -> Self {
         let adapter = Adapter::Plain;
         Self { adapter, clock }
     }
 
-    /// The clock that contexts show.
+    /// Returns the clock that the spawned actors read through their [`Context`](crate::Context).
     pub fn clock(&self) -> &Arc<dyn Clock> {
         &self.clock
     }
 
-    /// Starts an actor whose mailbox holds at most `capacity` messages (at least 1).
+    /// Starts an actor whose mailbox holds at most `capacity` messages. A capacity of 0 is treated
+    /// as 1.
     ///
     /// # Panics
-    /// Outside a tokio `LocalSet`: actors stay on one thread.
+    /// Panics if called outside a tokio `LocalSet`, which is needed because an actor stays on one
+    /// thread.
     pub fn spawn<A: Actor>(&self, actor: A, capacity: usize) -> Address<A> {
         let clock = Arc::clone(&self.clock);
         match self.adapter {

@@ -1,6 +1,8 @@
-//! Computes a node's capacity from its instance type and its pool's mode. Without a pool the mode is shared.
+//! Computes a node's pod capacity from its instance type and its pool's ENI mode. A node without a
+//! pool uses the mode in which pods share ENIs.
 //!
-//! A type that the catalogue does not know is asked of the cloud, if there is one ([`InstanceTypes`]).
+//! If the built-in catalogue lacks an instance type and a cloud is configured, the limits come from
+//! the cloud API. See [`InstanceTypes`].
 
 mod instance_types;
 
@@ -12,16 +14,18 @@ use berth_domain::id::{InstanceType, VSwitchId};
 use berth_domain::outcome::Refusal;
 use berth_domain::row::Node;
 
-/// How many pods a node has room for.
+/// The numbers of ENIs and addresses that a node can provide for pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capacity {
-    /// ENIs for pods: all but the primary, which is the node's. 0 = no ENIs, no limit.
+    /// The number of ENIs available for pods. This excludes the primary ENI, which the node itself
+    /// uses. 0 means that the node uses no ENIs and has no limit.
     pub eni_slots: u32,
-    /// Addresses on each; 0 = no limit.
+    /// The number of pod addresses per ENI. 0 means no limit.
     pub addresses_per_eni: u32,
 }
 
-/// The address families of pods in these vSwitches. A pool's vSwitches all have the same, and all have IPv4.
+/// Returns whether pods in these vSwitches are IPv4-only or dual-stack. Checking the first vSwitch
+/// is enough, because all vSwitches of a pool have the same IP families and include IPv4.
 pub fn stack(ledger: &Ledger, vswitches: &[VSwitchId]) -> Stack {
     let first = vswitches.first().and_then(|id| ledger.vswitch(*id));
     match first.is_some_and(|row| row.ipv6.is_some()) {
@@ -30,7 +34,8 @@ pub fn stack(ledger: &Ledger, vswitches: &[VSwitchId]) -> Stack {
     }
 }
 
-/// Why a node has less room than its registered type; none = it has all of it.
+/// Returns a message that explains why the node fits fewer pods than its registered instance type
+/// allows. Returns `None` if the node has its full capacity.
 pub(crate) fn why_reduced(node: &Node) -> Option<String> {
     node.usable.map(|_| {
         format!(
@@ -44,7 +49,8 @@ pub(crate) fn why_reduced(node: &Node) -> Option<String> {
 // === impl InstanceTypes ===
 
 impl InstanceTypes {
-    /// An instance type's capacity; the empty type has no limit. The refusal of an unknown type suggests similar names.
+    /// Returns the capacity of an instance type in the given mode. An empty type name means no
+    /// limit. For an unknown type, the error suggests similar names.
     pub fn capacity(
         &self,
         instance_type: &InstanceType,
@@ -63,8 +69,12 @@ impl InstanceTypes {
         })
     }
 
-    /// Refused with both numbers if a type gives too few pods to join, or has too few IPv6 addresses for them. The empty type has no limit, and
-    /// always may. `allow_few_pods` lets join whatever the cloud would take.
+    /// Checks whether a node of this instance type may join the cluster. An empty type name always
+    /// passes.
+    ///
+    /// The check fails if the type fits too few pods, or has too few IPv6 addresses for them. The
+    /// error gives both the actual and the required number. With `allow_few_pods`, only limits that
+    /// the cloud itself enforces fail the check.
     pub fn may_join(
         &self,
         instance_type: &InstanceType,
@@ -93,13 +103,15 @@ impl InstanceTypes {
         Err(refused(format!("{instance_type} {obstacle}{advice}")))
     }
 
-    /// Refuses an empty or unknown type.
+    /// Returns the ENI and address limits of an instance type. Fails if the type name is empty or
+    /// unknown.
     pub fn limits(&self, instance_type: &InstanceType) -> Result<InstanceLimits, Refusal> {
         berth_planning::limits(instance_type, &|one| self.find(one))
     }
 }
 
-/// Too few addresses of a family are the cloud's limit, and no word of an administrator gives more.
+/// Returns true if an administrator can override this obstacle with `--allow-few-pods`. Having too
+/// few addresses of an IP family cannot be overridden, because the cloud enforces that limit.
 fn can_be_allowed(obstacle: &Obstacle) -> bool {
     matches!(
         obstacle,

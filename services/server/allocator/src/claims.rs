@@ -1,4 +1,6 @@
-//! The life cycle of claims, as far as it depends on Kubernetes. Pure: it reads rows and facts, and says what to propose or to report.
+//! The parts of a claim's life cycle that depend on Kubernetes. This code does no I/O. It reads the
+//! ledger and the Kubernetes state that the operator reports, and returns commands to propose or
+//! warnings to show.
 
 mod expiry;
 mod notes;
@@ -17,26 +19,29 @@ use berthd_facts::Facts;
 use expiry::Expiry;
 use std::sync::Arc;
 
-/// All of a hundred thousand within minutes, at no cost that shows.
+/// The number of claims with a pod, and of claims without one, that one step of the sweep checks.
+/// At this rate, 100,000 claims are checked within minutes, at no noticeable cost.
 const CLAIMS_PER_LOOK: usize = 512;
 
-/// What one look goes by.
+/// The inputs for checking claims: the leader's view of the ledger, the Kubernetes state that the
+/// operator reports, and the current ledger time.
 pub(crate) struct Inputs<'a> {
     pub view: &'a LedgerView,
     pub facts: &'a Facts,
     pub ledger_ms: u64,
 }
 
-/// A command to propose.
+/// A change to a claim that is now due, and that the caller should propose to the ledger.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Due {
     pub command: Command,
     pub facts: Option<FactsVersion>,
-    /// For the history.
+    /// The reason for the change, which is recorded in the history.
     pub reason: &'static str,
 }
 
-/// Goes round all claims. A new leader starts with an empty one, which only delays their ends.
+/// Checks all claims in turn, one page at a time. A new leader starts the sweep from scratch, which
+/// can only delay the expiry of claims.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
     vacant_after: ClaimId,
@@ -45,7 +50,7 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// What is due for the next claims.
+    /// Checks the next page of claims, and returns the changes that are due for them.
     pub fn advance(&mut self, inputs: &Inputs<'_>) -> Vec<Due> {
         let vacant = inputs
             .view
@@ -71,7 +76,9 @@ fn cursor_after(page: &[Arc<Claim>]) -> ClaimId {
 }
 
 impl Inputs<'_> {
-    /// Whether the API server has confirmed the facts since a bind. Older ones may lack its pod because that is new.
+    /// Returns true if the cluster's reported Kubernetes state was confirmed by the API server
+    /// after `bound_at_ms`, when a pod got its address. Older state may lack that pod merely
+    /// because the pod is new.
     pub fn has_facts_since(&self, cluster: &ClusterName, bound_at_ms: u64) -> bool {
         let since_bind_ms = self.ledger_ms.saturating_sub(bound_at_ms);
         self.facts

@@ -1,7 +1,9 @@
-//! The CloudActor: one per term, on the leader. Conducts every job of the ledger within one budget of calls.
+//! The `CloudActor`, which makes the leader's calls to the cloud API within one shared rate limit.
+//! There is one such actor per leader term.
 //!
-//! Nodes' actors begin jobs; what a job needs of the cloud is called for and looked at here, and what came of it goes to the
-//! ledger as reports. So a job goes on whether its node has an actor or is gone.
+//! The nodes' actors start cloud jobs by recording them in the ledger. This actor makes each job's
+//! calls, checks their effect, and reports the results to the ledger. A job therefore continues
+//! even if its node has been removed.
 
 mod actor;
 pub mod compare;
@@ -23,23 +25,27 @@ use berth_domain::command::{Command, Proposal};
 use berth_domain::id::Principal;
 use std::sync::Arc;
 
-/// No ENI that is younger is deleted, unless somebody is known to wait for that.
+/// The default time for which an ENI that is missing from the ledger must have been seen before
+/// Berth deletes it. There is no such delay while `berthctl cloud release` is waiting.
 pub const ORPHAN_AFTER_MS: u64 = 600_000;
 
-/// The cloud and its limits, for each term's [`CloudActor`].
+/// The cloud client and its settings, from which each leader term's [`CloudActor`] is created.
 #[derive(Clone)]
 pub struct Provision {
-    /// Carries calls out.
+    /// The function that sends calls to the cloud API.
     pub executor: Executor,
-    /// How many the cloud takes.
+    /// The rate limits of the cloud API.
     pub limits: Limits,
-    /// False on a routed network: jobs that are there wait, and none is begun.
+    /// True if pod addresses are on cloud ENIs. It is false on a routed network, where no cloud job
+    /// is started and existing jobs wait.
     pub makes_enis: bool,
-    /// An ENI that this ledger created, and has no row for, goes so long after it was first seen, if nobody uses it; none = never.
+    /// How long after first seeing it Berth deletes an unused ENI that it created but that is
+    /// missing from the ledger. `None` disables this cleanup.
     pub orphan_after_ms: Option<u64>,
 }
 
-/// In the name of whoever leads.
+/// Wraps a command in a proposal whose author is `berthd/cloud`, regardless of which server is the
+/// leader.
 fn proposal(command: Command) -> Proposal {
     let principal = Principal::new("berthd/cloud").expect("plain"); // fixed text within the limit
     berthd_replica::request::proposal(&principal, None, None, command)
@@ -48,7 +54,7 @@ fn proposal(command: Command) -> Proposal {
 // === impl Provision ===
 
 impl Provision {
-    /// Calls run on the current tokio runtime.
+    /// Creates a `Provision` that runs the cloud's calls on the current tokio runtime.
     pub fn of(cloud: Arc<dyn Cloud>, limits: Limits) -> Self {
         let makes_enis = cloud.makes_enis();
         Self {

@@ -1,9 +1,16 @@
-//! The leader's actors. Each node has an [`eni_manager`], which serves its pods' ADDs and DELs and keeps its ENIs and warm addresses.
-//! Each vSwitch has an [`ip_allocator`], which hands out its free addresses. The [`router`] starts them, and [`cloud`] runs their jobs.
+//! The actors that choose pods' addresses. They run only on the leader.
 //!
-//! Actors choose, and the ledger decides. Knows nothing of gRPC or disks.
+//! * Each node has an [`eni_manager`], which serves the ADDs and DELs of the node's pods. It also
+//!   manages the node's ENIs and warm (pre-allocated) addresses.
+//! * Each vSwitch has an [`ip_allocator`], which hands out the vSwitch's free addresses.
+//! * The [`cloud`] actor makes the cloud API calls that change ENIs.
+//! * The [`router`] starts the other actors, and passes requests to them.
+//!
+//! Actors only propose an address. The ledger checks each proposal, and rejects it if the address
+//! is taken. This crate knows nothing of gRPC or disks.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if the output pipe is closed. See
+// `berth_conventions::output`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod capacity;

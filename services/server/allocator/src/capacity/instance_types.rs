@@ -1,21 +1,25 @@
-//! The limits of instance types. The cloud's answer wins over the domain's catalogue.
+//! Caches the ENI and address limits of instance types. Limits from the cloud API take precedence
+//! over the built-in catalogue.
 
 use berth_domain::capacity::{InstanceLimits, catalogue};
 use berth_domain::id::InstanceType;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// Clones share it. What the cloud has said stays over terms: the limits of a type do not change.
+/// A cache of instance type limits, shared by all its clones. It is kept across leader terms,
+/// because the limits of a type never change.
 #[derive(Clone, Debug, Default)]
 pub struct InstanceTypes {
-    /// None = the cloud does not know it.
+    /// The limits that the cloud API returned for each type. `None` means that the cloud does not
+    /// know the type.
     said: Arc<RwLock<BTreeMap<InstanceType, Option<InstanceLimits>>>>,
 }
 
 // === impl InstanceTypes ===
 
 impl InstanceTypes {
-    /// The limits of a type; none = nobody has said them.
+    /// Returns the limits of an instance type, or `None` if neither the cloud's answers nor the
+    /// catalogue have them.
     pub fn find(&self, instance_type: &InstanceType) -> Option<InstanceLimits> {
         let said = self.answer(instance_type).flatten();
         said.or_else(|| catalogue::find(instance_type.as_str()))
@@ -26,14 +30,16 @@ impl InstanceTypes {
         said.get(instance_type).copied()
     }
 
-    /// Whether only the cloud could say more: the type, or what it can have of a trunk, is not known.
+    /// Returns true if the instance type is unknown, or if its limit for trunk member ENIs is
+    /// unknown. Only the cloud API can supply the missing information.
     pub fn lacks(&self, instance_type: &InstanceType) -> bool {
         let known = self.find(instance_type);
         !instance_type.as_str().is_empty()
             && known.is_none_or(|limits| limits.trunk_members().is_none())
     }
 
-    /// Pods of such a node that can have an ENI for themselves on its trunk; none = nobody has said yet, and the cloud is to be waited for.
+    /// Returns how many pods on a node of this type can have their own member ENI on the node's
+    /// trunk ENI. Returns `None` if the caller must wait for the cloud API to report that limit.
     pub(crate) fn trunk_members(&self, instance_type: &InstanceType) -> Option<u32> {
         let known = self.find(instance_type);
         let members = known.and_then(|limits| limits.trunk_members());
@@ -41,7 +47,8 @@ impl InstanceTypes {
         members.or(is_final.then_some(0))
     }
 
-    /// The cloud has answered; none = it does not know the type.
+    /// Stores the cloud API's answer for an instance type. `limits` is `None` if the cloud does not
+    /// know the type.
     pub(crate) fn learn(&self, instance_type: InstanceType, limits: Option<InstanceLimits>) {
         let mut said = self.said.write().unwrap_or_else(PoisonError::into_inner);
         said.insert(instance_type, limits);

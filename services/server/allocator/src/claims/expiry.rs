@@ -1,4 +1,5 @@
-//! Keeps and ends claims that have no holder, by their policies. What the facts do not say ends nothing.
+//! Extends or deletes claims that no pod currently holds, according to their release policies.
+//! Missing information about Kubernetes is never taken as proof that a claim's owner is gone.
 
 use super::waiting::WaitingPods;
 use super::{Due, Inputs};
@@ -11,14 +12,17 @@ use berthd_facts::Lookup;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Between the two looks that find a workload too small: who scales down and up again within that time keeps the address.
+/// How long a workload must stay scaled down before its surplus claim is deleted. A workload that
+/// is scaled down and up again within this time keeps the address.
 const SEEN_TWICE_MS: u64 = 30_000;
-/// A claim is extended so often at most: it ends later by that, and never earlier.
+/// The interval at which a claim's TTL is extended, or a quarter of the TTL if that is shorter. A
+/// claim may therefore expire this much later than its TTL, but never earlier.
 const EXTENDED_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
-    /// Claims that were one too many: in which generation, and since which ledger time.
+    /// The claims that their workloads no longer need after a scale-down. Each entry has the
+    /// claim's generation, and the ledger time at which the claim was first seen to be surplus.
     surplus: BTreeMap<ClaimId, (Generation, u64)>,
     waiting: WaitingPods,
 }
@@ -27,7 +31,8 @@ impl Expiry {
     pub fn due(&mut self, claims: &[Arc<Claim>], inputs: &Inputs<'_>) -> Vec<Due> {
         self.surplus
             .retain(|id, _| inputs.view.claim_by_id(*id).is_some());
-        // Until all nodes have reported, any claim may have a holder.
+        // Delete no claims during a recovery. Until all nodes have reported their pods, any claim
+        // may still be in use.
         let may_end = inputs.view.recovering().is_none();
         let due = claims.iter().filter_map(|claim| match claim.policy {
             Policy::Ttl { ttl_ms } => self.extended(claim, ttl_ms, inputs),
@@ -57,7 +62,8 @@ impl Expiry {
             .then(|| end(claim, version, "the claim's workload was scaled down"))
     }
 
-    /// A TTL counts from when a pod for the claim was last seen, with or without a sandbox.
+    /// Returns a command that extends the claim's TTL, if one is needed. The TTL counts from the
+    /// last time that a pod for the claim was seen, even if that pod has no sandbox.
     fn extended(&mut self, claim: &Claim, ttl_ms: u64, inputs: &Inputs<'_>) -> Option<Due> {
         let ClaimState::Held { release_at_ms, .. } = claim.state else {
             return None;
@@ -104,7 +110,8 @@ fn end(claim: &Claim, version: FactsVersion, reason: &'static str) -> Due {
     }
 }
 
-/// The facts by which the pod, virtual machine or IPAMClaim in the claim's name is deleted.
+/// If the pod, virtual machine or IPAMClaim that the claim is named after has been deleted, returns
+/// the version of the Kubernetes state that shows this. Otherwise returns `None`.
 fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let bound_at_ms = claim.life_cycle.as_ref().map_or(0, |row| row.bound_at_ms);
     match inputs.facts.of_claim(&claim.name) {
@@ -112,17 +119,22 @@ fn owner_deleted(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
             .has_facts_since(&claim.name.cluster, bound_at_ms)
             .then_some(version),
         Some(_) => None,
-        // A machine gets its claim only once the facts name it, so they cannot be too old.
+        // The claim is not named after a pod, so the age of the Kubernetes state need not be
+        // checked. A virtual machine gets its claim only after that state includes the machine.
         None => inputs.facts.without_owner(&claim.name),
     }
 }
 
-/// The facts by which a claim's place is none of its workload's. A workload that they do not name says nothing: it may have been deleted
-/// for a moment, and a StatefulSet's volumes stay then, too.
+/// If the claim's workload has been scaled down so that it no longer needs the claim, returns the
+/// version of the Kubernetes state that shows this.
+///
+/// Returns `None` if the workload is missing altogether. It may have been deleted only briefly, and
+/// Kubernetes keeps a StatefulSet's volumes in that case too.
 fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
     let Inputs { view, facts, .. } = inputs;
     let name = &claim.name;
-    // The facts lack custom resources, and a namesake among Kubernetes' own kinds says nothing about one.
+    // Keep the claim if its owner is a custom resource. The operator does not report those, and a
+    // built-in workload with the same kind and name would be unrelated.
     if claim.owners().is_some_and(Owners::has_group) {
         return None;
     }
@@ -142,7 +154,8 @@ fn surplus(claim: &Claim, inputs: &Inputs<'_>) -> Option<FactsVersion> {
                 let pod = pod_of_slot(template, *number, *view).and_then(stateful_set_of);
                 pod.is_some_and(|(_, ordinal)| ordinals.contains(&ordinal))
             };
-            // The lowest slots also stay while a replica has none of its own.
+            // Also keep the claims with the lowest slot numbers while some replica has no slot of
+            // its own.
             let is_needed = (*number as usize) < replicas
                 && (0..template.slots).filter(has_replica).count() < replicas;
             (has_replica(number) || is_needed, version)

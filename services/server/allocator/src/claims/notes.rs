@@ -1,4 +1,5 @@
-//! Finds what a claim's row must remember, and the ledger cannot see.
+//! Finds information in Kubernetes or in the history that must be stored in a claim, because the
+//! ledger cannot derive it.
 
 use super::{Due, Inputs};
 use crate::release_policy;
@@ -12,17 +13,21 @@ use berthd_facts::annotations::Link;
 use berthd_facts::{Lookup, PodFact};
 use std::sync::Arc;
 
-/// The pod's owner, if that gives every pod a new name.
+/// Returns the workload that owns the pod, if that workload gives every new pod a new name (as a
+/// Deployment does).
 pub(super) fn renaming_workload(fact: &PodFact) -> Option<WorkloadName> {
     renames_pods(&fact.qualified_owner()).then(|| WorkloadName::new(&fact.owner).ok())?
 }
 
-/// Whether the claim is for one pod's name, and is meant for a later pod of that name.
+/// Returns true if the claim is tied to one pod name, and is kept after that pod is deleted so that
+/// a later pod of the same name can use it.
 pub(super) fn outlives_its_pod(claim: &Claim) -> bool {
     claim.name.pod().is_some() && claim.policy != Policy::Delete
 }
 
-/// What the facts about its holder add to a claim.
+/// Returns a command that adds information about the claim's current pod to the claim, if any is
+/// missing. That is either the release policy of a recovered claim, or the fact that the pod's
+/// workload never reuses pod names.
 pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     let ClaimState::Bound { key, .. } = &claim.state else {
         return None;
@@ -56,7 +61,9 @@ pub(super) fn from_facts(claim: &Claim, inputs: &Inputs<'_>) -> Option<Due> {
     })
 }
 
-/// The policy that the holder's ADD would give a new claim. Peers' annotations say nothing here: only an ADD shows whether its network heeds them.
+/// Returns the release policy that a new claim would get from an ADD of the pod `holder`. The
+/// annotations of other CNI plugins are ignored, because only a real ADD shows whether its network
+/// honours them.
 fn asked_policy(
     claim: &Claim,
     holder: &Allocation,
@@ -80,7 +87,9 @@ fn asked_policy(
     }
 }
 
-/// Settles whether a claim [in doubt](Claim::is_in_doubt) had a holder under its present name. None = its history no longer says.
+/// Searches the history to find out whether a pod has ever held the claim under its current name,
+/// and returns a command that records the result. This is needed for [old claims that do not store
+/// this](Claim::is_in_doubt). Returns `None` if the history no longer has the answer.
 pub fn note_from_history(claim: &Claim, newest_first: &[EventGroup]) -> Option<Command> {
     let mut changes = newest_first
         .iter()
@@ -90,7 +99,8 @@ pub fn note_from_history(claim: &Claim, newest_first: &[EventGroup]) -> Option<C
             Some(row) if row.name == claim.name => {
                 matches!(row.state, ClaimState::Bound { .. }).then_some(true)
             }
-            // It was made or transferred here, and has lost no holder since.
+            // This change created the claim or gave it its current name, and no later change shows
+            // a pod that held it.
             _ => Some(false),
         },
         _ => None,

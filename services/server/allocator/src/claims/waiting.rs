@@ -1,4 +1,5 @@
-//! Finds out whether a pod exists that would get a claim. Keys, slots and machines have no pod's name to look up.
+//! Finds out whether a pod exists that would get a given claim. This needs a scan of the pods if
+//! the claim is not named after a pod, but after a key, a template's slot or a virtual machine.
 
 use super::Inputs;
 use crate::request::slots::own_slot;
@@ -9,10 +10,11 @@ use berthd_facts::annotations::{Link, named_links};
 use berthd_facts::{INSTANCE, Lookup, NamedPod};
 use std::collections::{HashMap, HashSet};
 
-/// A scan reads all pods, so it serves several looks.
+/// The minimum interval between two scans. A scan reads all pods, so its result is reused for
+/// several checks.
 const SCAN_EVERY_MS: u64 = 10_000;
 
-/// What a pod asks for in its namespace.
+/// Identifies claims that a pod requests, within the pod's namespace.
 #[derive(Debug, PartialEq, Eq, Hash)]
 enum Want {
     Claim(ClaimIdentity),
@@ -23,12 +25,13 @@ enum Want {
 #[derive(Debug, Default)]
 pub(super) struct WaitingPods {
     wants: HashMap<(ClusterName, Namespace), HashSet<Want>>,
-    /// Ledger time.
+    /// The ledger time from which the next scan may run.
     next_scan_ms: u64,
 }
 
 impl WaitingPods {
-    /// A pod that has ended does not count.
+    /// Returns true if a pod exists that would get this claim. A pod that has terminated does not
+    /// count.
     pub fn has_pod_for(&mut self, name: &ClaimName, inputs: &Inputs<'_>) -> bool {
         let want = match &name.identity {
             ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_) => {
@@ -60,7 +63,8 @@ impl WaitingPods {
         });
         let mut namespaces: HashMap<_, Vec<NamedPod>> = HashMap::new();
         for pod in pods {
-            // A pod that only its runtime has named may be long gone.
+            // Count only pods that the operator has reported. A pod that is known only from its CNI
+            // call may be long gone.
             if let Lookup::Known(..) = inputs.facts.pod(&pod.cluster, &pod.namespace, &pod.name) {
                 let namespace = (pod.cluster.clone(), pod.namespace.clone());
                 namespaces.entry(namespace).or_default().push(pod);
@@ -79,7 +83,9 @@ impl WaitingPods {
     }
 }
 
-/// Asks for each interface that the pod mentions, and for one that it does not. Any network may honour peers' annotations.
+/// Returns the claims that the pod requests. It checks every interface that the pod mentions, plus
+/// `eth0` and an unnamed interface. The annotations of other CNI plugins count too, because any
+/// network may honour them.
 fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
     let fact = &named.fact;
     let pod = Pod::reported(named.clone(), inputs.facts).or_counted_from_zero();
@@ -99,7 +105,8 @@ fn named_by(named: &NamedPod, inputs: &Inputs<'_>) -> Vec<Want> {
     claims.chain(vm.map(|vm| Want::Vm(vm.to_owned()))).collect()
 }
 
-/// One slot for each of the template's pods that has none: its own, or else the lowest free one.
+/// Returns the slots (numbered claims) of a claim template that its waiting pods would get. Each
+/// pod without a slot gets its own slot if it has one, and otherwise the lowest free slot.
 fn next_slots(template: &ClaimTemplate, pods: &[NamedPod], inputs: &Inputs<'_>) -> Vec<Want> {
     let mut holders = HashSet::new();
     let mut free = Vec::new();

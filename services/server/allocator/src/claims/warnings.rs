@@ -1,4 +1,5 @@
-//! Finds claims that keep an address which no pod may ever want again. Only a person can decide to end them.
+//! Finds claims that keep an address which may never be used again. Berth only warns about them,
+//! because deleting them needs a human decision.
 
 use super::notes::{outlives_its_pod, renaming_workload};
 use berth_domain::Ledger;
@@ -6,30 +7,31 @@ use berth_domain::id::ClaimName;
 use berth_domain::row::{Claim, ClaimState, Policy};
 use berthd_facts::{Facts, Lookup};
 
-/// Kubernetes ends a generated name with five of these.
+/// The characters that Kubernetes uses for the five-character suffix of a generated name.
 const GENERATED_CHARACTERS: &str = "bcdfghjklmnpqrstvwxz2456789";
 
-/// What is wrong with a claim.
+/// The kind of problem that a claim has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// No later pod will have its name.
+    /// The claim is tied to a pod name that no future pod will have.
     Unusable,
-    /// Berth cannot tell whether it should have ended.
+    /// Berth cannot determine whether the claim should already have been deleted.
     InDoubt,
 }
 
-/// A claim that needs a person.
+/// A warning about a claim that needs an administrator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Warning {
     pub claim: ClaimName,
     pub kind: Kind,
-    /// Whether the pod in the claim's name can get an event.
+    /// True if the pod that the claim is named after exists, so that a Kubernetes event can be
+    /// attached to it.
     pub pod_exists: bool,
-    /// The cause, and what to do.
+    /// A message that gives the cause and the remedy.
     pub message: String,
 }
 
-/// At most one for each claim, the oldest claim first.
+/// Returns the warnings for all claims, oldest claim first. There is at most one warning per claim.
 pub fn warnings(ledger: &Ledger, facts: &Facts) -> Vec<Warning> {
     let found = ledger.claims().filter_map(|claim| {
         let pod = facts.of_claim(&claim.name);
@@ -55,7 +57,7 @@ fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
     let name = &claim.name;
     let workload = match pod? {
         Lookup::Known(fact, _) => renaming_workload(fact),
-        // It ends by itself.
+        // The pod is gone, but the claim has a TTL and will expire by itself.
         _ if matches!(claim.policy, Policy::Ttl { .. }) => return None,
         _ => claim.renaming_workload().cloned(),
     };
@@ -63,7 +65,8 @@ fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
         Some(workload) => format!(
             "no later pod can use claim {name}, because {workload} gives each pod a new name"
         ),
-        // The holder may be newer than the facts.
+        // Do not warn while a pod holds the claim. That pod may be too new for the operator to have
+        // reported it.
         None if matches!(claim.state, ClaimState::Bound { .. }) => return None,
         None if matches!(pod?, Lookup::Gone(_)) && looks_generated(name.pod()?.as_str()) => {
             format!(
@@ -78,7 +81,9 @@ fn unusable(claim: &Claim, pod: Option<&Lookup>) -> Option<String> {
     ))
 }
 
-/// For a pod whose owner was never recorded. The tests for digits spare "db-pgsql" and a StatefulSet's "db-24567".
+/// Returns true if the pod name looks as if Kubernetes generated it. This guess is used when the
+/// pod's owner was never recorded. The checks for digits rule out names such as "db-pgsql", and a
+/// StatefulSet's "db-24567".
 fn looks_generated(pod: &str) -> bool {
     pod.rsplit_once('-').is_some_and(|(_, suffix)| {
         suffix.len() == 5

@@ -1,4 +1,5 @@
-//! The CloudActor: a thin shell that performs the effects of [`CloudState`].
+//! The `CloudActor` itself. It is a thin shell that passes messages to [`CloudState`], which has
+//! the logic, and performs the effects that it returns.
 
 use super::compare::{self, Judged};
 use super::message::{Changed, CheckMachine, End, LastAudit, LoadInstanceType, Observe, SendCall};
@@ -20,22 +21,24 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tracing::Span;
 
-/// All cloud calls of one term.
+/// The actor that makes all cloud API calls during one leader term.
 #[derive(Debug)]
 pub struct CloudActor {
     cluster: ClusterId,
     provision: Provision,
-    /// None until it has started.
+    /// The actor's state, or `None` until the actor has started.
     state: Option<CloudState>,
-    /// What has come up to here is in the state.
+    /// The ledger revision that `state` was created from. Changes up to this revision are already
+    /// included, and are skipped.
     seen: Revision,
     term: Rc<Term>,
     wake: OneTimer,
-    /// Who waits to hear of which instance type.
+    /// The requests for instance type limits that are waiting for the cloud's answer.
     asking: Vec<LoadInstanceType>,
 }
 
-/// What the ledger does not know of others' addresses.
+/// A message with the differences between the addresses that other cloud resources use in a
+/// vSwitch, and the ledger's record of them.
 struct ForeignChanges(NoteForeign);
 
 struct SurveyEnded(VSwitchId);
@@ -50,10 +53,12 @@ struct Settled {
     committed: Committed,
 }
 
-/// A call that has not left by then is not sent any more: whoever leads next takes it for certain that old calls have ended.
+/// How long a call may wait before it is sent. An older call is dropped, because the next leader
+/// relies on all of its predecessor's calls having ended within a known time.
 const ORDER_LIFE: Duration = Duration::from_secs(60);
 
-/// Whether a call may still leave that was granted then: its term goes on, and it is not late.
+/// Returns a function that checks whether a call may still be sent. That is the case while this
+/// server still leads, and less than `ORDER_LIFE` has passed since `granted`.
 fn until_late(leads: Arc<AtomicBool>, granted: Instant) -> Arc<dyn Fn() -> bool + Send + Sync> {
     Arc::new(move || leads.load(Ordering::Acquire) && granted.elapsed() < ORDER_LIFE)
 }
@@ -61,7 +66,7 @@ fn until_late(leads: Arc<AtomicBool>, granted: Instant) -> Arc<dyn Fn() -> bool 
 // === impl CloudActor ===
 
 impl CloudActor {
-    /// The term's view must already have all jobs.
+    /// Creates the actor. The term's view of the ledger must already contain all cloud jobs.
     pub fn new(cluster: ClusterId, provision: Provision, term: Rc<Term>) -> Self {
         Self {
             cluster,
@@ -74,7 +79,8 @@ impl CloudActor {
         }
     }
 
-    /// Lets the state work, then does what it wants done.
+    /// Runs `work` on the state, and then performs the effects that it produced. Does nothing
+    /// before the actor has started.
     fn work(
         &mut self,
         context: &mut Context<Self>,
@@ -117,7 +123,8 @@ impl CloudActor {
             Effect::Judge(audit) => {
                 let address = context.address();
                 let reply = Reply::call(move |judged: Result<Judged, Unanswered>| {
-                    // Without an answer the next audit asks again.
+                    // If the ledger could not be read, do nothing. The next audit repeats the
+                    // comparison.
                     judged
                         .into_iter()
                         .for_each(|judged| address.deliver(judged));
@@ -128,7 +135,8 @@ impl CloudActor {
             Effect::ForeignAddresses(seen) => {
                 let address = context.address();
                 let reply = Reply::call(move |news: Result<NoteForeign, Unanswered>| {
-                    // Without an answer the next look says it.
+                    // If the ledger could not be read, do nothing. The next scan of the vSwitch
+                    // finds the same changes.
                     news.into_iter()
                         .for_each(|news| address.deliver(ForeignChanges(news)));
                 });
@@ -248,7 +256,8 @@ impl Handler<ForeignChanges> for CloudActor {
         tracing::info!(%vswitch, come = news.come.len(), gone = news.gone.len(), "the addresses that other cloud resources use in this vSwitch have changed");
         for (index, command) in commands.into_iter().enumerate() {
             let address = context.address();
-            // The journal answers in order, and after the changes have gone to the actors.
+            // Report the end of the vSwitch scan when the last command is answered. The journal
+            // answers in order, and only after the actors were sent the resulting changes.
             let reply = Reply::call(move |_: Result<Committed, Unanswered>| {
                 if index == last {
                     address.deliver(SurveyEnded(vswitch));

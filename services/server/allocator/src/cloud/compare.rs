@@ -1,7 +1,7 @@
-//! Compares the cloud with the ledger, and lists the differences.
+//! Compares the cloud's ENIs with the ledger, and lists the differences. This code does no I/O.
 //!
-//! Pure. What a job works on, or has worked on since the look began, is left out: there the two may differ for a moment. But a lost
-//! tag is said of everything.
+//! ENIs and addresses are skipped if a cloud job is changing them, or has changed them since the
+//! listing began, because the two sides may then differ briefly. A missing tag is always reported.
 
 mod adoption;
 mod inventory;
@@ -23,56 +23,65 @@ use berth_domain::row::{AddressState, Claim, Eni, EniState, Job, Work};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// What a look at all ENIs of this cluster showed.
+/// The result of an audit, which is the periodic listing of all of this cluster's ENIs in the
+/// cloud.
 #[derive(Clone, Debug, Default)]
 pub struct Audit {
-    /// Monotonic, when it began.
+    /// The monotonic time at which the listing began.
     pub began_ms: u64,
-    /// Every ENI of this cluster.
+    /// All ENIs of this cluster, as the cloud listed them.
     pub enis: Vec<CloudEni>,
-    /// ENIs that Berth has changed since, apart from their addresses.
+    /// The ENIs that Berth has changed since the listing began. Changes of their addresses do not
+    /// count.
     pub touched: BTreeSet<EniNumber>,
     /// The ENIs that lack a required tag, each with the tags that it lacks.
     pub untagged: BTreeMap<EniNumber, Tags>,
-    /// ENIs without a row, and since when they were seen; monotonic.
+    /// The listed ENIs that are missing from the ledger, each with the monotonic time at which it
+    /// was first seen.
     pub orphans: BTreeMap<CloudEniId, u64>,
-    /// Addresses that a job has worked on since, or so shortly before that the cloud may not show it yet.
+    /// The addresses that a cloud job has changed since the listing began, or so shortly before
+    /// that the listing may not show the change.
     pub moved: BTreeSet<IpAddr>,
-    /// The ENIs of those jobs.
+    /// The ENIs whose addresses a cloud job has changed recently. These are the ENIs of the
+    /// addresses in `moved`.
     pub busy: BTreeSet<EniNumber>,
-    /// ENIs in Berth's vSwitches or on its nodes whose tag may be this cluster's, or an earlier installation's.
+    /// The ENIs of uncertain ownership. They are in Berth's vSwitches or on its nodes, and their
+    /// tag may belong to this cluster or to an earlier installation.
     pub unowned: Vec<CloudEni>,
-    /// Why the audit could not adopt these ENIs.
+    /// Maps the ID of each ENI that could not be adopted into the ledger to the reason.
     pub refused: BTreeMap<String, String>,
-    /// Why Berth cannot set these ENIs' security groups.
+    /// Maps each ENI whose security groups Berth cannot update to the reason.
     pub outdated: BTreeMap<EniNumber, String>,
     pub inventory: Inventory,
 }
 
-/// One thing that is otherwise there than here.
+/// One difference between the cloud and the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
     pub kind: Kind,
-    /// Which ENI or other resource, as the cloud names it.
+    /// The cloud's ID of the affected ENI or other resource.
     pub eni: String,
-    /// Which address; none = the ENI itself.
+    /// The affected address, or `None` if the difference concerns the resource as a whole.
     pub address: Option<IpAddr>,
-    /// More, for people.
+    /// A human-readable description of the difference.
     pub what: String,
 }
 
-/// Whether a job changes more of its ENI than the addresses.
+/// Returns true if the job changes the ENI itself, and does not just assign or unassign addresses.
 pub(super) fn changes_eni(job: &Job) -> bool {
     !matches!(job.work, Work::Assign | Work::Unassign)
 }
 
-/// Jobs for addresses do not count: a busy ENI has one every minute, and would never be compared.
+/// Returns true if Berth is changing the ENI, or has changed it since the audit began. Jobs that
+/// only change addresses do not count, because a busy ENI has such a job every minute and would
+/// never be compared.
 fn is_worked_on(ledger: &Ledger, audit: &Audit, eni: &Eni) -> bool {
     let mut jobs = ledger.jobs_of(eni.node);
     audit.touched.contains(&eni.number) || jobs.any(|job| job.eni == eni.number && changes_eni(job))
 }
 
-/// The security groups that an ENI should have. One that does not follow its pool keeps those that it was made with.
+/// Returns the security groups that the ENI should have. An ENI that follows its node's pool should
+/// have the pool's groups. Any other ENI keeps the groups that it was created with.
 fn wanted_groups<'a>(ledger: &'a Ledger, eni: &'a Eni) -> &'a [SecurityGroup] {
     let node = ledger.node(eni.node).filter(|_| eni.follows_pool());
     let of_pool = node.and_then(|node| Some(ledger.pool_of(node)?.groups_of(node)));
@@ -86,7 +95,8 @@ fn has_groups(there: &CloudEni, groups: &[SecurityGroup]) -> bool {
     shown == groups.iter().map(|id| id.as_str()).collect::<BTreeSet<_>>()
 }
 
-/// Every ENI has a group, so an empty list says nothing.
+/// Returns a difference if the ENI has the wrong security groups in the cloud. An empty list from
+/// the cloud is ignored, because every ENI has at least one group.
 fn groups(ledger: &Ledger, audit: &Audit, eni: &Eni, there: &CloudEni) -> Option<Difference> {
     let wanted = wanted_groups(ledger, eni);
     if there.security_groups.is_empty() || has_groups(there, wanted) {
@@ -137,7 +147,8 @@ fn of_resource(kind: Kind, id: impl ToString, what: String) -> Difference {
     }
 }
 
-/// All differences, orphans first.
+/// Returns all differences between the audit's listing and the ledger. They are sorted by kind,
+/// starting with the ENIs that are missing from the ledger.
 pub fn compare(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     let cloud: BTreeMap<&str, &CloudEni> = audit
         .enis
@@ -148,7 +159,8 @@ pub fn compare(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
     found.extend(inventory::differences(ledger, audit));
     found.extend(ledger.claims_lost().filter_map(|claim| lost(claim)));
     for eni in ledger.enis() {
-        // Also where a job works: it waits for the tag.
+        // Report missing tags even if a job is working on the ENI, because that job is blocked
+        // until the tags are restored.
         if let Some(there) = eni.id.as_ref().and_then(|id| cloud.get(id.as_str()))
             && let Some(lacking) = audit.untagged.get(&eni.number)
         {
@@ -191,7 +203,8 @@ fn orphans(ledger: &Ledger, audit: &Audit) -> Vec<Difference> {
         .collect()
 }
 
-/// What an administrator needs to decide about an ENI without a row.
+/// Describes an ENI that is missing from the ledger, so that an administrator can decide whether to
+/// adopt or delete it.
 fn unknown(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> String {
     let mut what = match &eni.attachment {
         Some(on) => format!("attached to instance {}", on.instance),

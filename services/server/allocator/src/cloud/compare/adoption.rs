@@ -1,7 +1,9 @@
-//! Decides which ENIs and addresses Berth adopts by itself, and builds the commands for that. Pure.
+//! Decides which ENIs and addresses Berth automatically adopts from the cloud into the ledger, and
+//! builds the commands for that. This code does no I/O.
 //!
-//! A tag does not prove whose an ENI is: a restored copy shares it with its original. An instance whose agent reports to this ledger does,
-//! and so does the open gate.
+//! A tag does not prove that an ENI belongs to this cluster, because a cluster restored from a
+//! backup shares its tag with the original. There are two valid proofs: the agent on the ENI's
+//! instance reports to this cluster, or this cluster has taken over all ENIs after its recovery.
 
 use super::{Audit, has_groups, is_worked_on};
 use crate::cloud::foreign_addresses;
@@ -16,18 +18,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What an audit adopts.
+/// The ENIs and addresses that an audit adopts into the ledger.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Adoptions {
-    /// The ledger takes them in this order.
+    /// The commands to propose. The ledger accepts them if they are applied in this order.
     pub commands: Vec<Command>,
-    /// Why these ENIs cannot be adopted.
+    /// Maps the ID of each ENI that cannot be adopted to the reason.
     pub refused: BTreeMap<String, String>,
-    /// Another audit soon may adopt more.
+    /// True if another audit should run soon, because it may be able to adopt more.
     pub is_pending: bool,
 }
 
-/// The node that an ENI is attached to.
+/// Returns the node that the ENI is attached to and in use on, if any.
 fn node_of<'a>(ledger: &'a Ledger, eni: &CloudEni) -> Option<&'a Arc<Node>> {
     let instance = &eni
         .attachment
@@ -37,7 +39,8 @@ fn node_of<'a>(ledger: &'a Ledger, eni: &CloudEni) -> Option<&'a Arc<Node>> {
     ledger.node_identified(&NodeIdentity::new(instance.as_str()).ok()?)
 }
 
-/// The command that records an ENI as the cloud shows it, or why there is none.
+/// Builds the command that records an ENI in the ledger as the cloud describes it. Returns an error
+/// message if the ENI cannot be adopted.
 pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
     let kind = match eni.kind {
         CloudKind::Secondary => EniKind::Secondary,
@@ -101,6 +104,8 @@ pub fn adoption(ledger: &Ledger, eni: &CloudEni) -> Result<AdoptEni, String> {
     })
 }
 
+/// Decides which of the audit's ENIs and addresses to adopt into the ledger. Each adoption is first
+/// tried on a copy of the ledger, so that a rejected one is reported instead of proposed.
 pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     let mut found = Adoptions::default();
     if ledger.version() < OWNERS {
@@ -117,7 +122,7 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         .filter(is_wanted)
         .chain(&audit.unowned)
         .collect();
-    // A member needs its trunk.
+    // Sort by kind, so that a trunk ENI is adopted before the member ENIs that depend on it.
     enis.sort_by_key(|eni| eni.kind);
     if ledger.is_recovering() {
         found.commands = withheld(ledger, audit);
@@ -135,7 +140,8 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         }
         let mut eni = eni.clone();
         if is_kept {
-            // If it is on a stopped instance, the next audit detaches it.
+            // Adopt the ENI as a detached one. If it is still attached to a stopped instance, the
+            // next audit detaches it.
             eni.status = EniStatus::Available;
         }
         let is_in_a_job = |at| {
@@ -146,13 +152,16 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
         };
         found.is_pending |= eni.addresses().any(is_in_a_job);
         let tried = adoption(ledger, &eni).and_then(|mut command| {
-            // The other addresses of a detached ENI may be lost claims, or those of a drill's original.
+            // For a detached ENI, adopt only the primary address and the addresses of known claims.
+            // The others may belong to claims that a recovery lost, or to the original cluster if
+            // this one is a test restore.
             if is_kept && (may_hold_lost_claims(ledger, &eni) || !ledger.has_taken_over()) {
                 command
                     .addresses
                     .retain(|at| *at == eni.primary || ledger.claim_with(*at).is_some());
             }
-            // A job that has chosen an address of this ENI may stay in doubt for a quarter of an hour. A later audit adds that address.
+            // Skip addresses that a cloud job has chosen, because that job's outcome may stay
+            // unknown for 15 minutes. A later audit adds them.
             command.addresses.retain(|at| {
                 *at == eni.primary || !is_in_a_job(*at) || ledger.claim_with(*at).is_some()
             });
@@ -168,14 +177,15 @@ pub(super) fn adoptions(ledger: &Ledger, audit: &Audit) -> Adoptions {
     found
 }
 
-/// Whether the ENI is older than a recovery that may have lost claims.
+/// Returns true if the ENI was created before a recovery that may have lost claims.
 fn may_hold_lost_claims(ledger: &Ledger, eni: &CloudEni) -> bool {
     ledger
         .last_loss()
         .is_some_and(|began| !is_made_since(ledger, eni, began))
 }
 
-/// Whether a job of this very ledger may have made the ENI, and not one from before its last recovery.
+/// Returns true if the ENI's job tag matches a cloud job that this ledger may have run since its
+/// last recovery, or at any time if it had none.
 pub(super) fn is_of_this_history(ledger: &Ledger, eni: &CloudEni) -> bool {
     is_made_since(
         ledger,
@@ -190,7 +200,8 @@ fn is_made_since(ledger: &Ledger, eni: &CloudEni, began: Revision) -> bool {
     jobs.contains(&job.unwrap_or(0))
 }
 
-/// Whether a recovered ledger adopts this ENI, which has no row, as a detached one. No pod runs on a stopped instance.
+/// Returns true if a recovered ledger should adopt this unknown ENI as a detached one. An ENI on a
+/// stopped instance qualifies too, because no pod can be running there.
 fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
     let uid = format!(".{:016x}", ledger.cluster_row().uid);
     let has_uid = eni
@@ -206,7 +217,8 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
         }
     };
     let has_claim = eni.addresses().any(|at| ledger.claim_with(at).is_some());
-    // An unused orphan of this history is deleted without a row.
+    // An ENI without a claim's address is not adopted if this ledger created it since the recovery.
+    // The cleanup of orphaned ENIs deletes it instead.
     let is_wanted =
         has_claim || !may_hold_lost_claims(ledger, eni) && !is_of_this_history(ledger, eni);
     ledger.recovery().is_some()
@@ -216,7 +228,8 @@ fn is_left_behind(ledger: &Ledger, audit: &Audit, eni: &CloudEni) -> bool {
         && is_wanted
 }
 
-/// The addresses that may belong to claims which a recovery has lost, each with its ENI.
+/// Returns the addresses that may belong to claims which a recovery has lost, each with the ENI
+/// that it is on.
 pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAddr, &'a CloudEni> {
     let rows = rows_by_id(ledger);
     let mut unknown = BTreeMap::new();
@@ -230,7 +243,8 @@ pub fn unknown_addresses<'a>(ledger: &Ledger, audit: &'a Audit) -> BTreeMap<IpAd
     unknown
 }
 
-/// Notes the unknown addresses that are free as foreign, so that no job or new claim chooses them.
+/// Returns commands that mark possibly lost claims' addresses as foreign (used outside Berth), if
+/// the ledger has them as free. No cloud job or new claim can then choose them.
 fn withheld(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
     let unknown = unknown_addresses(ledger, audit);
     let notes = ledger.vswitches().map(|row| NoteForeign {
@@ -255,7 +269,8 @@ fn rows_by_id(ledger: &Ledger) -> BTreeMap<&str, &Arc<Eni>> {
 }
 
 impl Adoptions {
-    /// Keeps a command if it changes the ledger, after those before it.
+    /// Applies the command to the `trial` copy of the ledger, and keeps the command if it changes
+    /// anything. Returns the reason if the ledger rejects it.
     fn try_out(&mut self, trial: &mut Ledger, command: Command) -> Result<(), String> {
         let header = Header {
             ledger_time_ms: trial.ledger_time_ms(),
@@ -272,7 +287,9 @@ impl Adoptions {
     }
 }
 
-/// Whether a row lacks what the lost time did to its ENI. Without a recovery, somebody else has made such a change, and it is only listed.
+/// Returns true if the ledger's row for an ENI lacks changes that were lost in a recovery. Always
+/// returns false if there was no recovery. A difference then comes from outside Berth, and is only
+/// reported.
 fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> bool {
     let Some(recovery) = ledger.recovery() else {
         return false;
@@ -297,7 +314,8 @@ fn is_behind(ledger: &Ledger, audit: &Audit, row: &Eni, there: &CloudEni) -> boo
             && there.attachment.as_ref().and_then(|on| on.vlan) != row.vlan
 }
 
-/// Frees warm addresses whose ENI is neither in the ledger nor in the cloud.
+/// Returns commands that free warm (pre-allocated) addresses whose ENI exists neither in the ledger
+/// nor in the cloud. This applies only after a recovery.
 fn leftovers(ledger: &Ledger, audit: &Audit) -> Vec<Command> {
     let shown: BTreeSet<&str> = audit
         .enis
