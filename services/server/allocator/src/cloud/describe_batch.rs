@@ -1,4 +1,5 @@
-//! Batches the reads of the cloud. One call describes a hundred ENIs, so waiting jobs cost few calls.
+//! Batches the ENI queries of cloud jobs. One API call can describe 100 ENIs, so even many waiting
+//! jobs need few calls.
 
 use berth_cloud::call::{DescribeNetworkInterfaces, ENIS_PER_CALL};
 use berth_cloud::conductor::{AWAITED_LOOK_EVERY_MS, Look};
@@ -7,26 +8,28 @@ use berth_cloud::id::EniId;
 use berth_domain::id::JobId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two calls that look.
+/// The minimum interval between two batches of ENI queries, if no pod is waiting for them.
 const EVERY_MS: u64 = 1_000;
-/// The same while a pod waits.
+/// The minimum interval between two batches of ENI queries while a pod is waiting.
 const EVERY_AWAITED_MS: u64 = AWAITED_LOOK_EVERY_MS;
-/// So long others may join the first.
+/// How long the first query of a batch waits for other queries to join it, if no pod is waiting.
 const GATHER_MS: u64 = 200;
 
-/// The same while a pod waits: enough for the ENIs that a node has ordered together.
+/// How long the first query of a batch waits for others while a pod is waiting. This is enough to
+/// combine the ENIs that a node requested together.
 const GATHER_AWAITED_MS: u64 = 25;
 
-/// Who waits for a look.
+/// How urgent an ENI query is, depending on what is waiting for its result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     #[default]
     Background,
     Pod,
-    /// It is without its static address until then.
+    /// A pod cannot get its static address until the query is answered.
     StaticPod,
 }
 
+/// Collects the ENI queries of cloud jobs until the next batch is due.
 #[derive(Debug, Default)]
 pub(super) struct DescribeBatch {
     wanted: BTreeMap<Look, BTreeSet<JobId>>,
@@ -35,14 +38,14 @@ pub(super) struct DescribeBatch {
     last_ms: Option<u64>,
 }
 
-/// One look, page after page.
+/// An ENI query in progress, whose result may span several pages.
 #[derive(Debug)]
 pub(super) struct DescribeInFlight {
-    /// The call of the next page.
+    /// The call that fetches the next page.
     pub call: DescribeNetworkInterfaces,
-    /// Who waits for it.
+    /// The cloud jobs that are waiting for the result.
     pub jobs: BTreeSet<JobId>,
-    /// What was on the pages before.
+    /// The ENIs from the pages received so far.
     pub enis: Vec<Eni>,
 }
 
@@ -57,7 +60,8 @@ impl DescribeBatch {
         self.wanted.entry(look).or_default().insert(job);
     }
 
-    /// When [`Self::take`] has something; none = nothing is wanted.
+    /// Returns the time from which [`Self::take`] returns the next batch, or `None` if no query is
+    /// waiting.
     pub(crate) fn due_ms(&self) -> Option<u64> {
         let (gather_ms, every_ms) = match self.urgency {
             Urgency::StaticPod => (0, EVERY_AWAITED_MS),
@@ -69,7 +73,8 @@ impl DescribeBatch {
         (!self.wanted.is_empty()).then_some(gathered_ms.max(next_ms))
     }
 
-    /// All that is wanted, if it is time, in as few calls as there can be.
+    /// Removes all waiting queries, and combines them into as few API calls as possible. Returns an
+    /// empty list if the batch is not due yet.
     pub fn take(&mut self, now_ms: u64) -> Vec<DescribeInFlight> {
         if self.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return Vec::new();

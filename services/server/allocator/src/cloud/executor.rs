@@ -1,20 +1,22 @@
-//! Runs cloud calls off the actors' thread, and brings their results back.
+//! Runs cloud API calls outside the actors' thread, and passes their results to a callback.
 
 use berth_cloud::{Cloud, Error, Order, Reply};
 use std::sync::Arc;
 
-/// Told once how a call ended.
+/// A callback that receives the result of a cloud API call.
 pub type OnAnswer = Box<dyn FnOnce(Result<Reply, Error>) + Send>;
 
-/// Carries a call out, and tells how it ended. Returns at once.
+/// A function that starts a cloud API call and returns immediately. It passes the result to the
+/// callback later.
 pub type Executor = Arc<dyn Fn(Order, OnAnswer) + Send + Sync>;
 
-/// On the tokio runtime that this is called in.
+/// Returns an executor that spawns each call on the current tokio runtime.
 pub(crate) fn of_runtime(cloud: Arc<dyn Cloud>) -> Executor {
     let runtime = tokio::runtime::Handle::current();
     Arc::new(move |order, answering| {
         let call = cloud.call(order);
-        // Whoever waits is told by the task; nobody waits for the task itself.
+        // Detach the task. It delivers its result through the callback, so its handle is not
+        // needed.
         drop(runtime.spawn(async move { answering(call.await) }));
     })
 }

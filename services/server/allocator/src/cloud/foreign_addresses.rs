@@ -1,4 +1,5 @@
-//! Compares the foreign addresses in a vSwitch with the ledger. Pure.
+//! Compares the foreign addresses in a vSwitch (those that other cloud resources use) with the
+//! ledger's record of them. This code does no I/O.
 
 use berth_domain::Ledger;
 use berth_domain::command::{Command, NoteForeign};
@@ -7,22 +8,24 @@ use berth_domain::row::AddressState;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// Addresses that one command takes.
+/// The maximum number of addresses in one `NoteForeign` command.
 const NOTED_MAX: usize = 512;
 
-/// What a look at all ENIs of a vSwitch showed.
+/// The result of scanning a vSwitch for addresses that other cloud resources use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignAddresses {
     pub vswitch: VSwitchId,
-    /// Addresses on ENIs that are not this cluster's, and those of IPv4 prefixes and reservations.
+    /// The addresses on ENIs that do not belong to this cluster, plus all addresses in IPv4
+    /// prefixes and CIDR reservations.
     pub theirs: BTreeSet<IpAddr>,
-    /// The same of the look before.
+    /// The foreign addresses that the previous scan found.
     pub before: BTreeSet<IpAddr>,
-    /// Also what no look has ever shown is taken for free: its owner may have no ENI, and may have gone.
+    /// If true, a foreign address is freed even if the previous scan did not show it either. Its
+    /// owner may be a resource without a visible ENI, which may since have been deleted.
     pub tries_all: bool,
 }
 
-/// Those of the addresses that the vSwitch could hand out.
+/// Returns those of `addresses` that are free in the vSwitch, so that it could assign them to pods.
 pub(super) fn free_among<'a>(
     ledger: &Ledger,
     vswitch: VSwitchId,
@@ -37,7 +40,8 @@ pub(super) fn free_among<'a>(
     addresses.filter(is_ours).filter(is_free).copied().collect()
 }
 
-/// What the ledger does not know yet; empty lists = nothing.
+/// Returns the addresses that have become foreign, and those that no longer are, compared with the
+/// ledger. Both lists are empty if the ledger is up to date.
 pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     let has_gone = |(at, state): &(IpAddr, AddressState)| {
         *state == AddressState::Foreign
@@ -52,7 +56,7 @@ pub(crate) fn news(ledger: &Ledger, seen: &ForeignAddresses) -> NoteForeign {
     }
 }
 
-/// As many commands as the news need.
+/// Splits the changes into commands of at most `NOTED_MAX` addresses each.
 pub(crate) fn commands(news: &NoteForeign) -> Vec<Command> {
     let note = |come: &[IpAddr], gone: &[IpAddr]| {
         Command::NoteForeign(NoteForeign {

@@ -10,30 +10,34 @@ use berth_cloud::{Call, Error};
 use berthd_replica::failure::Failure;
 use berthd_replica::feed::Dated;
 
-/// Applied changes of jobs, ENIs, nodes and vSwitches, in order.
+/// Delivers applied ledger changes, such as those of cloud jobs, ENIs, nodes and vSwitches, in
+/// order.
 #[derive(Debug)]
 pub struct Changed(pub Vec<Dated>);
 
-/// Asks for the state of the cloud calls.
+/// Requests the current status of the cloud API calls.
 #[derive(Debug)]
 pub struct Observe(pub Reply<Result<Option<Observation>, Failure>>);
 
-/// Asks for the last audit of the cloud, and its age in ms.
+/// Requests the result of the last audit (the periodic listing of the cluster's ENIs), and its age
+/// in ms.
 #[derive(Debug)]
 pub struct LastAudit(pub Reply<Result<Option<(Audit, u64)>, Failure>>);
 
-/// Loads an instance type's limits from the cloud, unless they are known.
+/// Loads an instance type's limits from the cloud, unless they are already known.
 #[derive(Debug)]
 pub struct LoadInstanceType(pub InstanceTypeName, pub Reply<Result<(), String>>);
 
-/// Makes one call within the budget. The answer is none if this server has no cloud.
+/// Makes one cloud API call, subject to the rate limit. The answer is `None` if this server has no
+/// cloud configured.
 #[derive(Debug)]
 pub struct SendCall(pub Call, pub Reply<Option<Result<Body, Error>>>);
 
-/// A pod waits for this bind's static address. From now on [`CloudErrors::is_off`] tracks the holder's machine.
+/// Reports that a pod is waiting for a static address that this holder still has. The actor then
+/// polls the holder's instance, and [`CloudErrors::is_off`] shows whether it has stopped.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckMachine(pub Holder);
 
-/// The term is over.
+/// Stops the actor, because the leader's term has ended.
 #[derive(Clone, Copy, Debug)]
 pub struct End;

@@ -1,6 +1,8 @@
-//! The CloudActor's state: a conductor for each job, the budget, and the reads and calls in flight.
+//! The state of the `CloudActor`: a state machine (conductor) for each cloud job, the rate limiter
+//! (budget), and the calls that are queued or in flight.
 //!
-//! Pure: time and answers come in with each call, and what is to be done goes out through [`Effect`].
+//! This code does no I/O. Its methods take the time and the cloud's answers as arguments, and
+//! return the actions to perform as [`Effect`]s.
 
 mod answers;
 mod audit;
@@ -52,127 +54,148 @@ use std::sync::Arc;
 use survey::Surveys;
 use types::Types;
 
-/// Whose budget a look of many is.
+/// The owner to which the rate limiter attributes calls that are not made for a single node, such
+/// as batched queries.
 const NOBODY: u64 = 0;
 
+/// An action that [`CloudState`] needs the actor to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Make this call and bring back how it ended.
+    /// Sends a call to the cloud API. The result must be passed to [`CloudState::on_answer`].
     Send {
-        /// Comes back with the answer.
+        /// Identifies the call when its result is passed back.
         ticket: Ticket,
         call: Box<Call>,
     },
-    /// Give this to the journal and bring back what came of it.
+    /// Proposes a command to the ledger. The result must be passed to [`CloudState::on_committed`].
     Propose {
-        /// The report.
+        /// The command to propose, usually a progress report of a cloud job.
         proposal: Proposal,
-        /// Comes back with the answer.
+        /// The job that the report is for, which is passed back with the result. It is 0 for other
+        /// commands.
         job: JobId,
     },
-    /// Hold this against the ledger and bring back what it shows.
+    /// Compares this listing of the cloud's ENIs with the ledger. The outcome must be passed to
+    /// [`CloudState::on_judged`].
     Judge(Box<Audit>),
-    /// Hold this against the ledger, and note what is new.
+    /// Compares the addresses that other cloud resources use in a vSwitch with the ledger, and
+    /// records the changes.
     ForeignAddresses(ForeignAddresses),
-    /// This vSwitch's requests need not wait any longer.
+    /// Reports that the scan of this vSwitch has failed, so that the address requests that were
+    /// waiting for it can proceed.
     SurveyFailed(VSwitchId),
-    /// These nodes plan anew: they have ENIs that are of no use any more, or kept what they did not need while the cloud failed.
+    /// Makes these nodes plan their ENIs and addresses again. For example, some of their ENIs have
+    /// become unusable, or they kept surplus addresses during a cloud outage.
     Look(BTreeSet<NodeId>),
-    /// What the cloud says of these types is known, or why it has said nothing.
+    /// Answers the requests that are waiting for the limits of these instance types.
     Told {
-        /// Which were asked about.
+        /// The instance types that were queried.
         asked: BTreeSet<InstanceTypeName>,
-        /// None = it has answered.
+        /// The reason why the query failed, or `None` if it succeeded.
         why: Option<String>,
     },
-    /// Call [`CloudState::on_wake`] at that monotonic time.
+    /// Calls [`CloudState::on_wake`] at this monotonic time.
     WakeAt(u64),
 }
 
-/// Calls that went out in this term and those that may go out in a minute, by action.
+/// Maps each API action to the number of calls sent in this leader term, and the number of calls
+/// allowed per minute.
 pub type Calls = BTreeMap<&'static str, (u64, u32)>;
 
+/// A summary of the cloud actor's state, for status output and metrics.
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// What is done in the cloud.
+    /// How far Berth currently restricts its calls because the cloud API is failing.
     pub level: Level,
-    /// Why it is not everything.
+    /// The reason for the last change of `level`.
     pub why: String,
-    /// Calls that wait for the budget, by lane.
+    /// The number of calls that are waiting for the rate limiter, by priority lane.
     pub waiting: BTreeMap<Lane, usize>,
-    /// Calls that are out.
+    /// The number of calls in flight.
     pub out: usize,
-    /// Jobs that are conducted.
+    /// The number of cloud jobs in progress.
     pub jobs: usize,
-    /// See [`Calls`].
+    /// The number of calls sent and the rate limit, for each API action.
     pub calls: Calls,
-    /// What the cloud would not do; whoever has the term's troubles puts them here.
+    /// The requests that the cloud has rejected. The actor fills this in from the term's
+    /// [`CloudErrors`].
     pub troubles: Vec<Trouble>,
-    /// The running pods that the last audit found affected.
+    /// The running pods that the last audit found to be affected by changes in the cloud.
     pub harms: Vec<Harm>,
     pub slow_jobs: Vec<SlowJob>,
-    /// While the [`CloudGate`] is closed, the unreported instances that keep it so.
+    /// The instances that keep a recovered cluster from taking over all ENIs, because their agents
+    /// have not reported to it. `None` if the [`CloudGate`] is open, or no audit has finished yet.
     pub gate_blockers: Option<Vec<InstanceId>>,
-    /// The EIPs on Berth's ENIs, by private address.
+    /// Maps each private address on Berth's ENIs that has an elastic IP (EIP) to that EIP.
     pub eips: BTreeMap<IpAddr, String>,
 }
 
-/// What a term's state is made with.
+/// The settings from which a leader term's [`CloudState`] is created.
 #[derive(Clone, Debug, Default)]
 pub struct Provided {
-    /// How many calls the cloud takes.
+    /// The rate limits of the cloud API.
     pub limits: Limits,
-    /// False on a routed network.
+    /// True if pod addresses are on cloud ENIs, and false on a routed network.
     pub makes_enis: bool,
-    /// See [`super::Provision::orphan_after_ms`].
+    /// The delay before an unused ENI that is missing from the ledger is deleted. See
+    /// [`super::Provision::orphan_after_ms`].
     pub orphan_after_ms: Option<u64>,
-    /// What is known of them, and where what the cloud says of them goes.
+    /// The shared cache of instance type limits, to which the cloud's answers are added.
     pub instance_types: InstanceTypes,
 }
 
+/// The state of all cloud jobs, periodic checks and API calls during one leader term.
 #[derive(Debug)]
 pub struct CloudState {
     cluster: ClusterId,
-    /// Its ids before restores: ENIs of those times are its own too.
+    /// The IDs that this cluster had before it was restored from backups. ENIs that are tagged with
+    /// these IDs belong to it too.
     formers: Vec<ClusterId>,
     cluster_row: Cluster,
     gate: CloudGate,
-    /// The requests that the gate has stopped, until they get its answer.
+    /// The requests that `objection` has blocked, each with the error that the next `send` delivers
+    /// as its result.
     stopped: Vec<(CloudRequest, Error)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     clock: LedgerClock,
-    /// This and the next four maps come by the mailbox, in step with the jobs; the term's view may be a turn ahead.
-    /// Also of nodes that are gone: their ENIs are still on them.
+    /// Maps each node to its cloud instance. Removed nodes stay in the map, because their ENIs may
+    /// still be attached.
+    ///
+    /// This map and the next four are updated from the actor's mailbox, in step with the jobs. The
+    /// term's shared view is not used for them, because it may be ahead of the mailbox.
     instances: BTreeMap<NodeId, InstanceId>,
     vswitches: BTreeMap<VSwitchId, CloudVSwitchId>,
     enis: BTreeMap<EniNumber, Arc<Eni>>,
     pools: BTreeMap<NodePoolId, Arc<NodePool>>,
     pool_of: BTreeMap<NodeId, NodePoolId>,
     conducting: BTreeMap<JobId, RunningJob>,
-    /// Pods wait for these, of which nobody has told it yet.
+    /// The notices that pods are waiting for a job, for jobs whose creation this actor has not
+    /// received yet.
     early: BTreeMap<JobId, Urgent>,
     budget: Budget,
     describe_batch: DescribeBatch,
-    /// What waits for the budget.
+    /// The requests that are waiting for the rate limiter.
     asked: BTreeMap<Ticket, CloudRequest>,
-    /// What is out.
+    /// The requests that have been sent and not yet answered.
     sent: BTreeMap<Ticket, CloudRequest>,
     audits: Audits,
     withheld: withheld::Withheld,
     inventories: Inventories,
     repairs: Repairs,
     types: Types,
-    /// When to ask for the security groups that nodes lack; none = no node does.
+    /// The time at which to query the security groups of nodes that have none recorded. `None` if
+    /// no node lacks them.
     groups_due_ms: Option<u64>,
     surveys: Surveys,
     machines: Machines,
     departures: Departures,
-    /// See [`super::Provision::orphan_after_ms`].
+    /// The delay before an unused ENI that is missing from the ledger is deleted. See
+    /// [`super::Provision::orphan_after_ms`].
     orphan_after_ms: Option<u64>,
-    /// Numbers tickets.
+    /// A counter that provides unique numbers for tickets and vSwitch scans.
     number: u64,
     level_why: String,
-    /// Calls that went out.
+    /// The number of calls sent so far, by API action.
     calls: BTreeMap<Action, u64>,
 }
 
@@ -180,12 +203,13 @@ pub struct CloudState {
 struct RunningJob {
     conductor: Conductor,
     lane: Lane,
-    /// Its ENI's security groups, if they or its vSwitch are not the pool's.
+    /// The security groups of the job's ENI, if those groups or the ENI's vSwitch differ from the
+    /// pool's. Otherwise `None`.
     own_class: Option<Vec<SecurityGroup>>,
-    /// The step and attempt whose report is in the journal.
+    /// The step and attempt for which a progress report has been proposed, but not yet applied.
     reporting: Option<(Step, u32)>,
-    /// The last report was a refusal.
-    /// True = because of the account's ENI quota.
+    /// Set if the last progress report was a rejection by the cloud. Holds the cause, the message,
+    /// and whether the account's ENI quota was the reason.
     refused: Option<(Cause, String, bool)>,
 }
 
@@ -201,7 +225,9 @@ impl Effect {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Goes on with every job that there is: an earlier leader may have made its call. Without ENIs in the cloud nothing is audited.
+    /// Creates the state, and resumes all cloud jobs in the ledger, since an earlier leader may
+    /// already have made their calls. Periodic checks of the cloud are scheduled only if the
+    /// cluster uses ENIs.
     pub fn new(
         cluster: ClusterId,
         clock: LedgerClock,
@@ -251,13 +277,14 @@ impl CloudState {
         };
         state.resume(view, now_ms);
         if state.gate.may_be_behind(clock.ledger_ms(now_ms)) {
-            // Pods wait for this audit, but an earlier list might lack the last leader's changes.
+            // After a recent recovery, pods wait for the first audit, so run it early. Still wait
+            // `SETTLE_MS`, because an earlier listing might lack the previous leader's changes.
             state.audits.hasten(now_ms + SETTLE_MS);
         }
         state
     }
 
-    /// A time has come.
+    /// Handles a timer: advances all cloud jobs, and sends the calls that are due.
     pub(crate) fn on_wake(
         &mut self,
         now_ms: u64,
@@ -271,7 +298,8 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// Pods wait for a job, which may not be known yet.
+    /// Handles the notice that pods are waiting for a cloud job, by raising the job's priority. The
+    /// notice may arrive before the job itself.
     pub(crate) fn on_urgent(
         &mut self,
         urgent: Urgent,
@@ -285,13 +313,15 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// If pods wait for it. What it has asked for already comes first too.
+    /// Raises the priority of a job, including its queued calls, if pods were reported to be
+    /// waiting for it.
     fn hasten(&mut self, job: JobId) {
         let Some(conducting) = self.conducting.get_mut(&job) else {
             return;
         };
         let urgent = self.early.remove(&job);
-        // Jobs come in the order of their numbers: the others' that are left have ended.
+        // Drop the notices for jobs with lower IDs. Jobs arrive in the order of their IDs, so those
+        // jobs have already ended.
         self.early = self.early.split_off(&job);
         let Some(urgent) = urgent else { return };
         if urgent.is_static {
@@ -306,8 +336,8 @@ impl CloudState {
         }
     }
 
-    /// What waits for the budget and is for this job alone does not go out any more. The job has to be gone, or at another step: nobody is
-    /// told.
+    /// Cancels the queued requests that only this job needs. The job receives no result for them,
+    /// so it must have ended or moved on to another step.
     fn withdraw(&mut self, job: JobId) {
         self.asked.retain(|ticket, request| {
             let is_wanted = request.is_wanted_without(job);
@@ -318,7 +348,8 @@ impl CloudState {
         });
     }
 
-    /// Sends what the budget grants, and says when to look again.
+    /// Queues the periodic checks that are due, sends the calls that the rate limiter allows, and
+    /// schedules the next wake-up.
     fn send(&mut self, now_ms: u64, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
         self.audit(now_ms, troubles);
         self.take_inventory(now_ms);
@@ -355,7 +386,8 @@ impl CloudState {
             self.surveys.due_ms(),
             self.machines.due_ms(),
         ];
-        // One ms on, so that the time is there whichever way it was rounded.
+        // Wake up at least 1 ms from now, so that the clock has advanced however the time was
+        // rounded.
         out.extend(
             due.into_iter()
                 .flatten()
@@ -363,7 +395,9 @@ impl CloudState {
         );
     }
 
-    /// Nodes go by the level, and it also ends by itself, with time. What they kept at another one may go at the normal one.
+    /// Publishes to the nodes' actors how far cloud calls are currently restricted. This level can
+    /// also change just because time passes. When it returns to normal, all nodes plan again, so
+    /// that they release the surplus that they kept meanwhile.
     fn tell_level(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
         let (before, now) = (troubles.level(), self.budget.level());
         troubles.set_level(now);
@@ -375,12 +409,15 @@ impl CloudState {
 
     fn ask_to_look(&mut self, looking: DescribeInFlight) {
         let of = |job: &JobId| self.conducting.get(job).map(|conducting| conducting.lane);
-        // As urgent as the first of those who wait for it; nobody does if their jobs are gone.
+        // Give the query the priority of the most urgent job that is waiting for it. Drop the query
+        // if all of those jobs have ended.
         if let Some(lane) = looking.jobs.iter().filter_map(of).min() {
             self.ask(CloudRequest::Look(looking), lane, NOBODY);
         }
     }
 
+    /// Queues a request for the rate limiter. If the request is not allowed, it is set aside to be
+    /// failed with an error instead.
     fn ask(&mut self, request: CloudRequest, lane: Lane, owner: u64) {
         if let Some(why) = self.objection(&request) {
             let error = Error::of(request.call().action().name(), error::Cause::NotSent, why);
@@ -397,7 +434,8 @@ impl CloudState {
         self.asked.insert(ticket, request);
     }
 
-    /// If the proposal is lost, the next audit repeats it.
+    /// Proposes to record an observation about the cloud in the ledger, if the cluster version
+    /// supports that. If the proposal is lost, the next audit repeats it.
     fn note(&self, note: NoteCloud, out: &mut Vec<Effect>) {
         let command = Command::NoteCloud(note);
         if command.since() <= self.cluster_row.version {
@@ -423,7 +461,8 @@ impl CloudState {
         }
     }
 
-    /// The same, with the calls.
+    /// Returns the summary from `observe`, extended with the call counts, the affected pods, and
+    /// the instances that block a take-over.
     pub fn look(&mut self) -> Observation {
         let mut observed = self.observe();
         observed.gate_blockers = self.gate_blockers();

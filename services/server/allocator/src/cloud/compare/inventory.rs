@@ -1,4 +1,5 @@
-//! Compares what ENIs depend on: vSwitches, security groups and instances. Pure.
+//! Compares the resources that ENIs depend on with the ledger: vSwitches, security groups and
+//! instances. This code does no I/O.
 
 use super::{Audit, Difference, Kind, of_resource};
 use berth_cloud::id::{InstanceId, VpcId};
@@ -9,16 +10,18 @@ use berth_domain::id::{SecurityGroup, VSwitchId};
 use berth_domain::row::{Node, VSwitch};
 use std::collections::BTreeMap;
 
-/// An instance's status, as the cloud writes it.
+/// The status that the cloud API reports for a stopped instance.
 pub(in crate::cloud) const STOPPED: &str = "Stopped";
 
-/// The cloud's last answers, by its ids. None = it does not show that resource; no entry = it has not answered.
+/// The cloud's latest descriptions of vSwitches, instances and security groups, by cloud ID. A
+/// value of `None` means that the cloud did not list the resource. A missing entry means that there
+/// is no answer yet.
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     pub vswitches: BTreeMap<String, Option<CloudVSwitch>>,
     pub instances: BTreeMap<String, Option<Instance>>,
     pub groups: BTreeMap<String, Option<CloudGroup>>,
-    /// By action, in the cloud's words.
+    /// Maps each API action that Berth's credentials may not call to the cloud's error message.
     pub forbidden: BTreeMap<&'static str, String>,
 }
 
@@ -27,7 +30,8 @@ impl Inventory {
         matches!(self.instances.get(id.as_str()), Some(Some(instance)) if instance.status == STOPPED)
     }
 
-    /// False while no node's instance is known.
+    /// Returns true if none of the nodes' instances is in this VPC. Returns false as long as no
+    /// instance's VPC is known.
     fn has_no_node_in(&self, vpc: &VpcId) -> bool {
         let instances = self.instances.values().flatten();
         let mut vpcs = instances.filter_map(|one| one.vpc.as_ref()).peekable();
@@ -68,7 +72,8 @@ pub(super) fn bad_vswitches(ledger: &Ledger, audit: &Audit) -> BTreeMap<VSwitchI
         .collect()
 }
 
-/// The security groups that rules and claims name, each with one of those.
+/// Returns the security groups that PodNetworking rules and claims name. Each group is mapped to a
+/// description of one rule or claim that uses it.
 pub(super) fn own_groups(ledger: &Ledger) -> BTreeMap<SecurityGroup, String> {
     let mut users = BTreeMap::new();
     for rule in ledger.pod_networkings() {
@@ -88,10 +93,12 @@ pub(super) fn own_groups(ledger: &Ledger) -> BTreeMap<SecurityGroup, String> {
     users
 }
 
-/// Why no ENI can have this security group.
+/// Returns the reason why this security group cannot be used for an ENI, or `None` if no problem is
+/// known.
 pub(super) fn group_problem(audit: &Audit, id: &SecurityGroup) -> Option<String> {
     let Some(there) = audit.inventory.groups.get(id.as_str())? else {
-        // A group with an ENI exists, even if Berth's key may not see it.
+        // The cloud did not list the group. It still exists if some ENI uses it, because Berth's
+        // credentials may just lack permission to see it.
         let mut used = audit.enis.iter().flat_map(|eni| &eni.security_groups);
         return used
             .all(|one| one.as_str() != id.as_str())
@@ -115,7 +122,8 @@ fn security_group(audit: &Audit, id: &SecurityGroup, user: &str) -> Option<Diffe
 fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
     let id = row.cloud.as_ref()?.as_str();
     let what = match audit.inventory.vswitches.get(id)? {
-        // A vSwitch with an ENI exists, even if Berth's key may not see it.
+        // The cloud did not list the vSwitch, but it has an ENI and so must exist. Berth's
+        // credentials may just lack permission to see it.
         None if audit.enis.iter().any(|eni| eni.vswitch.as_str() == id) => return None,
         None => "does not exist in the cloud, or Berth's credentials may not see it".to_owned(),
         Some(there) if audit.inventory.has_no_node_in(&there.vpc) => {
@@ -137,7 +145,9 @@ fn vswitch(audit: &Audit, row: &VSwitch) -> Option<Difference> {
     ))
 }
 
-/// The last part of the cloud's CIDR works too, because it has the same gateway.
+/// Describes the mismatch between a vSwitch's subnet in the ledger and its CIDR in the cloud, if
+/// there is one. The subnet may also be just the last part of the cloud's CIDR, because that part
+/// has the same gateway.
 fn misfit(here: Option<&Subnet>, there: Option<&String>) -> Option<String> {
     let here = here?;
     let Some(there) = there else {

@@ -1,4 +1,5 @@
-//! Decides what Berth does about the differences. Pure.
+//! Decides what Berth does about the differences between the cloud and the ledger. This code does
+//! no I/O.
 
 use super::adoption::{Adoptions, adoptions, is_of_this_history, unknown_addresses};
 use super::{Audit, Difference, Kind, compare, has_groups, inventory, is_worked_on, wanted_groups};
@@ -14,41 +15,49 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// More have one cause, and each becomes an event.
+/// The maximum number of affected pods that one audit reports. Each report becomes a Kubernetes
+/// event, and a larger number of them would have a common cause anyway.
 const HARMS_MAX: usize = 250;
 
-/// What follows from an audit without anybody's word.
+/// The conclusions from an audit of the cloud, on which Berth acts without an administrator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Judged {
     pub drift: Drift,
     pub adoptions: Adoptions,
-    /// Orphans that no pod uses, with where on a machine of ours they are. None while the cluster is being restored: nodes
-    /// have not said yet what lives on them.
+    /// The ENIs that are missing from the ledger and that no pod uses. Each comes with its
+    /// attachment, if it is attached to one of our nodes. The list is empty during a recovery,
+    /// because the nodes have not yet reported their pods.
     pub unused: Vec<(CloudEniId, Option<EniAttachment>)>,
-    /// ENIs that are kept for their claims, and that a late call has put on a machine.
+    /// The ENIs that should stay detached until their claims have a pod, but that a delayed API
+    /// call has attached to an instance.
     pub astray: Vec<EniNumber>,
-    /// ENIs with static addresses that the cloud would delete with their instance.
+    /// The ENIs that have static addresses, but that the cloud would delete together with their
+    /// instance.
     pub to_retain: Vec<EniNumber>,
-    /// Missing addresses that pods use.
+    /// The addresses that pods are using, but that are missing from their ENIs in the cloud.
     pub needed: Vec<IpAddr>,
-    /// ENIs that have their pool's security groups, although their rows do not say so.
+    /// The ENIs that already have the desired security groups in the cloud, while the ledger still
+    /// records other groups.
     pub regrouped: Vec<(EniNumber, Vec<SecurityGroup>)>,
-    /// New security groups for detached ENIs that would keep a retired group from being deleted.
+    /// Replacement security groups for detached ENIs that still have a group which Berth no longer
+    /// uses. Such an ENI would prevent the old group from being deleted.
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
     pub harms: Vec<Harm>,
-    /// The security groups of rules and claims, which the inventory is to read.
+    /// The security groups that PodNetworking rules and claims name. The periodic inventory of
+    /// cloud resources must query these too.
     pub own_groups: Vec<SecurityGroup>,
 }
 
-/// A running pod that a difference affects.
+/// A running pod that is affected by a difference between the cloud and the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Harm {
     pub allocation: Arc<Allocation>,
     pub eni: EniNumber,
-    /// The cause, and what to do.
+    /// A message that gives the cause and the remedy.
     pub message: String,
 }
 
+/// Compares an audit with the ledger, and decides what to avoid, repair, adopt or delete.
 pub(crate) fn judge(ledger: &Ledger, audit: &Audit) -> Judged {
     let cloud: BTreeMap<&str, &CloudEni> = audit
         .enis
@@ -141,7 +150,8 @@ fn detached_groups(ledger: &Ledger, drift: &Drift) -> BTreeMap<EniNumber, Vec<Se
 // === impl Judged ===
 
 impl Judged {
-    /// An ENI's worst difference comes first.
+    /// Records the consequence of one difference on an ENI. Only the ENI's first flaw is kept,
+    /// because the differences arrive with the worst one first.
     fn note(&mut self, ledger: &Ledger, eni: &Eni, there: Option<&CloudEni>, found: &Difference) {
         let flaw = match (found.kind, there, found.address) {
             (Kind::Vanished, ..) => Flaw::Deleted,
@@ -155,7 +165,8 @@ impl Judged {
             (Kind::Elsewhere, Some(there), _) if there.status == EniStatus::Available => {
                 Flaw::Detached
             }
-            // Also while it is on its way: the next audit shows where to.
+            // This also covers an ENI that is still being attached or detached. The next audit
+            // shows where it ends up.
             (Kind::Elsewhere, ..) => Flaw::Moved,
             (Kind::Groups, Some(there), _) if !has_groups(there, &eni.security_groups) => {
                 Flaw::Regrouped
@@ -210,8 +221,11 @@ fn unused(ledger: &Ledger, audit: &Audit) -> Vec<(CloudEniId, Option<EniAttachme
     unused.filter_map(|eni| removable(ledger, eni)).collect()
 }
 
-/// One that is on a machine goes only if that one is a node of ours that has reported: of others the ledger does not know who lives there. What Berth cannot have
-/// made stays, whatever its tags say.
+/// Returns the ID and attachment of an ENI that is missing from the ledger, if Berth may remove it.
+///
+/// An attached ENI may be removed only from one of our nodes that has reported its pods, because
+/// the ledger does not know what runs on other instances. Kinds of ENIs that Berth never creates
+/// are not removed, whatever their tags.
 fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniAttachment>)> {
     let on = eni.attachment.clone();
     let is_ours = |on: &EniAttachment| {
@@ -226,7 +240,8 @@ fn removable(ledger: &Ledger, eni: &CloudEni) -> Option<(CloudEniId, Option<EniA
     }
 }
 
-/// Whether no pod has the address, and none is promised it. After a restore a living one may have an address of no vSwitch.
+/// Returns true if no pod uses the address, and it is not reserved for one. This also checks
+/// running pods that nodes reported after a restore, whose addresses may be outside every vSwitch.
 pub fn is_nobodys(ledger: &Ledger, at: IpAddr) -> bool {
     if ledger.strays_at(at).next().is_some() {
         return false;

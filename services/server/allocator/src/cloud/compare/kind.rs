@@ -1,40 +1,47 @@
 //! The kinds of differences between the cloud and the ledger, with their remedies.
 
-/// Kinds of differences.
+/// A kind of difference between the cloud and the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// The cloud has an ENI of this cluster that the ledger does not know.
+    /// The cloud has an ENI of this cluster that is missing from the ledger.
     Orphan,
-    /// The ledger has an ENI that the cloud does not.
+    /// An ENI in the ledger no longer exists in the cloud.
     Vanished,
-    /// It is on another machine than the ledger thinks, or on none.
+    /// An ENI is attached to a different instance than the ledger records, or is unexpectedly
+    /// detached.
     Elsewhere,
-    /// It has lost a tag, and is left alone.
+    /// An ENI has lost a required tag, so Berth does not change it.
     Untagged,
-    /// The ledger has an address on an ENI, and the cloud has it not there.
+    /// The ledger records an address on an ENI, but the ENI does not have that address in the
+    /// cloud.
     Missing,
-    /// The cloud has an address on an ENI of ours, and the ledger has it not there.
+    /// One of our ENIs has an address in the cloud that the ledger does not record on that ENI.
     Extra,
-    /// Somebody else has the address of a claim.
+    /// Another cloud resource has taken the address of a claim.
     Lost,
-    /// An ENI has other security groups than it should.
+    /// An ENI has the wrong security groups.
     Groups,
-    /// Pods keep an ENI in a vSwitch that neither its pool, a rule nor their claims name.
+    /// Pods still use an ENI in a vSwitch that is not named by the node's pool, by a PodNetworking
+    /// rule or by the pods' claims.
     Outdated,
-    /// See [`super::Audit::unowned`].
+    /// An ENI is missing from the ledger, and may belong to this cluster or to an earlier
+    /// installation. See [`super::Audit::unowned`].
     Unowned,
-    /// A vSwitch is gone, or has another CIDR, zone or VPC.
+    /// A vSwitch no longer exists in the cloud, or has an unexpected CIDR, zone or VPC.
     VSwitch,
-    /// A security group of a pool, a rule or a claim is gone, or in another VPC.
+    /// A security group of a pool, PodNetworking rule or claim no longer exists, or is in another
+    /// VPC.
     SecurityGroup,
-    /// A node's instance is gone, or has another type or zone.
+    /// A node's instance no longer exists, or has a different type or zone than the node was
+    /// registered with.
     Instance,
-    /// The cloud forbids a call that the audit needs.
+    /// Berth's credentials may not make a call that the audit needs, so something could not be
+    /// checked.
     Unchecked,
 }
 
 impl Kind {
-    /// For people: "orphan".
+    /// Returns the name that users see, such as "orphan".
     pub fn name(self) -> &'static str {
         match self {
             Self::Orphan => "orphan",
@@ -54,7 +61,7 @@ impl Kind {
         }
     }
 
-    /// What is safe to do.
+    /// Returns advice for the administrator on how to fix this kind of difference safely.
     pub fn repair(self) -> &'static str {
         match self {
             Self::Orphan => {

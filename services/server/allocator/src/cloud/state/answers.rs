@@ -1,4 +1,5 @@
-//! Handles the cloud's answers to calls, and the journal's answers to reports.
+//! Handles the results of cloud API calls, and the results of the cloud jobs' progress reports to
+//! the ledger.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::describe_batch::DescribeInFlight;
@@ -13,7 +14,8 @@ use berthd_replica::journal::Committed;
 // === impl CloudState ===
 
 impl CloudState {
-    /// How a call ended.
+    /// Handles the result of a cloud API call. It updates the API's health status, and passes the
+    /// result to the code that made the request.
     pub(crate) fn on_answer(
         &mut self,
         (ticket, answer): (Ticket, Result<Reply, Error>),
@@ -35,7 +37,7 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// Hands an answer to the part that has asked.
+    /// Passes the result of a call to the job or periodic check that requested it.
     pub(super) fn deliver(
         &mut self,
         request: CloudRequest,
@@ -55,7 +57,8 @@ impl CloudState {
                     }
                 }
                 let moment = self.moment(now_ms);
-                // What an earlier step asked for says nothing of the one at which the job is now.
+                // Pass the result on only if the job is still at the step and attempt that made the
+                // call. Otherwise the result is stale.
                 if let Some(conducting) = self.conducting.get_mut(&job)
                     && conducting.at() == at
                 {
@@ -85,7 +88,7 @@ impl CloudState {
             CloudRequest::Survey(list) => self.surveyed(list, answer, troubles, out),
             CloudRequest::Machines(checking) => self.checked_machines(&checking, answer, troubles),
             CloudRequest::Call(ask) => ask.1.answer(Some(answer.map(|reply| reply.body))),
-            // The next audit shows what came of it.
+            // Ignore the result. The next audit shows whether the ENI was removed.
             CloudRequest::Remove(_) => {}
             CloudRequest::Inventory(call, others) => {
                 self.on_inventory((*call, others), answer, out)
@@ -110,7 +113,8 @@ impl CloudState {
         self.level_why = why;
     }
 
-    /// A page; the last one is shown to all who wait.
+    /// Handles one page of a batched ENI query. It requests the next page if there is one, and
+    /// otherwise passes the whole result to all waiting jobs.
     fn looked(
         &mut self,
         (mut looking, answer): (DescribeInFlight, Result<Reply, Error>),
@@ -146,7 +150,9 @@ impl CloudState {
         }
     }
 
-    /// What the journal says of a report. What the ledger took has come as a change already.
+    /// Handles the result of proposing a job's progress report. A report that changed the ledger
+    /// has already arrived through `on_changed`. So if the job is still waiting here, the report
+    /// had no effect, and the job must try again.
     pub(crate) fn on_committed(
         &mut self,
         (job, committed): (JobId, &Committed),
@@ -177,10 +183,11 @@ fn heard(answer: &Result<Reply, Error>) -> Heard {
     }
 }
 
-/// Whether anything can be asked of the cloud with what this server was told of it: the last answer that says so counts.
+/// Records whether the cloud API is usable at all with this server's configuration, such as its
+/// credentials, clock and endpoint. The latest conclusive result counts.
 fn account(answer: &Result<Reply, Error>, troubles: &mut CloudErrors) {
     match answer {
-        // These say nothing of it.
+        // These errors do not show whether the configuration works.
         Err(Error {
             cause: Cause::Unknown | Cause::Internal | Cause::Throttled,
             ..
@@ -190,7 +197,8 @@ fn account(answer: &Result<Reply, Error>, troubles: &mut CloudErrors) {
     }
 }
 
-/// Whether every other call would end like this one.
+/// Returns true if the error is not specific to one call, so that every other call would fail in
+/// the same way.
 fn is_of_account(cause: Cause) -> bool {
     matches!(
         cause,
@@ -198,7 +206,7 @@ fn is_of_account(cause: Cause) -> bool {
     )
 }
 
-/// A provider that answers a look with something else is no cloud.
+/// Returns the error for an ENI query that was answered with something other than a list of ENIs.
 fn unreadable() -> Error {
     Error {
         action: Action::DescribeNetworkInterfaces.name(),

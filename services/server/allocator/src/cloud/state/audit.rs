@@ -1,4 +1,6 @@
-//! Lists this cluster's ENIs once a minute. It remembers what Berth changes meanwhile, and since when it sees each orphan.
+//! Runs the audit, which lists this cluster's ENIs in the cloud once a minute. It also tracks
+//! Berth's own recent changes, which a listing may not show yet, and when each ENI that is missing
+//! from the ledger was first seen.
 
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
@@ -17,14 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Between two audits while the cloud fails.
+/// The interval between two audits during an outage of the cloud API.
 const IN_OUTAGE_MS: u64 = 10_000;
-/// Between two audits while pods may wait for one.
+/// The interval between two audits after a recovery, while pods may be waiting for an audit.
 const AWAITED_MS: u64 = 2_000;
-/// Each rebuild adds two values of the tag, and each costs a call. Beyond so many, one list of the region replaces them.
+/// The maximum number of values of the cluster tag that an audit queries one by one. Each rebuild
+/// of the ledger adds two values, and each value costs a call. With more values, the audit lists
+/// all ENIs of the region instead.
 const OWNERS_MAX: usize = 6;
 
-/// All ENIs whose tag has this value.
+/// Returns a query for all ENIs whose cluster tag has the value `owner`.
 fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
     DescribeNetworkInterfaces {
         tags: tags_of_cluster(owner),
@@ -32,12 +36,13 @@ fn of_cluster(owner: &str) -> DescribeNetworkInterfaces {
     }
 }
 
-/// Audits, and what they have shown.
+/// The schedule and the latest results of the audits, which periodically list the cluster's ENIs.
 #[derive(Debug, Default)]
 pub(super) struct Audits {
     next_ms: u64,
     is_out: bool,
-    /// What Berth has changed, each with the time until which a list may not show that; monotonic.
+    /// The ENIs that Berth has changed recently. This map and the next four give the monotonic time
+    /// until which a listing may not show the change.
     touched: BTreeMap<EniNumber, u64>,
     tagged: BTreeMap<EniNumber, u64>,
     moved: BTreeMap<IpAddr, u64>,
@@ -45,7 +50,8 @@ pub(super) struct Audits {
     forgotten: BTreeMap<String, u64>,
     pub unowned: Vec<CloudEni>,
     refused: BTreeMap<String, String>,
-    /// Further values of the tag, which ENIs that may be this cluster's have.
+    /// Further values of the cluster tag to query. They were found on ENIs that may belong to this
+    /// cluster.
     pub other_owners: BTreeSet<String>,
     harms: Vec<Harm>,
     last: Option<(u64, Vec<CloudEni>)>,
@@ -53,24 +59,26 @@ pub(super) struct Audits {
     untagged: BTreeMap<EniNumber, Tags>,
 }
 
-/// An audit under way.
+/// An audit (a listing of the cluster's ENIs) that is in progress.
 #[derive(Debug)]
 pub(super) struct Auditing {
     pub call: DescribeNetworkInterfaces,
-    /// The tag's other values, which are still to be asked for.
+    /// The values of the cluster tag that still have to be queried.
     pub owners: BTreeSet<String>,
-    /// So many ENIs had come when this look by tags began; none = every ENI of the region is looked at.
+    /// The length of `enis` when the current query by tag began. `None` if the audit lists all ENIs
+    /// of the region.
     pub before: Option<usize>,
     pub began_ms: u64,
     pub enis: Vec<CloudEni>,
-    /// Those that the ledger has and the cluster's tag did not show: they are asked for by name.
+    /// The ENIs that are in the ledger but were not listed, and still have to be queried by ID.
+    /// `None` until that stage begins.
     pub missing: Option<Vec<CloudEniId>>,
 }
 
 // === impl Audits ===
 
 impl Audits {
-    /// From now on; none = never.
+    /// Schedules the first audit relative to `now_ms`. With `None`, no audit ever runs.
     pub fn new(now_ms: Option<u64>) -> Self {
         Self {
             next_ms: now_ms.map_or(u64::MAX, |now_ms| now_ms + PERIODS.audit.first_ms),
@@ -78,7 +86,7 @@ impl Audits {
         }
     }
 
-    /// What the last one showed, and when it began.
+    /// Returns the start time of the last completed audit, and the ENIs that it listed.
     pub fn last(&self) -> Option<&(u64, Vec<CloudEni>)> {
         self.last.as_ref()
     }
@@ -92,14 +100,16 @@ impl Audits {
         self.tagged.insert(eni, until_ms);
     }
 
-    /// A job works on an ENI's addresses.
+    /// Records that a job is changing an ENI's addresses, and that listings may not show the change
+    /// before `until_ms`.
     pub fn moved(&mut self, job: &Job, until_ms: u64) {
         self.busy.insert(job.eni, until_ms);
         self.moved
             .extend(job.addresses.iter().map(|at| (*at, until_ms)));
     }
 
-    /// An ENI has lost its row. A list that still shows it must not bring it back.
+    /// Records that an ENI was removed from the ledger, so that a stale listing which still shows
+    /// it does not get it adopted again.
     pub fn forget(&mut self, row: &Eni, until_ms: u64) {
         self.forgotten
             .extend(row.id.as_ref().map(|id| (id.to_string(), until_ms)));
@@ -109,7 +119,8 @@ impl Audits {
         self.forgotten.contains_key(eni.id.as_str())
     }
 
-    /// Whether the last audit showed this ENI without a row.
+    /// Returns true if the last audit listed this ENI, and the ENI was missing from the ledger
+    /// then.
     pub fn was_unknown(&self, id: &str) -> bool {
         let unowned = self.unowned.iter().map(|eni| &eni.id);
         self.orphans
@@ -118,7 +129,7 @@ impl Audits {
             .any(|other| other.as_str() == id)
     }
 
-    /// The next one begins by then.
+    /// Makes the next audit start no later than `at_ms`, unless audits are disabled.
     pub fn hasten(&mut self, at_ms: u64) {
         if self.next_ms < u64::MAX {
             self.next_ms = self.next_ms.min(at_ms);
@@ -129,7 +140,9 @@ impl Audits {
         self.orphans.contains_key(eni)
     }
 
-    /// Keeps a verdict's harms. Returns its drift; an ENI that Berth has changed meanwhile stays as `before`.
+    /// Stores the affected pods and failed adoptions from an audit's outcome, and returns the
+    /// resources that new pods must avoid. An ENI that Berth has changed since the audit began
+    /// keeps its state from `before`.
     pub fn accept(&mut self, judged: &Judged, before: &Drift) -> Drift {
         self.harms.clone_from(&judged.harms);
         self.refused.clone_from(&judged.adoptions.refused);
@@ -155,7 +168,7 @@ impl Audits {
             .collect()
     }
 
-    /// Forgets the changes that a list from this time shows.
+    /// Forgets the recent changes that a listing which began at `began_ms` is certain to show.
     fn settle(&mut self, began_ms: u64) {
         self.touched.retain(|_, until_ms| *until_ms >= began_ms);
         self.tagged.retain(|_, until_ms| *until_ms >= began_ms);
@@ -168,12 +181,13 @@ impl Audits {
         (!self.is_out && self.next_ms < u64::MAX).then_some(self.next_ms)
     }
 
-    /// It failed: the next one is on its time.
+    /// Records that the current audit has failed. The next audit runs at its scheduled time.
     pub fn failed(&mut self) {
         self.is_out = false;
     }
 
-    /// In an outage the scheduler holds pods back, so only an audit would find out that the cloud is back.
+    /// Schedules an audit soon, to detect the end of a cloud outage. No other call may detect it,
+    /// because pods are kept from being scheduled during an outage.
     pub fn probe_soon(&mut self, now_ms: u64) {
         if self.next_ms < u64::MAX {
             self.next_ms = self.next_ms.min(now_ms + IN_OUTAGE_MS);
@@ -184,8 +198,11 @@ impl Audits {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Begins an audit if it is time and the cloud takes calls. When nothing goes out but probes it is one: nobody else may have anything to ask,
-    /// and only answers show that the cloud is back.
+    /// Starts an audit if one is due.
+    ///
+    /// At the `Careful` level, the audit is skipped unless pods are waiting for it. At the level
+    /// that allows only probe calls, it runs as such a probe, because there may be no other call to
+    /// show that the cloud has recovered.
     pub(super) fn audit(&mut self, now_ms: u64, troubles: &CloudErrors) {
         let is_awaited = self.gate.may_be_behind(self.clock.ledger_ms(now_ms))
             && troubles
@@ -221,7 +238,9 @@ impl CloudState {
         self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
     }
 
-    /// After a recovery, the nodes wait until an audit has compared their ENIs.
+    /// Records which ENIs from before a recovery the audit could not check yet, and makes the nodes
+    /// plan again if that has changed. After a recovery, nodes wait until an audit has compared
+    /// their ENIs with the ledger.
     pub(super) fn note_audited(
         &self,
         now_ms: u64,
@@ -250,7 +269,9 @@ impl CloudState {
         troubles.unaudited = left;
     }
 
-    /// All pages of a call have come: those that it did not show are looked for by name, a hundred at a time.
+    /// Continues an audit after the last page of a query. It first queries the remaining tag
+    /// values, then the ledger's unlisted ENIs by ID (100 at a time), and finally evaluates the
+    /// result.
     pub(super) fn audited(
         &mut self,
         mut auditing: Auditing,
@@ -260,7 +281,8 @@ impl CloudState {
     ) {
         let is_cut = |before: usize| auditing.enis.len() - before >= ENIS_BY_TAGS;
         if auditing.missing.is_none() && auditing.before.is_some_and(is_cut) {
-            // The cloud shows no more by tags, and does not say so: everything is looked at, and the tags are read here.
+            // A query by tag is silently truncated at this many results. List all ENIs of the
+            // region instead, and filter them by tag here.
             auditing.call = DescribeNetworkInterfaces::default();
             (auditing.before, auditing.enis) = (None, Vec::new());
             return self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
@@ -289,7 +311,7 @@ impl CloudState {
         self.ask(CloudRequest::Audit(auditing), Lane::Look, NOBODY);
     }
 
-    /// In the ledger, and not shown.
+    /// Returns the IDs of the ENIs that are in the ledger but not in `shown`.
     fn missing(&self, shown: &[CloudEni]) -> Vec<CloudEniId> {
         let shown: BTreeSet<&str> = shown.iter().map(|eni| eni.id.as_str()).collect();
         let rows = self.enis.values().filter_map(|row| row.id.as_ref());
@@ -299,7 +321,8 @@ impl CloudState {
             .collect()
     }
 
-    /// A page of an audit has come. Where every ENI is looked at, only those count that are in the ledger or have the cluster's tags.
+    /// Adds one page of results to the audit. When the whole region is listed, only ENIs that are
+    /// in the ledger or have the cluster's tag are kept.
     pub(super) fn audit_page(&self, auditing: &mut Auditing, page: Page<CloudEni>) {
         auditing.call.page = page.next;
         let Some(_) = auditing.before else {
@@ -311,7 +334,8 @@ impl CloudState {
         auditing.enis.extend(page.items);
     }
 
-    /// Keeps this cluster's ENIs, each once. Returns those that may or may not be its own.
+    /// Removes duplicates and ENIs that do not certainly belong to this cluster from `enis`.
+    /// Returns those of the removed ENIs that might belong to it.
     fn sort_out(&self, enis: &mut Vec<CloudEni>) -> Vec<CloudEni> {
         let (known, mut seen) = (self.known_ids(), BTreeSet::new());
         enis.retain(|eni| seen.insert(eni.id.clone()));
@@ -323,7 +347,9 @@ impl CloudState {
             .collect()
     }
 
-    /// Adds the uid to the tags of older ENIs, so that a cluster with the same id and an older release leaves them alone.
+    /// Schedules a tag update for ENIs whose cluster tag lacks the ledger's uid. With the uid in
+    /// the tag, another cluster that has the same ID and runs an older release leaves these ENIs
+    /// alone.
     fn mark(&mut self, shown: &[CloudEni]) {
         let old = shown.iter().filter(|eni| {
             self.cluster_row.uid != 0 && self.has_our_tag(eni) && !self.has_our_uid(eni)
@@ -338,7 +364,7 @@ impl CloudState {
         }
     }
 
-    /// The ENIs that lack a required tag, each with the tags that it lacks.
+    /// Returns the ENIs that lack a required tag, each with the missing tags.
     fn untagged(&self, shown: &[CloudEni]) -> BTreeMap<EniNumber, Tags> {
         let shown: BTreeMap<&str, &CloudEni> =
             shown.iter().map(|eni| (eni.id.as_str(), eni)).collect();
@@ -357,6 +383,7 @@ impl CloudState {
         self.enis.values().filter_map(lacking).collect()
     }
 
+    /// Finishes an audit: stores what it listed, and requests the comparison with the ledger.
     fn compared(
         &mut self,
         mut auditing: Auditing,
@@ -390,7 +417,8 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// Those that no row knows and no job is making, and since when they were seen.
+    /// Returns the listed ENIs that are not in the ledger, not being created by a job, and not
+    /// recently removed. Each comes with the time at which it was first seen.
     fn orphans(&self, auditing: &Auditing) -> BTreeMap<CloudEniId, u64> {
         let known = self.known_ids();
         let is_known = |eni: &CloudEni| {
@@ -406,13 +434,14 @@ impl CloudState {
         unknown.map(since).collect()
     }
 
-    /// A job made it, and has not said so yet.
+    /// Returns true if a cloud job that is still running has created this ENI. The ledger may not
+    /// have the ENI's ID yet.
     pub(super) fn is_being_made(&self, eni: &CloudEni) -> bool {
         let mut jobs = self.conducting.values();
         jobs.any(|conducting| conducting.conductor.has_made(eni))
     }
 
-    /// What the last audit showed; none = there was none yet.
+    /// Returns the result of the last audit, or `None` if no audit has finished yet.
     pub(crate) fn last_audit(&self, troubles: &CloudErrors) -> Option<Audit> {
         let (began_ms, enis) = self.audits.last.clone()?;
         Some(Audit {

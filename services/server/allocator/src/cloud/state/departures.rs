@@ -1,6 +1,9 @@
-//! Holds back the detach of an ENI with static addresses from the instance of a removed node, if that may hang.
+//! Delays detaching an ENI with static addresses from a removed node's instance, if that instance
+//! may be hung.
 //!
-//! A detach needs the operating system, and until it ends the cloud unassigns nothing. While the ENI stays, its addresses can move.
+//! A detach needs the cooperation of the instance's operating system, and the cloud unassigns no
+//! address until the detach ends. As long as no detach has started, the addresses can still be
+//! moved to other ENIs.
 
 use super::CloudState;
 use crate::term::LedgerView;
@@ -15,14 +18,17 @@ pub(super) const MAY_HANG: &str = "the ENI's node was removed, and its instance 
 
 #[derive(Debug, Default)]
 pub(super) struct Departures {
-    /// The nodes that this leader has seen leave without a sign of a hang.
+    /// The nodes that this leader has seen being removed without any sign that their instance is
+    /// hung.
     orderly: BTreeSet<NodeId>,
-    /// The detaches that can lock no static address.
+    /// The delayed detach jobs that may proceed, because they cannot block a static address from
+    /// moving.
     harmless: BTreeSet<JobId>,
 }
 
 impl Departures {
-    /// A node with an agent may hang if its session had expired, or if its removal has ended a static pod.
+    /// Records whether a node's removal was orderly. A node with an agent may be hung if its
+    /// session had expired, or if the removal ended a static pod that was still on it.
     pub fn note_removal(&mut self, id: NodeId, changes: &[Change]) {
         let session = changes.iter().find_map(|change| match change {
             Change::Session {
@@ -40,7 +46,8 @@ impl Departures {
 }
 
 impl CloudState {
-    /// The instance from which this job is about to detach an ENI, if it may run without answering.
+    /// Returns the instance from which this job is about to detach an ENI, if that instance may be
+    /// running but unresponsive.
     pub(super) fn silent_instance(&self, conductor: &Conductor) -> Option<InstanceId> {
         let job = conductor.job();
         if !job.only_detaches()
@@ -75,7 +82,9 @@ impl CloudState {
             && self.silent_instance(conductor).is_some()
     }
 
-    /// Finds the held detaches that may go out. No static address comes onto an ENI that is being detached, so the answer lasts.
+    /// Finds the delayed detach jobs that may now proceed: no static address is left to move, or
+    /// the instance's agent is back. The first condition stays true, because no static address is
+    /// added to an ENI that is being detached.
     pub(crate) fn review_detaches(&mut self, view: &LedgerView) {
         let is_harmless = |conductor: &Conductor| {
             let instance = self.silent_instance(conductor)?;
@@ -96,7 +105,8 @@ impl CloudState {
     }
 }
 
-/// A primary address moves only with its ENI, so it needs the detach.
+/// Returns true if the ENI has a static address that can still be moved to another ENI. The primary
+/// address does not count, because it can only move with its ENI, which requires the detach.
 fn has_movable_claim(eni: &Eni, view: &LedgerView) -> bool {
     let mut parked = view.standing_on(NO_NODE);
     parked.any(|(claim, on)| eni.id.as_ref() == Some(on) && !claim.addresses.contains(&eni.primary))

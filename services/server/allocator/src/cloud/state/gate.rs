@@ -1,4 +1,8 @@
-//! The one gate before all calls that change the cloud, and the evidence on which a recovered ledger opens it.
+//! The check that every modifying cloud API call must pass before it is sent.
+//!
+//! After a recovery, this gate allows changes only for nodes that have reported, because the
+//! original cluster may still be using the other ENIs. This module also collects the evidence for
+//! opening the gate to all ENIs.
 
 use super::departures::MAY_HANG;
 use super::inventory::{IDS_PER_CALL, Others};
@@ -12,14 +16,15 @@ use berth_domain::ledger::CloudGate;
 use berth_domain::row::{Change, Job, NO_NODE, Step, Work};
 use std::collections::BTreeSet;
 
-/// The reports that come within this time share one audit.
+/// The delay between a node's report and the audit that it triggers, so that reports within this
+/// time share one audit.
 const GATHER_MS: u64 = 2_000;
 const ELSEWHERE: &str = "the ENI is attached to another instance, not to its node, and may be in use there, so Berth does not change it; \
     if that instance does not need it, detach it in the cloud console";
 const THROTTLED: &str = "the cloud throttles assigns, so this static address stays on its ENI until the others have arrived; Berth retries by itself";
 
 impl CloudState {
-    /// Says why a request must not go out; none = it may.
+    /// Returns the reason why the request must not be sent, or `None` if it is allowed.
     pub(super) fn objection(&self, request: &CloudRequest) -> Option<&'static str> {
         let is_allowed = match request {
             CloudRequest::Step { job, .. } => {
@@ -49,7 +54,8 @@ impl CloudState {
         (!is_allowed).then_some(CloudGate::CLOSED)
     }
 
-    /// Whether a static address waits between two ENIs, where anybody in the VPC can take it, because its assign is throttled.
+    /// Returns true if the cloud is throttling the assignment of a static address. That address is
+    /// on no ENI meanwhile, so any resource in the VPC could take it.
     fn are_arrivals_throttled(&self) -> bool {
         self.conducting.values().any(|running| {
             let job = running.conductor.job();
@@ -58,13 +64,15 @@ impl CloudState {
         })
     }
 
-    /// The instance of the job's node, or the last one of an ENI without a node.
+    /// Returns the instance of the job's node. If the job has no node, returns the instance that
+    /// its ENI was last attached to.
     pub(super) fn instance_of(&self, job: &Job) -> Option<InstanceId> {
         let last = || InstanceId::new(self.enis.get(&job.eni)?.last_instance.as_ref()?.as_str());
         self.instances.get(&job.node).cloned().or_else(last)
     }
 
-    /// Whether the call would take an ENI or addresses from another instance than its job names.
+    /// Returns true if the job's next call would take an ENI or addresses from a different instance
+    /// than the job expects.
     fn takes_from_another(&self, conductor: &Conductor) -> bool {
         let job = conductor.job();
         let takes = matches!(
@@ -82,12 +90,15 @@ impl CloudState {
             return false;
         }
         if self.gate.inherits(job.eni) {
-            // A detached ENI may have gone to another node since the backup. That node's report shows that no pod uses it.
+            // The ENI dates from before a recovery. If the ledger has it as detached, it may have
+            // been attached to another node since the backup. Allow the call only in that case, and
+            // only if that node has reported, which shows that no pod uses the ENI.
             return job.node != NO_NODE
                 || job.from.is_some()
                 || !self.reported_instances().contains(seen);
         }
-        // A late attach of this ledger may have put a claim's own ENI on another of its nodes.
+        // Allow moving a claim's dedicated ENI away from any of our nodes, because one of our own
+        // delayed attach calls may have put it there.
         let is_astray = job.work == Work::MoveEni
             && job.claim.is_some()
             && self.instances.values().any(|id| id == seen);
@@ -102,11 +113,12 @@ impl CloudState {
             .collect()
     }
 
-    /// The instances that had ENIs of this cluster at the last audit, and have not reported. ENIs that it has made since the
-    /// recovery do not count.
+    /// Returns the instances that had ENIs of this cluster at the last audit, but whose agents have
+    /// not reported since the recovery. ENIs that were created after the recovery do not count.
     fn unreported_carriers(&self) -> BTreeSet<&InstanceId> {
         let uid = format!(".{:016x}", self.cluster_row.uid);
-        // Another restore of the same cluster tags its ENIs with its own id, and with this uid.
+        // Include the ENIs of other restored copies of the same cluster. Their tags have a
+        // different cluster ID, but the same uid.
         let siblings = self.audits.unowned.iter().filter(|eni| {
             eni.tags
                 .get(TAG_CLUSTER)
@@ -128,8 +140,11 @@ impl CloudState {
         carriers.filter(|id| !reported.contains(id)).collect()
     }
 
-    /// The instances that keep the gate closed; none = it is open, or no audit has ended yet. One that the cloud does not show
-    /// counts as running, because a released instance carries no ENI.
+    /// Returns the unreported instances that may still be running, and so keep a recovered cluster
+    /// from taking over all ENIs. Returns `None` if the gate is open, or no audit has finished yet.
+    ///
+    /// An instance that the cloud does not list counts as running, because a released instance
+    /// would have no ENI attached.
     pub(super) fn gate_blockers(&self) -> Option<Vec<InstanceId>> {
         self.audits.last().filter(|_| self.gate.is_closed())?;
         let may_run = |id: &&InstanceId| !self.inventories.known.is_stopped(id);
@@ -142,7 +157,8 @@ impl CloudState {
         )
     }
 
-    /// Runs after each audit, and asks anew whether the unreported instances run.
+    /// Queries whether the unreported instances that have this cluster's ENIs are still running. If
+    /// there are none, it proposes to take over all ENIs. Called after each audit.
     pub(super) fn check_carriers(&mut self, out: &mut Vec<Effect>) {
         if !self.gate.is_closed() || self.gate.reported().is_empty() {
             return;

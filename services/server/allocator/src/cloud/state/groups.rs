@@ -1,5 +1,6 @@
-//! Copies each instance's security groups into the ledger, for the pools that name none. The inventory reads them once a minute; a
-//! node that has none yet cannot wait for that.
+//! Copies each instance's security groups into the ledger, for nodes whose pool specifies no
+//! groups. The periodic inventory refreshes them once a minute. Nodes without any recorded groups
+//! cannot wait that long, so they are queried separately.
 
 use super::inventory::{IDS_PER_CALL, Others};
 use super::{CloudRequest, CloudState, Effect};
@@ -11,6 +12,7 @@ use berth_domain::id::{JobId, SecurityGroup};
 use berth_domain::row::Node;
 use std::collections::BTreeMap;
 
+/// The interval between queries for the security groups of nodes that still have none recorded.
 const RETRY_MS: u64 = 3_000;
 
 // === impl CloudState ===
@@ -21,7 +23,8 @@ impl CloudState {
         pool.is_some_and(|pool| pool.groups_of(node).is_empty())
     }
 
-    /// Does nothing without a cloud.
+    /// Schedules an immediate query for the nodes that lack security groups. Does nothing if the
+    /// cluster uses no cloud ENIs.
     pub(super) fn want_groups(&mut self) {
         self.groups_due_ms = self.inventories.next_ms.map(|_| 0);
     }
@@ -48,7 +51,9 @@ impl CloudState {
         }
     }
 
-    /// A copy is kept current even while the pool has groups of its own, because it may lose them again.
+    /// Proposes to update each node's recorded security groups if its instance now has different
+    /// ones. An existing record is kept up to date even while the pool specifies its own groups,
+    /// because those may be removed again.
     pub(super) fn note_groups(&self, shown: &[Instance], out: &mut Vec<Effect>) {
         let shown: BTreeMap<_, _> = shown.iter().map(|one| (one.id.as_str(), one)).collect();
         let nodes = self.nodes.values();

@@ -1,4 +1,6 @@
-//! Reads vSwitches, security groups, instances and others' ENIs once a minute, and records how much room each node really has.
+//! Takes the inventory: once a minute, it queries vSwitches, security groups, instances, and ENIs
+//! that Berth does not manage. From these it records how many ENIs and addresses each node can
+//! really use.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::capacity::InstanceTypes;
@@ -17,22 +19,22 @@ use berth_domain::id::{InstanceType, NodeId, SecurityGroup};
 use berth_domain::row::{self, Node, Room};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// In one call, and on one page (ECS API).
+/// The maximum number of IDs in one call to the ECS API, and of results on one page.
 pub(super) const IDS_PER_CALL: usize = 100;
 
-/// The ENIs without a row that take slots, by instance.
+/// Maps each instance ID to the ENIs that occupy its ENI slots but are not in the ledger.
 pub(super) type Others = BTreeMap<String, BTreeSet<String>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Inventories {
-    /// None = never.
+    /// The time of the next inventory round, or `None` if the inventory is disabled.
     pub next_ms: Option<u64>,
     pub known: Inventory,
     others: Others,
-    /// VPCs whose ENIs this round has asked for.
+    /// The VPCs whose ENIs have already been requested in this round.
     listed: BTreeSet<VpcId>,
     types: InstanceTypes,
-    /// The security groups of rules and claims, by the last audit.
+    /// The security groups that PodNetworking rules and claims named at the last audit.
     own_groups: Vec<SecurityGroup>,
 }
 
@@ -51,7 +53,7 @@ fn group_calls<'a>(groups: impl Iterator<Item = &'a SecurityGroup>) -> Vec<Call>
 // === impl Inventories ===
 
 impl Inventories {
-    /// From now on; none = never.
+    /// Schedules the first inventory round relative to `now_ms`. With `None`, no round ever runs.
     pub fn new(now_ms: Option<u64>, types: InstanceTypes) -> Self {
         Self {
             next_ms: now_ms.map(|now_ms| now_ms + PERIODS.inventory.first_ms),
@@ -60,7 +62,9 @@ impl Inventories {
         }
     }
 
-    /// None = its ENIs have not been listed yet.
+    /// Returns the ENI slots and addresses per ENI that the node can really use, allowing for
+    /// unmanaged ENIs and a resized instance. Returns `None` if the instance's ENIs have not been
+    /// listed yet.
     fn room(&self, node: &Node) -> Option<Room> {
         let others = self.others.get(node.identity.as_str())?.len() as u32; // an instance's ENIs
         let there = self
@@ -84,7 +88,8 @@ impl Inventories {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Begins a round if it is time, and the cloud is well.
+    /// Starts an inventory round if one is due. The round is skipped if the cloud API is failing,
+    /// or calls of the previous round are still queued.
     pub(super) fn take_inventory(&mut self, now_ms: u64) {
         if self
             .inventories
@@ -112,7 +117,8 @@ impl CloudState {
             .pool_of
             .keys()
             .filter_map(|node| self.instances.get(node));
-        // After a take-over, the audit adopts the ENIs of stopped instances.
+        // After a take-over, also query every instance that has one of our ENIs. The audit needs
+        // their status, because it adopts the ENIs of stopped instances.
         let own = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
         let carriers = own
             .chain(&self.audits.unowned)
@@ -140,7 +146,8 @@ impl CloudState {
         instances.chain(groups).chain(vswitches).collect()
     }
 
-    /// Reads these groups in every round, and the new ones at once.
+    /// Sets the security groups to query in every inventory round, besides those of the pools.
+    /// Newly added groups are queried immediately.
     pub(super) fn watch_groups(&mut self, groups: &[SecurityGroup]) {
         let before = std::mem::replace(&mut self.inventories.own_groups, groups.to_vec());
         for call in group_calls(groups.iter().filter(|id| !before.contains(id))) {
@@ -156,7 +163,8 @@ impl CloudState {
         );
     }
 
-    /// Counts others' ENIs on one node, outside the rounds. No pod waits for the answer.
+    /// Lists one node's ENIs outside the regular rounds, to count those that Berth does not manage.
+    /// No pod waits for the result.
     pub(super) fn count_others(&mut self, node: NodeId) {
         let instance = self.instances.get(&node).cloned();
         if instance.is_some()
@@ -171,7 +179,8 @@ impl CloudState {
         }
     }
 
-    /// A list of the VPC costs a call per 500 ENIs; lists by instance would cost one per node.
+    /// Lists all ENIs of a VPC, at most once per round. That takes one call per 500 ENIs, whereas
+    /// listing by instance would take one call per node.
     fn list_vpc(&mut self, vpc: Option<VpcId>) {
         if vpc
             .clone()
@@ -224,7 +233,7 @@ impl CloudState {
             (_, Err(error)) if error.cause == Cause::Forbidden => {
                 known.forbidden.insert(action, error.to_string());
             }
-            // The next round asks again.
+            // Ignore other errors. The next round repeats the query.
             _ => {}
         }
     }
@@ -246,7 +255,9 @@ impl CloudState {
         }
     }
 
-    /// Every instance that the list covers is in it, with its primary ENI.
+    /// Handles one page of an ENI listing. After the last page, it updates each listed node's count
+    /// of unmanaged ENIs. Every instance that the query covers appears in the listing, because each
+    /// has a primary ENI.
     fn on_enis_listed(
         &mut self,
         mut filter: DescribeNetworkInterfaces,
@@ -255,7 +266,8 @@ impl CloudState {
         out: &mut Vec<Effect>,
     ) {
         self.learn_owners(&page.items);
-        // Most pages are of one new node, which has only its primary ENI.
+        // Build the set of known ENI IDs only if it is needed. Most pages are for a single new
+        // node, which has only its primary ENI.
         let has_secondary = page.items.iter().any(|eni| eni.kind != EniKind::Primary);
         let known = has_secondary.then(|| self.known_ids());
         for eni in page
@@ -287,7 +299,8 @@ impl CloudState {
         }
     }
 
-    /// An ENI that was another's may have been adopted.
+    /// Stops counting an ENI as unmanaged, and updates its node's capacity. This is needed when
+    /// Berth adopts the ENI.
     pub(super) fn count_as_ours(&mut self, eni: &row::Eni, out: &mut Vec<Effect>) {
         if let (Some(node), Some(id)) = (self.nodes.get(&eni.node), &eni.id)
             && let Some(others) = self.inventories.others.get_mut(node.identity.as_str())

@@ -1,4 +1,5 @@
-//! Advances one job: it asks the conductor for the next step, and then requests a call from the budget or proposes a report.
+//! Advances a cloud job. The job's state machine (conductor) decides the next action, and this
+//! module queues the API call or proposes the progress report.
 
 use super::{CloudRequest, CloudState, Effect, RunningJob};
 use crate::cloud::describe_batch::Urgency;
@@ -12,7 +13,8 @@ use berth_domain::id::JobId;
 use berth_domain::row::{self, Job, Step, Work};
 use std::sync::Arc;
 
-/// Whether the cloud refused an address as taken, and no listed ENI has it.
+/// Returns true if the cloud rejected an address as already in use, although no listed ENI has that
+/// address.
 fn has_hidden_holder(report: &Report) -> bool {
     matches!(report, Report::Refused { cause: row::Cause::AddressTaken, foreign, .. } if foreign.is_empty())
 }
@@ -20,7 +22,8 @@ fn has_hidden_holder(report: &Report) -> bool {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Goes on with a job until it waits for something.
+    /// Performs the next action of a cloud job: an API call, an ENI query, a wait, or a progress
+    /// report to the ledger.
     pub(super) fn drive(
         &mut self,
         id: JobId,
@@ -37,7 +40,8 @@ impl CloudState {
         let (lane, at, trouble) = (conducting.lane, conducting.at(), conducting.words(now_ms));
         match next {
             None => {}
-            // Somebody has taken its tag away: it is not ours to change.
+            // A required tag was removed from the ENI, so Berth must not change it. Fail the call
+            // without sending it.
             Some(Next::Call(call)) if troubles.is_left_alone(job.eni) => {
                 let why = "the ENI lacks a tag that Berth requires; restore the tag, or delete the ENI yourself";
                 let error = Error::of(call.action().name(), Cause::NotSent, why);
@@ -70,8 +74,9 @@ impl CloudState {
 // === impl RunningJob ===
 
 impl RunningJob {
-    /// Until somebody says that pods wait. A claim's address has a pod that may be without it, whether it comes or leaves first; of the others
-    /// what goes back has time.
+    /// Returns the job's default priority, which applies until pods are reported to be waiting for
+    /// it. A job for a static address has a high priority whether it adds or removes the address,
+    /// because a pod may be waiting. Other jobs that release resources have a low priority.
     pub(super) fn lane(job: &Job) -> Lane {
         match job.work {
             _ if job.claim.is_some() => Lane::StaticMove,
@@ -82,7 +87,8 @@ impl RunningJob {
         }
     }
 
-    /// Once pods wait for it. An ENI that goes has a static address on it then, which is to be elsewhere.
+    /// Returns the job's priority once pods are waiting for it. If such a job removes an ENI or an
+    /// address, a static address is being moved elsewhere.
     pub(super) fn urgent_lane(job: &Job) -> Lane {
         match job.work {
             Work::CreateEni | Work::Assign if job.claim.is_none() => Lane::WaitingPod,
@@ -90,13 +96,14 @@ impl RunningJob {
         }
     }
 
-    /// Its job's step and attempt.
+    /// Returns the job's current step and attempt number.
     pub(super) fn at(&self) -> (Step, u32) {
         let job = self.conductor.job();
         (job.step, job.attempt)
     }
 
-    /// Why it does not get on.
+    /// Returns a message that explains why the job is not making progress, with a remedy if one is
+    /// known.
     pub(super) fn words(&self, now_ms: u64) -> Option<String> {
         if let Some((_, message)) = self.conductor.stuck_detach(now_ms) {
             return Some(message);
