@@ -1,5 +1,9 @@
-//! The EniManager: one per node, on the leader. It orders its node's ADDs and DELs, merges their retries, and keeps the node's
-//! warm addresses.
+//! The `EniManager` actor, of which the leader runs one per node. It processes the node's ADDs and
+//! DELs in order, merges retries of the same request, and manages the node's ENIs and warm
+//! (pre-allocated) addresses.
+//!
+//! To follow an ADD, start with `actor`, which receives the messages. [`state`] tracks each
+//! request, and [`choice`] decides which address it should get.
 
 mod actor;
 mod allocations;

@@ -1,4 +1,9 @@
-//! The EniManager: a thin shell that performs the effects of [`EniManagerState`].
+//! The `EniManager` actor, which serves one node's ADDs and DELs.
+//!
+//! The actor is a thin shell around [`EniManagerState`], which has the logic and does no I/O. Each
+//! handler passes its message to the state, and then performs the effects that the state returns.
+//! For an ADD, these are typically a request to the vSwitch's `IpAllocator` for a free address, and
+//! a proposal to record the allocation in the ledger.
 
 use super::granted::Granted;
 use super::state::{CloudWorld, Effect, EniManagerState, NodeSnapshot, Observation, Tag, World};
@@ -17,63 +22,78 @@ use berthd_replica::request::Request;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Serves one node's ADDs and DELs, and manages its ENIs and warm addresses.
+/// The actor that serves one node's ADDs and DELs, and manages the node's ENIs and warm
+/// (pre-allocated) addresses.
 #[derive(Debug)]
 pub struct EniManager {
     node: NodeId,
-    /// None until it is loaded from the ledger.
+    /// The node's state, or `None` until it has been loaded from the ledger.
     state: Option<EniManagerState>,
-    /// What changed since a load was asked for.
+    /// The ledger changes that arrived while a snapshot was being loaded. Those that are newer than
+    /// the snapshot are replayed on top of it.
     kept: Vec<Dated>,
     is_loading: bool,
-    /// What has come up to here is in the state.
+    /// The ledger revision of the last loaded snapshot. Changes up to this revision are already in
+    /// `state`, and are skipped.
     seen: Revision,
-    /// Requests that came before the state.
+    /// The requests that arrived before the state was loaded.
     waiting: Vec<Request>,
     term: Rc<Term>,
     wake: OneTimer,
-    /// A look is due because pods were scheduled, or wait.
+    /// True if a timer is set to plan the node's ENIs and addresses again, because pods were
+    /// scheduled to the node or are waiting.
     will_plan: bool,
-    /// A [`Retry`] is in the mailbox.
+    /// True if a [`Retry`] message is already in the mailbox.
     will_retry: bool,
 }
 
-/// After the raft thread had no time.
+/// The delay before the node's state is requested again, if the raft thread was too busy to read
+/// it.
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
 
 thread_local! {
-    /// An empty list that all nodes use in turn: a new one takes kilobytes of cold memory, three times per ADD.
+    /// An empty vector for effects, which all nodes' actors on this thread reuse. Allocating a new
+    /// one would touch kilobytes of uncached memory, three times per ADD.
     static SPARE: Cell<Vec<Effect>> = const { Cell::new(Vec::new()) };
 }
 
-/// Applied changes of this node, in order.
+/// Delivers the applied ledger changes that concern this node, in order.
 #[derive(Debug)]
 pub struct Changed(pub Vec<Dated>);
 
-/// A claim that was waited for changed, or facts arrived.
+/// Makes the actor retry its waiting ADDs, because a claim that they wait for has changed, or the
+/// operator has reported new Kubernetes state.
 #[derive(Clone, Copy, Debug)]
 pub struct Wake;
 
-/// The term or the node is over.
+/// Stops the actor, because the leader's term has ended or the node was removed. Pending requests
+/// fail with the given error.
 #[derive(Clone, Debug)]
 pub struct End(pub Failure);
 
+/// The result of a proposal to the ledger. `tag` identifies what the proposal was for.
 struct Answered {
     tag: Tag,
     committed: Committed,
 }
 
+/// A message that the actor sends to itself, to call `EniManagerState::flush` after the messages
+/// that are already queued.
 struct Flush;
 
-/// Stands for every [`Wake`] before it in the mailbox. One job changes many claims, and each retry runs all waiting ADDs.
+/// A message that the actor sends to itself, to handle all [`Wake`] messages ahead of it in the
+/// mailbox at once. This saves work, because one cloud job can change many claims, and each retry
+/// reruns all waiting ADDs.
 struct Retry;
 
+/// The node's snapshot from the ledger, or `Ok(None)` if the node no longer exists.
 struct Loaded(Result<Option<NodeSnapshot>, Unanswered>);
 
 // === impl EniManager ===
 
 impl EniManager {
-    /// Loads its state from the ledger. Requests wait meanwhile.
+    /// Creates the actor for a node. Once started, it loads the node's state from the ledger, and
+    /// queues requests until then.
     pub fn new(node: NodeId, term: Rc<Term>) -> Self {
         Self {
             node,
@@ -89,6 +109,8 @@ impl EniManager {
         }
     }
 
+    /// Requests a snapshot of the node from the ledger. The snapshot arrives as a [`Loaded`]
+    /// message.
     fn load(&mut self, context: &mut Context<Self>) {
         self.is_loading = true;
         let address = context.address();
@@ -100,7 +122,8 @@ impl EniManager {
         ledger.read(reply, move |ledger| NodeSnapshot::of(ledger, node));
     }
 
-    /// The state as the ledger had it, brought up to date.
+    /// Creates or refreshes the state from a ledger snapshot, and replays the changes that arrived
+    /// meanwhile. Then it handles the requests that were waiting for the state.
     fn loaded(&mut self, snapshot: NodeSnapshot, context: &mut Context<Self>) {
         self.is_loading = false;
         self.seen = snapshot.revision;
@@ -119,6 +142,7 @@ impl EniManager {
         self.work(context, EniManagerState::restock);
     }
 
+    /// Passes an ADD, DEL or GC request to the state.
     fn request(&mut self, request: Request, context: &mut Context<Self>) {
         self.work(context, |state, world, out| match request {
             Request::Add { request, caller } => state.on_add(request, caller, world, out),
@@ -138,7 +162,9 @@ impl EniManager {
         context.stop();
     }
 
-    /// Lets the state work, then does what it wants done.
+    /// Runs `work` on the node's state, and then performs the effects that it produced. `work` also
+    /// gets a [`World`], which is read-only access to the clock, the ledger view and other shared
+    /// data. Does nothing until the state is loaded.
     fn work(
         &mut self,
         context: &mut Context<Self>,
@@ -173,6 +199,8 @@ impl EniManager {
         SPARE.set(out);
     }
 
+    /// Performs one effect of the state, such as proposing a command, sending a message to another
+    /// actor, or setting a timer.
     fn perform(&mut self, out: Effect, context: &mut Context<Self>) {
         match out {
             Effect::Propose {
@@ -240,7 +268,9 @@ impl EniManager {
         }
     }
 
-    /// Many pods come at once: one plan for all that have come by then.
+    /// Schedules planning of the node's ENIs and addresses after a short delay, unless that is
+    /// already scheduled. Pods often arrive in bursts, and the delay lets one plan cover all of
+    /// them.
     fn gather(&mut self, context: &mut Context<Self>) {
         if !std::mem::replace(&mut self.will_plan, true) {
             context.run_later(PERIODS.gather_ms, |actor, context| {
@@ -250,6 +280,8 @@ impl EniManager {
         }
     }
 
+    /// Sends a proposal to the journal, which writes it to the raft log. If the journal's mailbox
+    /// is full, the proposal fails with `Busy`.
     fn propose(&self, propose: Propose) {
         if let Err(undelivered) = self.term.journal.try_send(propose) {
             undelivered.into_message().reply.answer(Err(Failure::Busy {
@@ -259,6 +291,8 @@ impl EniManager {
         }
     }
 
+    /// Requests free addresses from a vSwitch's `IpAllocator`. The answer arrives as a [`Granted`]
+    /// message with the same `number`, even if the request fails.
     fn ask(
         &self,
         number: u64,
@@ -316,6 +350,7 @@ impl EniManager {
     }
 }
 
+/// Returns an answer that grants no addresses, and fails with `Unavailable` for the given reason.
 fn dry(reason: &str) -> Grant {
     Grant {
         sets: Vec::new(),
@@ -343,7 +378,8 @@ impl Handler<Request> for EniManager {
     fn handle(&mut self, request: Request, context: &mut Context<Self>) {
         match self.state {
             Some(_) => self.request(request, context),
-            // Bounded by what the gate admits.
+            // Queue the request until the state is loaded. The leader's admission control limits
+            // the number of requests, so this list is bounded.
             None => self.waiting.push(request),
         }
     }

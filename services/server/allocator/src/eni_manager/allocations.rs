@@ -1,4 +1,5 @@
-//! A node's allocations, and how many each network has in each vSwitch. Every ADD asks for these counts, so they are kept up to date.
+//! Stores a node's allocations, and counts them by network and vSwitch. The counts are updated with
+//! every change, because every ADD needs them.
 
 use crate::term::Uses;
 use berth_domain::id::AttachmentKey;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 
 type Rows = HashMap<Arc<AttachmentKey>, Arc<Allocation>, RandomState>;
 
-/// Reads like a map by attachment.
+/// A node's allocations. It dereferences to a map whose key is the attachment (one interface of a
+/// sandbox).
 #[derive(Debug, Default)]
 pub struct Allocations {
     rows: Rows,
@@ -26,12 +28,12 @@ impl Allocations {
         all
     }
 
-    /// How many pods each network has in each vSwitch.
+    /// Returns the number of pods that each network has in each vSwitch.
     pub fn uses(&self) -> &Uses {
         &self.uses
     }
 
-    /// Adds the row, or replaces that of its attachment.
+    /// Adds an allocation, replacing any earlier allocation of the same attachment.
     pub fn insert(&mut self, row: Arc<Allocation>) {
         self.uses.come(&row);
         if let Some(before) = self.rows.insert(Arc::clone(&row.key), row) {
@@ -39,7 +41,7 @@ impl Allocations {
         }
     }
 
-    /// Does nothing for an unknown attachment.
+    /// Removes the attachment's allocation, if there is one.
     pub fn remove(&mut self, key: &AttachmentKey) {
         if let Some(before) = self.rows.remove(key) {
             self.uses.go(&before);

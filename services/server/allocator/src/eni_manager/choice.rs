@@ -1,4 +1,5 @@
-//! Chooses the vSwitch, claim and addresses to propose for an ADD. Pure.
+//! Decides how to serve an ADD: which vSwitch, claim and addresses to propose to the ledger, or
+//! what to wait for. This code does no I/O. Start reading at [`decide`].
 
 mod claim;
 mod declared;
@@ -40,47 +41,54 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How long an ADD waits for its pod to show up in synced facts: the source may be a little behind the kubelet.
+/// How long an ADD waits for the operator to report its pod. The operator's view of Kubernetes may
+/// be slightly behind the kubelet's.
 pub(crate) const FACTS_LAG_MS: u64 = 250;
-/// The longest pause between two looks meanwhile.
+/// The longest pause between two checks for the pod's report, during the first `FACTS_LAG_MS` of an
+/// ADD.
 const FACTS_POLL_MS: u64 = 25;
-/// The same once its source should have named the pod, and may have died: a thousand pods may wait for the next one.
+/// The pause between two checks for the pod's report after `FACTS_LAG_MS` has passed. It is longer,
+/// because the operator may have died, and a thousand pods may be polling until it is replaced.
 const SILENT_POLL_MS: u64 = 500;
-/// An ADD's field, as its caller knows it.
+/// The name of the ADD's field for requested addresses, as it appears in error messages.
 const REQUESTED: &str = "requested_addresses";
 
-/// What one ADD is to get.
+/// The vSwitch, ENI, addresses and claim that were chosen for one ADD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Choice {
     pub vswitch: VSwitchId,
     pub eni: Option<EniId>,
-    /// IPv4 first, one per family.
+    /// The addresses, one per IP family, with IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Static, or not.
+    /// The claim to use or create for a static address, or `BindClaim::None` for a dynamic address.
     pub claim: BindClaim,
-    /// The facts it was decided on.
+    /// The version of the reported Kubernetes state on which the choice is based, if any.
     pub facts: Option<FactsVersion>,
-    /// Those of `addresses` that were found for this ADD and are free for others if it does not take them.
+    /// Where `addresses` came from. This determines where they are returned if the ADD does not use
+    /// them.
     pub found: Found,
 }
 
-/// Where a choice's addresses come from.
+/// The origin of the addresses that were chosen for an ADD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// They were this attachment's or its claim's before, or were asked for.
+    /// The addresses already belonged to this attachment or its claim, or the ADD requested them
+    /// explicitly.
     Given,
-    /// They were bound with another interface of the pod, and wait for this ADD.
+    /// The addresses were allocated in advance, together with another interface of the pod, and
+    /// were waiting for this ADD.
     Ahead,
-    /// The IpAllocator has promised these.
+    /// The vSwitch's `IpAllocator` has set these free addresses aside for this node.
     Promised(Vec<IpAddr>),
-    /// These were this node's warm ones.
+    /// These addresses were taken from the node's warm (pre-allocated) addresses.
     Warm(Vec<IpAddr>),
-    /// The node's agent offers them: they stay its own if the ADD does not take them.
+    /// The agent offered the addresses, from those lent to the node for use without a leader. They
+    /// stay lent to the node if the ADD does not use them.
     Lent,
 }
 
 impl Found {
-    /// For traces.
+    /// Returns a short label for traces.
     pub fn word(&self) -> &'static str {
         match self {
             Self::Given => "given",
@@ -92,25 +100,29 @@ impl Found {
     }
 }
 
-/// What an ADD may get, before it has addresses.
+/// Describes which addresses an ADD may get, before specific ones have been found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// In the order in which they are tried; at least one.
+    /// The vSwitches that the address may come from, in the order in which they are tried. There is
+    /// at least one.
     pub candidates: Vec<Arc<VSwitch>>,
-    /// That order is a PodNetworking's, so a lent address of a later one will not do.
+    /// True if a PodNetworking rule has set the order of `candidates`. An address that the agent
+    /// offers from a later vSwitch is then not acceptable.
     pub is_ordered: bool,
-    /// None = the node is in no pool. Read it through [`Plan::need`].
+    /// The pod's requirements for an ENI, or `None` if the node is in no pool. Read it through
+    /// [`Plan::need`].
     need: Option<Need>,
-    /// Asked for; at most one per family.
+    /// The addresses that the ADD explicitly requested, at most one per IP family.
     pub requested: Vec<IpAddr>,
-    /// Static, or not.
+    /// The claim to create for a static address, or `BindClaim::None` for a dynamic address.
     pub claim: BindClaim,
-    /// The facts it was decided on.
+    /// The version of the reported Kubernetes state on which the plan is based, if any.
     pub facts: Option<FactsVersion>,
 }
 
 impl Plan {
-    /// What the pod needs of its node's ENIs, with the final candidates and claim.
+    /// Returns the pod's requirements for an ENI, updated with the plan's final vSwitches and
+    /// claim.
     pub fn need(&self) -> Need {
         Need {
             vswitches: self.candidates.iter().map(|row| row.id).collect(),
@@ -123,39 +135,51 @@ impl Plan {
     }
 }
 
-/// What comes next for an ADD.
+/// The next step for an ADD.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
-    /// Everything is known: propose.
+    /// The addresses are chosen, so the allocation can be proposed to the ledger.
     Bind(Choice),
-    /// Addresses are needed.
+    /// Addresses that match this plan must be found first.
     Find(Plan),
-    /// Nothing can be done before that monotonic time, or before it is said that something changed;
-    /// the failure is what the caller hears if its deadline comes first.
+    /// The ADD must wait until `until_ms`, or until the actor is notified of a change. If the ADD's
+    /// deadline comes first, the caller receives `failure`.
     Park {
-        /// When to look again; none = only when told.
+        /// The monotonic time at which to decide again, or `None` to wait for a notification.
         until_ms: Option<u64>,
-        /// Whose change is waited for.
+        /// The claim whose next change should wake the ADD, if any.
         claim: Option<ClaimName>,
         failure: Failure,
     },
-    /// Every slot of the pod's claim template is taken: nothing can be done before that monotonic time, or before one of them changes.
+    /// The ADD must wait, because all slots (numbered claims) of the pod's claim template are
+    /// taken. It is retried at `until_ms`, or when one of the slots changes.
     AwaitSlot {
-        /// When to look again; none = only when told.
+        /// The monotonic time at which to decide again, or `None` to wait for a notification.
         until_ms: Option<u64>,
-        /// Whose change is waited for.
+        /// The claims whose next change should wake the ADD.
         slots: Vec<ClaimName>,
-        /// What the caller hears if its deadline comes first.
+        /// The error that the caller receives if the ADD's deadline comes first.
         failure: Failure,
     },
-    /// The claim's address has to change ENIs first.
+    /// The claim's address must first be moved to a suitable ENI on this node.
     Move(Move),
-    /// This command is to give the claim its virtual machine's current address first.
+    /// This command must be proposed first. It creates or updates a virtual machine's claim with
+    /// the address that the machine currently uses.
     Claim(Box<Command>),
     Refuse(Failure),
 }
 
-/// Decides. `allocations` are the node's, as far as it knows.
+/// Decides the next step for an ADD. `allocations` are the node's allocations, as far as its actor
+/// has seen them.
+///
+/// The first of these cases that applies is used:
+/// 1. The interface already has an allocation, so the ADD gets the same addresses again.
+/// 2. The pod's claim is declared in Kubernetes, and the ADD must wait for it.
+/// 3. The pod has its own claim, and gets that claim's address.
+/// 4. The pod uses a virtual machine's claim, a claim named by a key, or a claim template.
+/// 5. The pod needs a new address, so the result is a [`Plan`] for finding one.
+///
+/// The last two cases may first have to wait for the operator to report the pod.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -200,7 +224,9 @@ pub(super) fn decide(
     }
 }
 
-/// What the ADD is decided on; else what it waits for.
+/// Returns the information about the pod on which the ADD is decided: its reported Kubernetes
+/// state, and its PodNetworking rule. If the ADD must wait for the operator to report the pod,
+/// returns that decision as the error.
 fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decision>> {
     let wishes = &add.wishes;
     let Some(lookup) = &wishes.lookup else {
@@ -240,13 +266,15 @@ fn known(add: &Add, node: &Node, world: &World<'_>) -> Result<Known, Box<Decisio
     Err(Box::new(decision))
 }
 
-/// Whether the facts are of this very pod, and not of an earlier one of its name.
+/// Returns true if `fact` describes the ADD's pod, and not an earlier pod with the same name. If
+/// either UID is missing, they are assumed to match.
 fn is_of(add: &Add, fact: &PodFact) -> bool {
     let uid = add.request.pod.uid.as_str();
     uid.is_empty() || fact.uid.is_empty() || fact.uid == uid
 }
 
-/// Whether no other interface of its sandbox has an address, or comes before it in what is bound together.
+/// Returns true if this is the first interface of its sandbox. That means that no other interface
+/// has an address yet, and none precedes it in a group of interfaces that are allocated together.
 fn is_first(add: &Add, allocations: &Allocations) -> bool {
     let is_beside = |key: &AttachmentKey| {
         key.cluster == add.key.cluster
@@ -260,7 +288,9 @@ fn is_first(add: &Add, allocations: &Allocations) -> bool {
     leads && !allocations.keys().any(|key| is_beside(key))
 }
 
-/// Proposed like any other: apply answers with what the first made, or says that the parameters differ.
+/// Returns a choice that repeats an existing allocation, for a retried ADD. It is proposed like any
+/// other choice. The ledger then returns the existing allocation, or reports that the ADD's
+/// parameters differ.
 fn repeat(allocation: &Allocation) -> Choice {
     Choice {
         vswitch: allocation.vswitch,
@@ -277,7 +307,8 @@ fn repeat(allocation: &Allocation) -> Choice {
     }
 }
 
-/// For a claim that several pods may have, the bind says why this pod gets it.
+/// Replaces the claim and the Kubernetes state version in a `Bind` decision. This is for claims
+/// that several pods may use, where the proposal must state why this pod is entitled to the claim.
 fn shared(decision: Decision, claim: BindClaim, facts: Option<FactsVersion>) -> Decision {
     match decision {
         Decision::Bind(choice) => Decision::Bind(Choice {
@@ -293,7 +324,9 @@ fn has_waited(add: &Add, world: &World<'_>) -> bool {
     world.now_ms >= add.came_at_ms + FACTS_LAG_MS
 }
 
-/// Polls, because a live source reports the pod within milliseconds. The pauses double, so that a fact which comes just after its ADD delays it little.
+/// Returns a decision to wait briefly for the operator to report the pod. It polls, because a
+/// running operator reports a pod within milliseconds. The pause starts at 1 ms and doubles, so
+/// that a report which arrives just after the ADD causes little delay.
 fn await_fact(add: &Add, reason: &str, world: &World<'_>) -> Decision {
     let pause_ms = if has_waited(add, world) {
         SILENT_POLL_MS
@@ -311,6 +344,8 @@ fn await_fact(add: &Add, reason: &str, world: &World<'_>) -> Decision {
     }
 }
 
+/// Returns a decision to wait, without polling, until the cluster's Kubernetes state becomes
+/// available.
 fn await_facts(add: &Add, reason: String) -> Decision {
     Decision::Park {
         until_ms: None,
@@ -322,11 +357,11 @@ fn await_facts(add: &Add, reason: String) -> Decision {
     }
 }
 
-/// What the facts say of a pod, if anybody says something.
+/// The reported Kubernetes state of a pod, as far as it is available.
 #[derive(Debug, Default)]
 struct Known {
     fact: Option<Arc<PodFact>>,
-    /// The one that applies to it.
+    /// The PodNetworking rule that applies to the pod.
     rule: Option<Arc<PodNetworking>>,
     version: Option<FactsVersion>,
 }
@@ -354,7 +389,9 @@ fn plan(
     places(add, node, allocations, claim, None, known, world)
 }
 
-/// Where the pod's new address may come from: it says so itself, else its rule does, else its node's pool, else its network.
+/// Builds the plan for a pod that needs a new address, by choosing the candidate vSwitches. The
+/// first of these that names vSwitches decides: the pod's request, its PodNetworking rule, its
+/// node's pool, or its network.
 fn places(
     add: &Add,
     node: &Node,
@@ -407,7 +444,8 @@ fn places(
     })
 }
 
-/// IPv4 first, at most one per family.
+/// Returns the addresses that the ADD explicitly requests, with IPv4 first. Fails if two are in the
+/// same IP family.
 fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
     let mut families: BTreeMap<bool, IpAddr> = BTreeMap::new();
     for address in &add.request.requested {
@@ -423,7 +461,8 @@ fn requested(add: &Add) -> Result<Vec<IpAddr>, Failure> {
     Ok(families.into_values().collect())
 }
 
-/// What the CNI arguments or else the pod's annotation name; none = they leave it open.
+/// Returns the vSwitch that the CNI arguments name, or else the pod's annotation, or else the
+/// vSwitch that contains the requested address. Returns `None` if none of these is given.
 fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, Failure> {
     if let Some(name) = &add.request.vswitch {
         let missing = || Refusal::NotFound {
@@ -442,7 +481,7 @@ fn named_vswitch(add: &Add, world: &World<'_>) -> Result<Option<Arc<VSwitch>>, F
     Ok(None)
 }
 
-/// All of the node's zone, the oldest first; at least one.
+/// Returns all vSwitches in the node's zone, oldest first. Fails if there is none.
 fn of_zone(node: &Node, view: &LedgerView) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let anywhere = node.zone.as_str().is_empty();
     let fit = |vswitch: &&Arc<VSwitch>| node.is_in_zone_of(vswitch);

@@ -1,5 +1,6 @@
-//! Asks the cloud whether a node's machine is off, while a pod waits for a static address that is still there. If the machine is
-//! off, the holder is gone, whatever the node last reported.
+//! Polls the cloud for whether a node's instance is stopped, while a pod waits for a static address
+//! that a pod on that node still holds. A stopped instance proves that the old pod is gone,
+//! whatever the node last reported.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::compare::STOPPED;
@@ -13,11 +14,12 @@ use berth_cloud::reply::{Body, Reply};
 use berth_domain::id::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Between two calls.
+/// The interval between two queries for the status of instances.
 const EVERY_MS: u64 = 3_000;
-/// Who waits says so each second.
+/// How long an instance is still polled after the last request for it. The request is repeated
+/// every second while a pod is waiting.
 const WAITS_MS: u64 = 10_000;
-/// In one call (ECS API, `InstanceIds`).
+/// The maximum number of instances in one call (the ECS API's limit for `InstanceIds`).
 const INSTANCES_PER_CALL: usize = 100;
 
 #[derive(Debug, Default)]
@@ -29,24 +31,28 @@ pub(super) struct Machines {
 
 #[derive(Clone, Copy, Debug)]
 struct Waits {
-    /// What began before may show the machine as it was before the bind.
+    /// The time at which polling was first requested. Queries that began earlier are ignored,
+    /// because they may show the instance as it was before the pod got the address.
     since_ms: u64,
-    /// When somebody has last said so.
+    /// The time at which polling was last requested.
     heard_ms: u64,
-    /// None = the machine is on, as far as is known.
+    /// The period during which the instance was seen to be off, or `None` if it is running as far
+    /// as is known.
     off: Option<Off>,
 }
 
-/// Every look between these two has shown a machine off; monotonic, when they began.
+/// A period in which every query showed an instance as stopped or missing. It is given by the
+/// monotonic start times of the first and last query.
 #[derive(Clone, Copy, Debug)]
 struct Off {
     first_ms: u64,
     last_ms: u64,
-    /// It is shown, as stopped; else it is not shown at all.
+    /// True if the cloud listed the instance as stopped, and false if it did not list the instance
+    /// at all.
     is_shown: bool,
 }
 
-/// A look under way.
+/// A query for the status of instances that is in progress.
 #[derive(Debug)]
 pub(super) struct Checking {
     pub instances: BTreeSet<InstanceId>,
@@ -64,12 +70,14 @@ impl Machines {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Behind the calls that pods wait for.
+    /// Queues a one-off API call at the lowest priority, behind the calls that pods are waiting
+    /// for.
     pub(crate) fn queue_call(&mut self, ask: crate::cloud::message::SendCall) {
         self.ask(CloudRequest::Call(Box::new(ask)), Lane::Look, NOBODY);
     }
 
-    /// Somebody waits for what this bind holds.
+    /// Starts or continues polling the instance of `bind`, because another pod is waiting for the
+    /// static address that it holds.
     pub(crate) fn on_awaited(
         &mut self,
         bind: Holder,
@@ -145,7 +153,9 @@ impl CloudState {
         self.tell_off(troubles);
     }
 
-    /// What is shown may be the state of some moments ago: the machine was off after the bind only if it was shown so for longer.
+    /// Publishes the address holders whose instances are proven to be off. The cloud's answers may
+    /// be stale, so an instance must have been seen off for at least `SETTLE_MS`. Only then is it
+    /// certain to have been off after the pod got the address.
     fn tell_off(&self, troubles: &mut CloudErrors) {
         let is_proven = |(bind, waits): &(&Holder, &Waits)| {
             let has_lasted = |off: &Off| off.last_ms >= off.first_ms + SETTLE_MS;
@@ -156,7 +166,9 @@ impl CloudState {
         troubles.set_off(proven.map(|(bind, _)| *bind).collect());
     }
 
-    /// Who may not see a machine is shown nothing, as if it were released. But then ENIs of this cluster would be on it still.
+    /// Returns true if an audit that began at or after `since_ms` found none of our ENIs on the
+    /// node's instance. This distinguishes a released instance from one that Berth's credentials
+    /// may not see, which would still have its ENIs.
     fn has_no_enis(&self, node: NodeId, since_ms: u64) -> bool {
         let instance = self.instances.get(&node);
         let is_on = |eni: &Eni| eni.attachment.as_ref().map(|on| &on.instance) == instance;

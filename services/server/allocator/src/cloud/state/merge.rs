@@ -1,6 +1,8 @@
-//! Merges the unassigns of one ENI into one call. Its static addresses go to many nodes, each by a job of its own.
+//! Merges unassign requests for the same ENI into one API call. Such requests are common, because
+//! an ENI's static addresses may move to many nodes, each in its own cloud job.
 //!
-//! An unassign has no token, so each job can take the merged call's outcome as its own.
+//! An unassign call has no idempotency token, so every job can treat the merged call's result as
+//! its own.
 
 use super::{CloudRequest, CloudState};
 use berth_cloud::Call;
@@ -8,7 +10,8 @@ use berth_cloud::call::ADDRESSES_PER_CALL;
 use berth_domain::row::Step;
 
 impl CloudState {
-    /// Adds to a granted request those that wait for the budget, and fit into its call.
+    /// Takes a request that the rate limiter has just allowed, and merges into it the queued
+    /// unassign requests for the same ENI that fit into one call.
     pub(super) fn merged(&mut self, request: CloudRequest) -> CloudRequest {
         let Some(mut call) = mergeable(&request).cloned() else {
             return request;
@@ -25,7 +28,8 @@ impl CloudState {
     }
 }
 
-/// Only first attempts are merged, because one wrong address fails the whole call.
+/// Returns the request's call if it is an unassign that may be merged. Retries are not merged,
+/// because one invalid address fails the whole call.
 fn mergeable(request: &CloudRequest) -> Option<&Call> {
     match request {
         CloudRequest::Step {

@@ -1,4 +1,5 @@
-//! What people should hear of: jobs that do not end, and EIPs on Berth's addresses.
+//! Collects conditions that administrators should be warned about: cloud jobs that take too long,
+//! and elastic IPs (EIPs) on Berth's addresses.
 
 use super::{CloudState, Effect, RunningJob};
 use crate::term::CloudErrors;
@@ -11,9 +12,9 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct SlowJob {
     pub job: Arc<Job>,
-    /// The instance that does not let the job's ENI go.
+    /// The instance from which the job's ENI fails to detach, if that is the problem.
     pub stuck_on: Option<InstanceId>,
-    /// The cause and its remedy, if they are known.
+    /// The cause of the delay and its remedy, if they are known.
     pub why: Option<String>,
 }
 
@@ -26,7 +27,8 @@ impl CloudState {
                 .conductor
                 .stuck_detach(now_ms)
                 .map(|(on, _)| on.clone());
-            // A job may have to wait until a lost call can no longer arrive.
+            // If a call's outcome is unknown, the job may have to wait until that call can no
+            // longer take effect. Measure the delay from the end of that wait.
             let is_late = ledger_ms >= job.doubt_until_ms.unwrap_or(job.began_ms) + STUCK_MS;
             (is_late || stuck_on.is_some()).then(|| SlowJob {
                 job: Arc::clone(job),
@@ -37,7 +39,8 @@ impl CloudState {
         self.conducting.values().filter_map(slow).collect()
     }
 
-    /// Tells the nodes which addresses had an EIP at the last audit.
+    /// Publishes which addresses had an elastic IP (EIP) at the last audit, and makes the nodes
+    /// plan again if that has changed.
     pub(super) fn note_eips(&self, troubles: &mut CloudErrors, out: &mut Vec<Effect>) {
         let enis = self.audits.last().into_iter().flat_map(|(_, enis)| enis);
         let eips: BTreeMap<_, _> = enis.flat_map(|eni| eni.eips.clone()).collect();

@@ -1,4 +1,6 @@
-//! Decides which ENIs are this cluster's. Clusters from one template share their id, so the tag also has the ledger's uid.
+//! Decides which ENIs belong to this cluster, based on their cluster tag. Clusters that are
+//! installed from the same template share their ID, so the tag also contains the ledger's unique ID
+//! (uid).
 
 use super::{CloudState, Effect};
 use crate::term::CloudErrors;
@@ -11,19 +13,22 @@ use std::collections::{BTreeMap, BTreeSet};
 // === impl CloudState ===
 
 impl CloudState {
-    /// The uid is a hash of the history, which has this cluster's own times and request ids once there is a vSwitch.
+    /// Proposes to give the ledger its unique ID (uid), if it has none yet. The uid is a hash of
+    /// the ledger's history, so this waits for the first vSwitch. From then on, the history has
+    /// timestamps and request IDs that are unique to this cluster.
     pub(super) fn identify(&self, out: &mut Vec<Effect>) {
         if self.cluster_row.uid == 0 && !self.vswitches.is_empty() {
             self.note(NoteCloud::Identify, out);
         }
     }
 
-    /// Ids from before restores count too.
+    /// Returns this cluster's current ID, and the IDs that it had before it was restored from
+    /// backups.
     fn ids(&self) -> impl Iterator<Item = &ClusterId> {
         self.formers.iter().chain([&self.cluster])
     }
 
-    /// Every value that the tag of this cluster's ENIs may have.
+    /// Returns every value that the cluster tag may have on this cluster's ENIs.
     pub(super) fn owners(&self) -> BTreeSet<String> {
         self.ids()
             .flat_map(|id| [id.to_string(), self.cluster_row.cloud_owner(id)])
@@ -31,14 +36,17 @@ impl CloudState {
             .collect()
     }
 
-    /// The cluster's tag, and those of the node's pool.
+    /// Returns all tags that the node's ENIs must have: the cluster tag, and the tags of the node's
+    /// pool.
     pub(super) fn all_tags(&self, node: NodeId) -> Tags {
         let mut tags = tags_of_cluster(&self.cluster_row.cloud_owner(&self.cluster));
         tags.extend(self.tags(node));
         tags
     }
 
-    /// Whether its tag has one of this cluster's ids, or its uid, or is an earlier installation's. That is enough for an ENI in the ledger.
+    /// Returns true if the ENI's cluster tag contains one of this cluster's IDs or its uid, or is
+    /// that of an earlier installation. For an ENI that is in the ledger, this is sufficient proof
+    /// of ownership.
     pub(super) fn has_our_tag(&self, eni: &Eni) -> bool {
         let Some(tag) = eni.tags.get(TAG_CLUSTER) else {
             return false;
@@ -55,7 +63,8 @@ impl CloudState {
         self.cluster_row.uid != 0 && self.ids().any(is_owner)
     }
 
-    /// Whether its tag is this cluster's id alone, as older releases wrote it.
+    /// Returns true if the ENI's cluster tag is just this cluster's ID without the uid, as older
+    /// releases wrote it.
     pub(super) fn has_bare_id(&self, eni: &Eni) -> bool {
         let tag = eni.tags.get(TAG_CLUSTER).map(String::as_str);
         self.ids().any(|id| tag == Some(id.as_str()))
@@ -72,7 +81,9 @@ impl CloudState {
             .any(|node| on == Some(node.identity.as_str()))
     }
 
-    /// Whether an ENI without a row is this cluster's. A bare id proves that only for one that is, or was seen, on a node of ours.
+    /// Returns true if an ENI that is missing from the ledger belongs to this cluster. A tag
+    /// without the uid is proof only if the ENI is or was seen on one of our nodes, or one of our
+    /// jobs created it.
     pub(super) fn is_of_cluster(&self, eni: &Eni) -> bool {
         self.has_our_uid(eni)
             || self.has_bare_id(eni)
@@ -81,12 +92,15 @@ impl CloudState {
                     || self.is_being_made(eni))
     }
 
-    /// Whether an ENI may be this cluster's, by its tag and its place.
+    /// Returns true if the ENI might belong to this cluster: it has a matching tag, and is in one
+    /// of our vSwitches or on one of our nodes.
     pub(super) fn may_be_ours(&self, eni: &Eni) -> bool {
         self.has_our_tag(eni) && (self.is_in_a_vswitch(eni) || self.is_on_a_node(eni))
     }
 
-    /// Whether an ENI lacks its row only because a list lags, or a job has not reported yet. The addresses of any other are withheld.
+    /// Returns true if the ENI is missing from the ledger only temporarily, because the listing is
+    /// stale or the job that created it has not reported yet. The addresses of any other unknown
+    /// ENI are kept from pods.
     pub(super) fn is_in_passing(&self, eni: &Eni) -> bool {
         let is_current =
             || eni.tags.get(TAG_CLUSTER) == Some(&self.cluster_row.cloud_owner(&self.cluster));
@@ -96,8 +110,11 @@ impl CloudState {
                 || is_current() && !self.audits.is_orphan(&eni.id))
     }
 
-    /// Lets the audits ask for the tags of earlier installations too, because the cloud finds a tag only by its whole value. Their id may be
-    /// any: then an unknown ENI on our nodes and in our vSwitches shows it.
+    /// Collects the cluster tag values of earlier installations from `enis`, so that audits query
+    /// them too. The cloud only finds a tag by its exact value.
+    ///
+    /// An earlier installation may have had any cluster ID. Its tag is then recognized on an
+    /// unknown ENI that is both on one of our nodes and in one of our vSwitches.
     pub(super) fn learn_owners(&mut self, enis: &[Eni]) {
         let is_unknown = |eni: &Eni| {
             let mut ids = self.enis.values().filter_map(|row| row.id.as_ref());
@@ -123,7 +140,8 @@ impl CloudState {
         }
     }
 
-    /// Keeps the addresses of ENIs without a row from new pods and claims, without waiting for the next survey.
+    /// Marks the addresses of ENIs that are missing from the ledger as foreign, so that new pods
+    /// and claims do not get them. This avoids waiting for the next scan of the vSwitch.
     pub(super) fn withhold_unknown(
         &mut self,
         shown: &[Eni],
@@ -143,7 +161,7 @@ impl CloudState {
         }
     }
 
-    /// The ENIs that have rows.
+    /// Returns the cloud IDs of all ENIs in the ledger.
     pub(super) fn known_ids(&self) -> BTreeSet<&str> {
         self.enis
             .values()

@@ -1,4 +1,5 @@
-//! Acts on an audit's verdict, and on changes of the ledger that outdate ENIs or findings.
+//! Acts on the outcome of an audit of the cloud. It also reacts to ledger changes that require ENIs
+//! to be updated, or that make an audit's results obsolete.
 
 use super::repairs::Repair;
 use super::{CloudRequest, CloudState, Effect, NOBODY};
@@ -13,10 +14,11 @@ use berth_domain::id::JobId;
 use berth_domain::row::{Change, Job, NO_NODE, NodePool};
 use std::sync::Arc;
 
-/// Between two audits while `berthctl cloud release` waits for them.
+/// The interval between two audits while `berthctl cloud release` is waiting for all ENIs to be
+/// deleted.
 const RELEASING_EVERY_MS: u64 = 5_000;
 
-/// A job for an ENI that is on no node.
+/// Returns the effect that starts a cloud job for an ENI that belongs to no node.
 fn begin(plan: Plan) -> Effect {
     let node = NO_NODE;
     Effect::propose(Command::BeginJob(BeginJob { node, plan }), JobId(0))
@@ -25,7 +27,9 @@ fn begin(plan: Plan) -> Effect {
 // === impl CloudState ===
 
 impl CloudState {
-    /// After the change is in the maps.
+    /// Schedules the repairs and audits that a ledger change calls for, and discards audit results
+    /// that it makes obsolete. The caller must first apply the change to the maps of ENIs and
+    /// pools.
     pub(super) fn reconcile(
         &mut self,
         change: &Change,
@@ -80,7 +84,8 @@ impl CloudState {
                 after,
             } => {
                 self.audits.touch(*number, now_ms);
-                // Wrong groups go with an ENI that moves.
+                // Forget the flaw that the audit found on this ENI, since the ENI has changed. The
+                // exception is wrong security groups, which stay wrong when the ENI merely moves.
                 let [old, new] =
                     [before, after].map(|row| row.as_ref().map(|row| &row.security_groups));
                 if old != new || troubles.drift.enis.get(number) != Some(&Flaw::Regrouped) {
@@ -88,7 +93,8 @@ impl CloudState {
                 }
                 troubles.outdated.remove(number);
                 if let Some(row) = after {
-                    // An import tags its ENIs only after it has stored them.
+                    // Allow a new ENI some time to show its tags, because an import tags its ENIs
+                    // only after it has stored them in the ledger.
                     if let (None, Some(id)) = (before, &row.id) {
                         self.audits.tagged(*number, now_ms + SETTLE_MS);
                         if self.audits.was_unknown(id.as_str()) {
@@ -140,12 +146,14 @@ impl CloudState {
         }
         match changes_eni(job) {
             true => self.audits.touch(job.eni, now_ms),
-            // Such a job may end on the cloud's answer, before any list shows its effect.
+            // A job that only changes addresses may finish as soon as the cloud answers, before
+            // listings show its effect. So distrust listings of those addresses for a while longer.
             false => self.audits.moved(job, now_ms + SETTLE_MS),
         }
     }
 
-    /// What the ledger says of the last audit.
+    /// Acts on the comparison of the last audit with the ledger. It schedules repairs, publishes
+    /// the resources that new pods must avoid, and adopts or removes unknown ENIs.
     pub(crate) fn on_judged(
         &mut self,
         judged: &Judged,
@@ -208,7 +216,8 @@ impl CloudState {
         self.send(now_ms, troubles, out);
     }
 
-    /// If a proposal is lost, the next audit repeats it.
+    /// Proposes the commands that adopt unknown ENIs and addresses into the ledger. If a proposal
+    /// is lost, the next audit repeats it.
     fn adopt(&mut self, judged: &Judged, now_ms: u64, out: &mut Vec<Effect>) {
         let adoptions = &judged.adoptions;
         let free = adoptions.commands.iter().flat_map(|command| match command {
@@ -236,7 +245,8 @@ impl CloudState {
     }
 
     fn remove_orphans(&mut self, judged: &Judged, now_ms: u64) {
-        // What could only wait for better times may be somebody's by then: a later audit says it again.
+        // Queue removals only if they can be sent now. A removal that waited could hit an ENI that
+        // is in use by then. A later audit finds the ENI again if it is still unused.
         let may_go = self.budget.level().serves(Lane::Reclaim) && !self.gate.is_closed();
         let after_ms = self
             .cluster_row

@@ -1,6 +1,8 @@
-//! Makes the cloud match the ledger: a pool's new security groups and tags, and addresses that were taken from running pods.
+//! Repairs ENIs so that the cloud matches the ledger. It applies a pool's new security groups and
+//! tags, and restores addresses that were unassigned from running pods.
 //!
-//! These calls need no job: they give no address a new holder, a repeat is harmless, and the next audit shows their result.
+//! These calls need no cloud job in the ledger. They never give an address to a different pod, they
+//! are safe to repeat, and the next audit shows their result.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::term::{CloudErrors, Flaw};
@@ -17,29 +19,33 @@ use berth_domain::version::AUDIT;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// After an error that passes, or while the ENI is not ready.
+/// The delay before a repair is retried, after a transient error or while the ENI is not ready.
 const RETRY_MS: u64 = 2_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Repair {
     Groups(Vec<SecurityGroup>),
     Tags,
-    /// The ENI has a static address, so the cloud must not delete it with its instance.
+    /// Stops the cloud from deleting the ENI together with its instance, because the ENI has a
+    /// static address.
     Retain,
     Address(IpAddr),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Repairs {
-    /// Each with its monotonic time.
+    /// The pending repairs, each with the monotonic time at which it is due.
     due: BTreeMap<(EniNumber, Repair), u64>,
-    /// One call per ENI at a time, so that an older one cannot overtake a newer one.
+    /// The repair that is queued or in flight for each ENI. There is only one at a time, so that an
+    /// older call cannot take effect after a newer one.
     out: BTreeMap<EniNumber, Repair>,
-    /// See [`crate::cloud::compare::Judged::detached_groups`].
+    /// The security groups that detached ENIs should be switched to. See
+    /// [`crate::cloud::compare::Judged::detached_groups`].
     pub detached_groups: BTreeMap<EniNumber, Vec<SecurityGroup>>,
-    /// ENIs whose tag this leader has tried to give the uid.
+    /// The ENIs for which this leader has already tried to add the ledger's uid to the cluster tag.
     pub marked: BTreeSet<EniNumber>,
-    /// ENIs for which this leader has wanted [`Repair::Retain`], or that it has created for a claim.
+    /// The ENIs that need no further [`Repair::Retain`], because this leader has already scheduled
+    /// it or has created the ENI for a claim.
     pub retained: BTreeSet<berth_domain::id::EniId>,
 }
 
@@ -47,7 +53,8 @@ pub(super) struct Repairs {
 
 impl Repairs {
     pub fn want(&mut self, eni: EniNumber, repair: Repair) {
-        // Every audit wants the groups again, and a large pool's calls wait long for the budget.
+        // Skip a security group update that is already queued or in flight. Every audit requests it
+        // again, and in a large pool the calls wait a long time for the rate limiter.
         if !matches!(repair, Repair::Groups(_)) || self.out.get(&eni) != Some(&repair) {
             self.due.insert((eni, repair), 0);
         }
@@ -73,7 +80,8 @@ fn passes(cause: Cause) -> bool {
 // === impl CloudState ===
 
 impl CloudState {
-    /// The security groups that the ENI should have, if its row has others.
+    /// Returns the security groups that the ENI should be switched to, or `None` if the groups
+    /// recorded in the ledger need no change.
     fn new_groups(&self, eni: &Eni) -> Option<Vec<SecurityGroup>> {
         if eni.state == EniState::Kept {
             let wanted = self.repairs.detached_groups.get(&eni.number);
@@ -93,7 +101,8 @@ impl CloudState {
         }
     }
 
-    /// Lets the ENI of a static pod outlive its instance, without waiting for the audit.
+    /// Schedules the call that keeps a static pod's ENI from being deleted with its instance. This
+    /// is done right away, without waiting for the next audit.
     pub(super) fn retain_eni_of(&mut self, pod: &Allocation) {
         if let Some(id) = &pod.eni
             && !self.repairs.retained.contains(id)
@@ -104,7 +113,8 @@ impl CloudState {
         }
     }
 
-    /// Of one node; none = of all.
+    /// Schedules security group updates for the ENIs of `node` that need one. With `None`, the ENIs
+    /// of all nodes are checked.
     pub(super) fn regroup_all(&mut self, node: Option<NodeId>) {
         let enis = self
             .enis
@@ -115,7 +125,7 @@ impl CloudState {
         }
     }
 
-    /// Asks the budget for the calls that are due.
+    /// Queues the API calls for the repairs that are due.
     pub(super) fn repair(
         &mut self,
         now_ms: u64,
@@ -149,7 +159,8 @@ impl CloudState {
         }
     }
 
-    /// None if it is no longer wanted, or somebody else has taken charge of the ENI.
+    /// Builds the API call for a repair. Returns `None` if the repair is no longer needed, or if
+    /// the ENI was changed outside Berth so that Berth must leave it alone.
     fn repair_call(
         &self,
         row: &Eni,
@@ -164,7 +175,8 @@ impl CloudState {
             return None;
         }
         let eni = EniId::new(row.id.as_ref()?.as_str())?;
-        // Never the same twice: the cloud would repeat its answer, and do nothing.
+        // Use a new idempotency token for every call. With a repeated token, the cloud would return
+        // its earlier answer and do nothing.
         let unique = (self.clock.ledger_ms(now_ms), self.cluster_row.uid);
         let token = ClientToken::of_step(self.cluster.as_str(), unique, 0, self.number as u32);
         Some(match repair {
@@ -200,7 +212,8 @@ impl CloudState {
         })
     }
 
-    /// A job has taken over this address, so a call for it that waits for the budget must not go out.
+    /// Cancels the queued call that would restore this address to the ENI, because a cloud job is
+    /// now responsible for the address.
     pub(super) fn withdraw_repair(&mut self, eni: EniNumber, address: IpAddr) {
         let is_it =
             |request: &CloudRequest| matches!(request, CloudRequest::Repair(of, _) if *of == eni);

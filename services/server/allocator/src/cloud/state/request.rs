@@ -1,4 +1,4 @@
-//! A request to the cloud, and its purpose.
+//! The requests that the cloud actor sends to the cloud API, each labelled with its purpose.
 
 use super::audit::Auditing;
 use super::inventory::Others;
@@ -12,16 +12,16 @@ use berth_domain::id::{EniNumber, JobId};
 use berth_domain::row::Step;
 use std::collections::BTreeSet;
 
-/// What a call is for.
+/// A cloud API call, together with the job or periodic check that its result is for.
 #[derive(Debug)]
 pub(super) enum CloudRequest {
     Step {
         job: JobId,
-        /// Its step and attempt when it asked.
+        /// The job's step and attempt number at the time of the request.
         at: (Step, u32),
         call: Box<Call>,
     },
-    /// One call for several steps.
+    /// One call that combines the steps of several jobs.
     Merged(Box<Call>, Vec<CloudRequest>),
     Look(DescribeInFlight),
     Audit(Auditing),
@@ -29,9 +29,9 @@ pub(super) enum CloudRequest {
     Survey(SurveyList),
     Machines(Checking),
     Call(Box<SendCall>),
-    /// An orphan goes.
+    /// Detaches or deletes an unused ENI that is missing from the ledger.
     Remove(Box<Call>),
-    /// With what the earlier pages showed.
+    /// A query of the periodic inventory, with the unmanaged ENIs found on its earlier pages.
     Inventory(Box<Call>, Others),
     Repair(EniNumber, Box<Call>),
 }
@@ -39,7 +39,7 @@ pub(super) enum CloudRequest {
 // === impl CloudRequest ===
 
 impl CloudRequest {
-    /// It, as it is made.
+    /// Returns the API call to send for this request.
     pub fn call(&self) -> Box<Call> {
         match self {
             Self::Step { call, .. } | Self::Merged(call, _) => call.clone(),
@@ -60,7 +60,7 @@ impl CloudRequest {
         }
     }
 
-    /// Whether this job asked for it.
+    /// Returns true if the request was made for this job.
     pub fn is_for(&self, job: JobId) -> bool {
         match self {
             Self::Step { job: of, .. } => *of == job,
@@ -69,7 +69,8 @@ impl CloudRequest {
         }
     }
 
-    /// Whether anybody wants it now that this job does not.
+    /// Removes the job from those waiting for this request, and returns true if the request is
+    /// still needed.
     pub(crate) fn is_wanted_without(&mut self, job: JobId) -> bool {
         match self {
             Self::Step { job: of, .. } => *of != job,

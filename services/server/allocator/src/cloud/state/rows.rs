@@ -1,4 +1,5 @@
-//! Follows the ledger: jobs that begin, advance and end, and the rows that their calls need.
+//! Keeps the cloud actor's state in step with the ledger. It tracks cloud jobs as they start,
+//! advance and end, and the nodes, pools, vSwitches and ENIs that their calls refer to.
 
 use super::{CloudState, Effect, RunningJob};
 use crate::term::{CloudErrors, LedgerView};
@@ -106,7 +107,9 @@ impl CloudState {
         }
     }
 
-    /// An ENI without a node gets the tags of a pool, since a RAM policy may demand them.
+    /// Returns the tags for the job's ENI. An ENI without a node also gets the tags of some pool,
+    /// preferably one that uses its vSwitch, because the account's RAM (access control) policy may
+    /// require them.
     fn tags_of(&self, job: &Job) -> Tags {
         let mut tags = self.all_tags(job.node);
         let pools = self.pools.values().filter(|_| job.node == NO_NODE);
@@ -117,7 +120,8 @@ impl CloudState {
         tags
     }
 
-    /// Whether a rule or a claim, and not the pool, has chosen its vSwitch or its security groups.
+    /// Returns true if the ENI's vSwitch or security groups were chosen by a PodNetworking rule or
+    /// a claim, and differ from the pool's.
     fn has_own_class(&self, eni: &Eni) -> bool {
         let home = self.pool(eni.node).zip(self.nodes.get(&eni.node));
         home.is_some_and(|(pool, node)| {
@@ -126,7 +130,8 @@ impl CloudState {
         })
     }
 
-    /// Of the node, where the job's ENI is for one pod on it.
+    /// Returns the ID of the node's trunk ENI if the job's ENI is a member of that trunk. Otherwise
+    /// returns `None`.
     fn trunk(&self, job: &Job) -> Option<EniId> {
         let eni = self.enis.get(&job.eni)?;
         let is_trunk = |row: &&Arc<Eni>| row.node == job.node && row.kind == EniKind::Trunk;
@@ -139,14 +144,15 @@ impl CloudState {
         self.pool_of.get(&node).and_then(|id| self.pools.get(id))
     }
 
-    /// What ENIs of a node have to be tagged with, besides Berth's own.
+    /// Returns the tags that the node's pool requires on its ENIs, in addition to Berth's own tags.
     pub(super) fn tags(&self, node: NodeId) -> Tags {
         let tags = { self.pool(node).into_iter() }.flat_map(|pool| &pool.eni_tags);
         tags.map(|tag| (tag.key.to_string(), tag.value.to_string()))
             .collect()
     }
 
-    /// Applied changes, in order.
+    /// Handles a batch of applied ledger changes in order, and then advances the cloud jobs that
+    /// they affect.
     pub(crate) fn on_changed(
         &mut self,
         changes: &[Change],
@@ -212,7 +218,8 @@ impl CloudState {
             .collect()
     }
 
-    /// A job that was not here is this leader's own: what was there when it began was resumed then.
+    /// Handles a new or updated cloud job. An unknown job must have been started by this leader,
+    /// because all older jobs were resumed at the start of the term.
     fn moved(&mut self, job: &Arc<Job>, now_ms: u64, troubles: &mut CloudErrors) {
         let moment = self.moment(now_ms);
         let Some(conducting) = self.conducting.get_mut(&job.id) else {
@@ -221,7 +228,8 @@ impl CloudState {
         };
         let before = Arc::clone(conducting.conductor.job());
         if before.node != job.node {
-            // The cloud did not let its ENI onto that node: nobody waits for it there any more.
+            // The job no longer targets its old node, because the cloud refused to attach the ENI
+            // there. Clear the delay that was reported for that node.
             troubles.slow(&before, None);
         }
         let is_report = (job.step, job.attempt) != (before.step, before.attempt);
@@ -237,7 +245,8 @@ impl CloudState {
                 .conductor
                 .moved(Arc::clone(job), Arc::clone(eni), moment);
             if is_report {
-                // Its conductor has begun the new step, and waits for nothing of the old one.
+                // The job has moved on to a new step or attempt, so cancel the requests that are
+                // still queued for the old one.
                 self.withdraw(job.id);
             }
         }
@@ -256,7 +265,8 @@ impl CloudState {
                         troubles.class_brought(job.vswitch, groups);
                     }
                 }
-                // It was refused earlier, and has taken back what had come.
+                // The job was rejected at an earlier step, and has now finished rolling back. There
+                // is no success to record.
                 true => {}
                 false => {
                     let freed = troubles.took_off(&job);
@@ -268,7 +278,8 @@ impl CloudState {
     }
 }
 
-/// Whether a job that brings something still does at this step; else it takes it back.
+/// Returns true if a job that adds an ENI or addresses is still adding them at this step. At any
+/// other step, it is rolling back.
 fn is_on_the_way(step: Step) -> bool {
     matches!(
         step,
@@ -276,11 +287,13 @@ fn is_on_the_way(step: Step) -> bool {
     )
 }
 
-/// Whether other classes of ENIs may still work on the node after this refusal.
+/// Returns true if this rejection may be specific to the ENI's vSwitch and security groups, so that
+/// other ENIs may still work on the node.
 fn is_of_class(cause: Cause, step: Step) -> bool {
     match cause {
         Cause::SecurityGroup | Cause::Other => true,
-        // A create names no instance.
+        // A create call names no instance, so at that step the mismatch cannot be caused by the
+        // node.
         Cause::Elsewhere => step == Step::Create,
         _ => false,
     }
@@ -289,10 +302,13 @@ fn is_of_class(cause: Cause, step: Step) -> bool {
 // === impl RunningJob ===
 
 impl RunningJob {
-    /// The ledger has taken the last report. Whether it was a refusal.
+    /// Handles the ledger's acceptance of the job's last progress report. If that report was a
+    /// rejection by the cloud, this records the error so that retries are delayed, and returns
+    /// true.
     fn settle(&mut self, job: &Job, now_ms: u64, troubles: &mut CloudErrors) -> bool {
         match self.refused.take() {
-            // A slow detach is the fault of the instance that the ENI leaves, so the next node does not rest for it.
+            // Delay the node's retries only if adding an ENI or addresses failed. A slow detach is
+            // caused by the instance that the ENI is leaving, so it must not delay the target node.
             Some((cause, why, at_quota))
                 if job.work.brings() && job.step != Step::AwaitDetached && !job.only_detaches() =>
             {

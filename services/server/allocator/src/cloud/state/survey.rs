@@ -1,4 +1,6 @@
-//! Scans one vSwitch after the other for foreign addresses. Berth then avoids them, and frees them when their owners have gone.
+//! Runs the survey, which scans one vSwitch after another for foreign addresses (those that other
+//! cloud resources use). Berth avoids these addresses, and frees them again when their owners are
+//! gone.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::cloud::foreign_addresses::{ForeignAddresses, commands};
@@ -17,46 +19,51 @@ use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Load balancers and their like have addresses without an ENI that anybody is shown. Each so many rounds such an address is tried again: if it is
-/// taken still, the cloud refuses a call, and it is foreign again.
+/// Every this many rounds, the survey also frees the foreign addresses that no scan shows.
+/// Resources such as load balancers have addresses without a visible ENI. If such an address is
+/// still taken, the cloud rejects its next assignment, and it is marked as foreign again.
 const TRIED_EACH: u32 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
-    /// None = never.
+    /// The time of the next round of scans, or `None` if scanning is disabled.
     next_ms: Option<u64>,
     rounds: u32,
-    /// Of this round.
+    /// The vSwitches that remain to be scanned in this round.
     left: Vec<VSwitchId>,
     is_out: bool,
-    /// Others' addresses, by the last look.
+    /// The addresses that other cloud resources used in each vSwitch at its last scan.
     shown: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
-    /// The surveys under way, by number.
+    /// The scans in progress, by their sequence number.
     open: BTreeMap<u64, Surveying>,
-    /// By vSwitch, and whether they are IPv6. A list that fails, as under an older RAM policy, leaves them as they were.
+    /// The cloud's CIDR reservations, keyed by vSwitch and by whether they are IPv6. If listing
+    /// them fails, for example under an older RAM (access control) policy, the previous entry is
+    /// kept.
     reservations: BTreeMap<(VSwitchId, bool), Vec<IpNet>>,
 }
 
-/// One vSwitch. Its lists are read at the same time, because pods may wait for them.
+/// A scan of one vSwitch that is in progress. Its listings of ENIs and reservations run
+/// concurrently, because pods may be waiting for them.
 #[derive(Debug)]
 struct Surveying {
     vswitch: VSwitchId,
     theirs: Taken,
     lists_left: usize,
-    /// Requests wait for it; it is no part of a round.
+    /// True if address requests are waiting for this scan. Such a scan is not part of a periodic
+    /// round.
     is_awaited: bool,
 }
 
-/// One list of a survey, page after page.
+/// One paginated listing that belongs to the scan of a vSwitch.
 #[derive(Debug)]
 pub(super) struct SurveyList {
     survey: u64,
     pub call: Box<Call>,
-    /// The reservations on its earlier pages.
+    /// The CIDR reservations from the pages received so far.
     blocks: Vec<IpNet>,
 }
 
-/// What others have in a vSwitch.
+/// The addresses and IPv6 blocks that other cloud resources use in a vSwitch.
 #[derive(Debug, Default)]
 struct Taken {
     addresses: BTreeSet<IpAddr>,
@@ -64,7 +71,8 @@ struct Taken {
 }
 
 impl Taken {
-    /// No vSwitch is larger than a /16, so the ledger can note each address of an IPv4 block.
+    /// Adds a CIDR block. An IPv4 block is expanded into single addresses, which the ledger can
+    /// store because no vSwitch is larger than a /16.
     fn add_block(&mut self, block: IpNet) {
         match block {
             IpNet::V4(block) => {
@@ -79,7 +87,7 @@ impl Taken {
 // === impl Surveys ===
 
 impl Surveys {
-    /// From now on; none = never.
+    /// Schedules the first round of scans relative to `now_ms`. With `None`, no round ever runs.
     pub fn new(now_ms: Option<u64>) -> Self {
         Self {
             next_ms: now_ms.map(|now_ms| now_ms + PERIODS.survey.first_ms),
@@ -95,7 +103,8 @@ impl Surveys {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Begins a round if it is time. What is only good to know waits while the cloud fails.
+    /// Starts a round of vSwitch scans if one is due. The round is skipped while the cloud API is
+    /// failing, because it is not essential.
     pub(super) fn survey(&mut self, now_ms: u64) {
         if self.surveys.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;
@@ -120,7 +129,8 @@ impl CloudState {
         }
     }
 
-    /// Surveys one vSwitch outside the rounds, because its first addresses are wanted.
+    /// Scans one vSwitch immediately, outside the periodic rounds, because Berth is about to use
+    /// its first addresses.
     pub(crate) fn on_survey_wanted(
         &mut self,
         row: &VSwitch,
@@ -176,7 +186,8 @@ impl CloudState {
         self.ask(CloudRequest::Survey(list), lane, NOBODY);
     }
 
-    /// The rest of a failed round is looked at in the next one.
+    /// Handles a failed scan. Requests that were waiting for it are released. A periodic round is
+    /// abandoned, and its remaining vSwitches are scanned in the next round.
     fn survey_failed(&mut self, surveying: &Surveying, out: &mut Vec<Effect>) {
         if surveying.is_awaited {
             out.push(Effect::SurveyFailed(surveying.vswitch));
@@ -188,19 +199,19 @@ impl CloudState {
 
     fn add_foreign(&self, enis: &[CloudEni], theirs: &mut Taken) {
         let known = self.known_ids();
-        // One of ours that has lost its tag is no stranger's.
+        // An ENI that is in the ledger counts as ours even if it has lost its tag.
         let is_ours = |eni: &&CloudEni| known.contains(eni.id.as_str()) || self.is_in_passing(eni);
         let others = enis.iter().filter(|eni| !is_ours(eni));
         theirs
             .addresses
             .extend(others.flat_map(CloudEni::addresses));
-        // Berth assigns no prefix, so one on its own ENI is somebody else's too.
+        // Berth never assigns IP prefixes, so a prefix is foreign even if it is on one of our ENIs.
         for prefix in enis.iter().flat_map(|eni| &eni.prefixes) {
             theirs.add_block(*prefix);
         }
     }
 
-    /// A page has come, or has failed.
+    /// Handles one page of a vSwitch scan, or the failure to fetch it.
     pub(super) fn surveyed(
         &mut self,
         mut list: SurveyList,
@@ -282,7 +293,9 @@ impl CloudState {
         }
     }
 
-    /// A refused job has listed its whole vSwitch. What others have there is noted before the job's report, so the next job avoids it.
+    /// Records the addresses of unmanaged ENIs in `enis` as foreign. A job lists its whole vSwitch
+    /// after the cloud rejects an address. The result is recorded before that job's report, so that
+    /// the next job avoids these addresses.
     pub(super) fn note_foreign(
         &mut self,
         cloud: &CloudVSwitchId,

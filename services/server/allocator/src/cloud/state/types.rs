@@ -1,4 +1,5 @@
-//! Asks the cloud for the limits of instance types that Berth does not fully know: several in one call, and each only once.
+//! Queries the cloud for the limits of instance types that Berth does not fully know. One call
+//! covers several types, and each type's answer is cached.
 
 use super::{CloudRequest, CloudState, Effect, NOBODY};
 use crate::capacity::InstanceTypes;
@@ -12,19 +13,21 @@ use berth_domain::capacity::InstanceLimits;
 use berth_domain::id::InstanceType;
 use std::collections::BTreeSet;
 
-/// Types that one call may name (ECS API, DescribeInstanceTypes, `InstanceTypes.N`).
+/// The maximum number of instance types in one call (the ECS API's limit for `InstanceTypes.N` in
+/// DescribeInstanceTypes).
 const TYPES_PER_CALL: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Types {
-    /// Where what is learned goes; none = there is nobody to ask.
+    /// The cache in which the cloud's answers are stored, or `None` if there is no cloud to query.
     known: Option<InstanceTypes>,
     wanted: BTreeSet<InstanceTypeName>,
     is_out: bool,
     next_ms: u64,
-    /// Why the last call said nothing. From then on each type has a call of its own, so that one name spoils nothing for the others.
+    /// The error of the last call, if it failed. After a failure, each type is queried separately,
+    /// so that one invalid name cannot fail the others.
     failed: Option<String>,
-    /// The last that had one.
+    /// The last instance type that was queried separately. The next such query continues after it.
     alone: Option<InstanceTypeName>,
 }
 
@@ -38,7 +41,8 @@ impl Types {
         }
     }
 
-    /// A node is of this type, and perhaps to have a trunk.
+    /// Schedules a query for a node's instance type if its limits are unknown. With `has_trunk`,
+    /// the limit for trunk members must be known too.
     pub(crate) fn want(&mut self, instance_type: &InstanceType, has_trunk: bool) {
         let Some(known) = &self.known else { return };
         let is_unsaid = known.trunk_members(instance_type).is_none();
@@ -52,7 +56,7 @@ impl Types {
         (!self.is_out && !self.wanted.is_empty()).then_some(self.next_ms)
     }
 
-    /// What the next call names.
+    /// Returns the instance types to include in the next call.
     fn take(&mut self) -> BTreeSet<InstanceTypeName> {
         if self.failed.is_none() {
             return self.wanted.iter().take(TYPES_PER_CALL).cloned().collect();
@@ -62,7 +66,8 @@ impl Types {
         self.alone.iter().cloned().collect()
     }
 
-    /// What is not named is not known to the cloud either.
+    /// Stores the cloud's answer for the types in `asked`. A type that the answer omits is recorded
+    /// as unknown to the cloud.
     fn learn(&mut self, asked: &BTreeSet<InstanceTypeName>, said: Vec<InstanceTypeFacts>) {
         let known = self.known.clone().unwrap_or_default();
         for facts in said {
@@ -84,7 +89,9 @@ impl Types {
 // === impl CloudState ===
 
 impl CloudState {
-    /// Somebody waits to hear of this type. False = there is nobody to ask; or why the cloud has just said nothing, and rests.
+    /// Schedules a query for an instance type that a caller is waiting for, and returns `Ok(true)`.
+    /// Returns `Ok(false)` if there is no cloud to query. Returns the last error if a query has
+    /// just failed and its retry is not due yet.
     pub(crate) fn on_type_wanted(
         &mut self,
         name: &InstanceTypeName,
@@ -100,7 +107,8 @@ impl CloudState {
         }
     }
 
-    /// Behind what pods wait for: whoever may read may ask what a type gives.
+    /// Queues the next instance type query if one is due. It has the lowest priority, because any
+    /// user with read access can trigger such a query, which must not delay pods.
     pub(super) fn ask_types(&mut self, now_ms: u64) {
         if self.types.due_ms().is_none_or(|due_ms| now_ms < due_ms) {
             return;
@@ -110,7 +118,8 @@ impl CloudState {
         self.ask(CloudRequest::Types(some), Lane::Look, NOBODY);
     }
 
-    /// Nodes look again at what they can have.
+    /// Handles the result of an instance type query. It answers the waiting callers, and makes the
+    /// nodes plan again with the new limits.
     pub(super) fn told_types(
         &mut self,
         asked: BTreeSet<InstanceTypeName>,
@@ -136,7 +145,8 @@ impl CloudState {
             Err(error) => Some(error.to_string()),
         };
         if is_refused && asked.len() == 1 {
-            // Its name is none. The others wait no longer for that.
+            // The cloud rejected this one name as invalid. Record the type as unknown, and query
+            // the other types without a pause.
             self.types.learn(&asked, Vec::new());
         } else if why.is_some() {
             self.types.next_ms = now_ms + PERIODS.types_retry_ms;

@@ -1,15 +1,19 @@
-//! Keeps an outdated list from withholding an unknown address again, after `eni delete` has freed it.
+//! Prevents a stale ENI listing from marking an address as foreign again, after
+//! `berthctl eni delete` has freed it.
 
 use berth_cloud::conductor::SETTLE_MS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The unknown addresses of the last verdict. For one that is free, it has the time from which a list may withhold it.
+/// The addresses that the last audit found on ENIs but not in the ledger. For an address that has
+/// since been freed, the value is the time from which a listing may mark it as foreign again.
 #[derive(Debug, Default)]
 pub(super) struct Withheld(BTreeMap<IpAddr, Option<u64>>);
 
 impl Withheld {
-    /// Takes a verdict's unknown addresses, and those of them that are free. A new one is withheld at once.
+    /// Updates the map from an audit. `unknown` has the addresses that are on ENIs but not in the
+    /// ledger, and `free` has those of them that the ledger considers free. An address that is seen
+    /// for the first time may be marked as foreign immediately.
     pub fn update<'a>(
         &mut self,
         unknown: impl Iterator<Item = &'a IpAddr>,
@@ -26,7 +30,8 @@ impl Withheld {
         }
     }
 
-    /// Whether a list from this time proves that the address is still on its ENI.
+    /// Returns true if a listing that began at `listed_ms` is recent enough to prove that the
+    /// address is still on its ENI.
     pub fn is_due(&self, address: &IpAddr, listed_ms: u64) -> bool {
         self.0.get(address).copied().flatten() <= Some(listed_ms)
     }
