@@ -1,4 +1,5 @@
-//! How a replica comes to life: bootstrap, join or recover, and the checks that keep a wiped one from voting.
+//! Starts a replica from its store, in one of three modes: bootstrap a new cluster, join a cluster,
+//! or restart. The checks here keep a replica whose disk was wiped from voting.
 
 use crate::log_store::{
     Batch, HardState, InstallSnapshot, Loaded, LogStore, Membership, SnapshotMeta,
@@ -10,83 +11,89 @@ use crate::state_machine::StateMachine;
 use crate::{log_store, state_machine};
 use std::collections::BTreeSet;
 
-/// Which life this is. The embedder says it outright; nothing is guessed from an empty directory.
+/// How a replica starts. The application must state the mode explicitly; it is never guessed from
+/// an empty directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// The very first start of a new cluster; every member of the list does it once with the same list.
+    /// Creates a new cluster. Each initial member starts in this mode once, with the same list of
+    /// members.
     Bootstrap {
-        /// All of them, this one too; they vote.
+        /// The ids of all initial members, including this one. All of them are voters.
         members: Vec<u64>,
     },
-    /// A new member with a fresh id: it waits for the leader's snapshot, first as a learner.
+    /// Joins an existing cluster with a new member id. The replica starts as a learner, and waits
+    /// for a snapshot from the leader.
     Join,
-    /// Every other start.
+    /// Restarts an existing member from the data in its store.
     Recover,
 }
 
-/// Why a replica did not start.
+/// The reason why a replica could not be started.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The store has content already.
+    /// Bootstrapping or joining was requested, but the store already contains data.
     #[error("the data directory already has a raft log; start without --bootstrap or --join")]
     NotEmpty,
-    /// The store has lost its content, or never had any.
+    /// A restart was requested, but the store is empty. It has lost its data, or never had any.
     #[error(
         "the data directory has no raft log; use --bootstrap for a new cluster, or --rejoin to join as a new member if this server has \
          lost its data"
     )]
     Empty,
-    /// The list of members cannot be right.
+    /// The list of initial members contains a duplicate or the id 0, or lacks this member.
     #[error(
         "invalid member ids {members:?}: they must be unique, above 0, and include this server's id {member}"
     )]
     Members {
         member: u64,
-        /// The list.
+        /// The member ids that were given.
         members: Vec<u64>,
     },
-    /// An option is out of range.
+    /// An option has a value outside its allowed range.
     #[error("invalid raft setting {option} = {value}: {rule}")]
     Option {
         option: &'static str,
-        /// What was given.
+        /// The value that was given.
         value: u64,
-        /// What is allowed.
+        /// A description of the allowed values.
         rule: &'static str,
     },
-    /// The store contradicts itself (R8): a write was lost or the directory was tampered with.
+    /// The stored data is inconsistent, because a write was lost or the directory was modified from
+    /// outside.
     #[error(
         "the data directory is inconsistent: {0}; start with --rejoin to move it aside and join as a new member"
     )]
     Inconsistent(String),
-    /// A snapshot chunk is not what was written.
+    /// The stored snapshot does not match its checksum.
     #[error(
         "the raft snapshot at index {index} is damaged; start with --rejoin to move the data directory aside and join as a new member"
     )]
     DamagedSnapshot { index: u64 },
-    /// The disk failed.
+    /// The log store returned an error.
     #[error("cannot read the data directory")]
     Store(#[from] log_store::Error),
-    /// The machine refused its snapshot.
+    /// The state machine could not be restored from the stored snapshot.
     #[error(
         "cannot load the ledger from the raft snapshot (run the berthd version that wrote it, or start with --rejoin to join as a new member)"
     )]
     Machine(#[from] state_machine::Error),
-    /// Replaying the log failed.
+    /// Replaying the log entries after the snapshot failed.
     #[error(
         "cannot replay the raft log (run the berthd version that wrote it, or start with --rejoin to join as a new member)"
     )]
     Replay(#[source] Box<Fatal>),
 }
 
-/// A cluster's log begins here, above 1, so that a newcomer always needs a snapshot and never replays from nothing.
+/// The log index of a new cluster's initial snapshot. It is above 1, so that a joining member can
+/// never catch up from the log alone, and always receives a snapshot.
 pub const BOOTSTRAP_INDEX: u64 = 5;
 
-/// The term of that first snapshot.
+/// The raft term of a new cluster's initial snapshot.
 pub const BOOTSTRAP_TERM: u64 = 5;
 
-/// Opens a replica on its store: checks, bootstraps if told so, restores the newest snapshot, replays what is
-/// known committed. What the replay did comes with the first outputs.
+/// Creates a replica from its store. Checks the store, bootstraps a new cluster if requested,
+/// restores the newest snapshot, and replays the entries that are known to be committed. The
+/// results of the replay are returned by the first call to `Replica::outputs`.
 pub fn open<M: StateMachine, S: LogStore>(
     store: &mut S,
     start: &Start,
@@ -96,10 +103,13 @@ pub fn open<M: StateMachine, S: LogStore>(
     open_with(store, start, machine, options, &mut |_| {})
 }
 
-/// Sees the outputs after each replayed entry, and may take what was applied.
+/// A callback that is called with the replica's pending outputs after each replayed entry. It may
+/// remove the `Applied` outputs.
 pub(crate) type Replayed<'a, M> = &'a mut dyn FnMut(&mut Vec<Output<M>>);
 
-/// As [`open`]. The effects of a long log take more memory than the log, so `replayed` can pass them on as they come.
+/// Creates a replica like [`open`], and calls `replayed` after each replayed entry. This lets the
+/// caller consume the entries' effects one by one, because together they can take more memory than
+/// the log itself.
 pub(crate) fn open_with<M: StateMachine, S: LogStore>(
     store: &mut S,
     start: &Start,
@@ -174,11 +184,13 @@ fn bootstrap<M: StateMachine, S: LogStore>(
     found(store, member, members, M::encode(machine.freeze()))
 }
 
-/// Makes an empty store the beginning of a new cluster whose machine is in the state that `chunks` encode. What
-/// [`Start::Bootstrap`] does with an empty machine, for a cluster that goes on from another's state; then [`Start::Recover`].
+/// Initializes an empty store as a new cluster, with the `encoded` chunks as its first snapshot.
+/// [`Start::Bootstrap`] uses this with an empty state machine. Call it directly to create a cluster
+/// from another cluster's state, and then start with [`Start::Recover`].
 ///
 /// # Errors
-/// `NotEmpty`, `Members`, or the disk's own.
+/// Returns `NotEmpty` if the store has data, `Members` if the member list is invalid, or the
+/// store's error.
 pub fn found<S: LogStore>(
     store: &mut S,
     member: u64,
@@ -230,7 +242,9 @@ pub fn found<S: LogStore>(
     Ok(())
 }
 
-/// R8, and V4: the commit index lies between the snapshot and the log's end, whatever was written lazily.
+/// Checks that the loaded snapshot and log fit together without gaps. Also clamps the commit index
+/// between the snapshot's index and the end of the log. The stored value may be stale, because it
+/// is written lazily, and raft-rs panics if it is below the applied index.
 fn check(loaded: &mut Loaded, options: &Options) -> Result<(), Error> {
     let wrong = |text: String| Err(Error::Inconsistent(text));
     let last_index = loaded.truncated_index + loaded.entries.len() as u64;
@@ -282,7 +296,8 @@ fn restore<M: StateMachine, S: LogStore>(
             }
         });
     let restored = machine.restore(meta.index, &mut chunks);
-    // The machine may have stopped reading early; the checksum covers every chunk.
+    // Read any chunks that the state machine did not consume, because the checksum covers all of
+    // them.
     chunks.by_ref().for_each(drop);
     drop(chunks);
     if let Some(error) = failed {

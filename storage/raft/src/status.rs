@@ -1,100 +1,108 @@
-//! What a replica tells about itself: who leads, how far it is, who follows.
+//! The types in which a replica reports its role, its progress through the log, and the progress of
+//! the other members.
 
 use crate::log_store::{Membership, SnapshotMeta};
 
-/// A store's identity, made once when its directory is made: a wiped or copied one cannot pass for the member.
+/// The unique id of a store, generated when its data directory is created. It keeps a wiped
+/// directory, or a copy of another member's, from being accepted as this member's.
 pub type StoreId = [u8; 16];
 
-/// Who a peer's messages come from, as its connection's handshake (and certificate) said.
+/// The identity of the peer that sent some messages, taken from the connection's handshake and
+/// certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sender {
     pub member: u64,
-    /// The store it runs on.
+    /// The id of the sender's store (its data directory).
     pub store: StoreId,
 }
 
-/// What this member is at the moment.
+/// A member's current state in raft: follower, candidate or leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// Follows, or waits for a leader.
+    /// The member follows a leader, or is waiting for one.
     #[default]
     Follower,
-    /// Asks for votes.
+    /// The member is asking the others for votes or pre-votes.
     Candidate,
     Leader,
 }
 
-/// Who leads, seen from this replica.
+/// This replica's role in the cluster, and its view of who the leader is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Role {
-    /// The current term.
+    /// The replica's current raft term.
     pub term: u64,
-    /// What this member is.
+    /// Whether this member is a follower, a candidate or the leader.
     pub standing: Standing,
-    /// The leader of the term, if known.
+    /// The id of the current term's leader, or `None` if it is unknown.
     pub leader: Option<u64>,
-    /// Leader only: it has applied an entry of its own term and has not been paused since, so it may serve.
+    /// True if this member is the leader and may serve requests. It must have applied an entry of
+    /// its own term, and have confirmed its leadership since any stall of the process.
     pub ready: bool,
 }
 
-/// Plain numbers for status pages and metrics.
+/// A replica's progress and counters, for status pages and metrics.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     pub member: u64,
-    /// Who leads.
+    /// The replica's role, its term and the leader that it knows of.
     pub role: Role,
-    /// Known committed.
+    /// The highest log index known to be committed.
     pub commit: u64,
-    /// Applied to the machine.
+    /// The index of the last entry applied to the state machine.
     pub applied: u64,
-    /// The first index still in the log.
+    /// The index of the oldest entry that is still in the log.
     pub first_index: u64,
-    /// The last index in the log, durable or not.
+    /// The index of the newest entry in the log, which may not be durable yet.
     pub last_index: u64,
-    /// Durable up to here.
+    /// The index up to which the log is durable on this replica's disk.
     pub persisted_index: u64,
     /// The newest complete snapshot.
     pub snapshot: Option<SnapshotMeta>,
-    /// The next one is being taken.
+    /// True while this replica is taking a new snapshot.
     pub is_taking_snapshot: bool,
-    /// What the embedder said is durable elsewhere; the log is kept from here on.
+    /// The index up to which the application has stored the entries' effects durably outside the
+    /// log. The log is not compacted beyond it.
     pub durable_elsewhere: u64,
-    /// Batches handed to the disk and not durable yet.
+    /// The number of batches that were queued for writing and are not durable yet.
     pub batches_in_flight: usize,
-    /// Proposals dropped since the start.
+    /// The number of proposals dropped since the process started.
     pub proposals_dropped: u64,
-    /// Peer messages refused since the start.
+    /// The number of messages from peers that were rejected since the process started.
     pub messages_refused: u64,
-    /// How long a durable write takes, a moving average; 0 until the first one. The driver fills it in.
+    /// The moving average of the time that a durable write takes, or 0 before the first write. The
+    /// driver fills this in.
     pub sync_micros: u64,
-    /// How long this replica's newest own snapshot took, from its freezing until it was staged; 0 = it has made none since its start.
-    /// The driver fills it in.
+    /// How long it took to encode this replica's latest snapshot, or 0 if it has taken none since
+    /// the process started. The driver fills this in.
     pub snapshot_micros: u64,
-    /// Who takes part.
+    /// The cluster's current voters and learners.
     pub membership: Membership,
-    /// Leader only: how far the others are, by member id.
+    /// The replication progress of each member, sorted by member id. Empty unless this replica is
+    /// the leader.
     pub members: Vec<MemberStatus>,
 }
 
-/// One member, seen by the leader.
+/// The leader's view of one member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's id.
     pub member: u64,
-    /// Known durable there.
+    /// The index up to which the member has confirmed that its log is durable and matches the
+    /// leader's.
     pub matched: u64,
-    /// Heard from within one election timeout.
+    /// True if the leader received a message from the member within the last election timeout.
     pub recent_active: bool,
-    /// Receives only.
+    /// True if the member is a learner, which receives the log but does not vote.
     pub learner: bool,
-    /// A snapshot is on its way there.
+    /// True while a snapshot is being transferred to the member.
     pub snapshot_under_way: bool,
 }
 
 // === impl Role ===
 
 impl Role {
-    /// Whether this member leads.
+    /// Returns true if this member is the leader.
     pub fn leads(&self) -> bool {
         self.standing == Standing::Leader
     }

@@ -1,8 +1,11 @@
-//! How fast the stores are on this disk: `cargo run --release -p berth-store --example append_speed [DIRECTORY] [--low-space] [--history]`.
-//! With `--history` the log is left out.
+//! Measures the speed of the raft log and the history on this disk. Run it with `cargo run
+//! --release -p berth-store --example append_speed [DIRECTORY] [--low-space]
+//! [--history]`. `--history` skips the log.
 //!
-//! The log: items/s by group size, one durable write per group, entries of 260 bytes; then the same while an old prefix is
-//! compacted away. The history: records/s by commit size, then queries/s by key, and what the files weigh.
+//! For the log, it reports entries per second for several batch sizes, with one durable write per
+//! batch and entries of 260 bytes. It then repeats that while old entries are being compacted. For
+//! the history, it reports records per second for several commit sizes, the time of queries by key,
+//! and the size of the files.
 
 use berth_raft::log_store::{Batch, Entry, HardState, LogStore};
 use berth_store::history::{self, Order, Query, Record};
@@ -14,11 +17,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Each figure is measured for so long.
+/// How long each timed measurement runs.
 const MEASURE: Duration = Duration::from_secs(3);
+/// The size of each log entry in the benchmark.
 const ENTRY_BYTES: usize = 260;
-/// Entries kept while compacting.
+/// How many of the newest log entries are kept in the runs with compaction.
 const KEPT: u64 = 10_000;
+/// How many records the history holds when its queries are measured.
 const HISTORY_RECORDS: u64 = 10_000_000;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
@@ -121,7 +126,9 @@ fn batch(first: u64, count: u64, compact: bool) -> Batch {
     }
 }
 
-/// How long commits of one size take: what a volume's index adds to a few of them is in the last figures.
+/// Appends the given revisions with `each` records per commit, and prints the rate and the commit
+/// latencies. The highest percentiles show the few commits that also write the index of a full
+/// history file.
 fn commits(
     writer: &mut history::HistoryWriter,
     revisions: std::ops::RangeInclusive<u64>,
@@ -175,7 +182,8 @@ fn history_speed(path: &Path, options: DatabaseOptions) -> Outcome<()> {
     }
     history::create(path)?;
     let (mut writer, reader) = history::open(path, options)?;
-    // As at 2,000 records/s in a replica, and as at full speed.
+    // Commits of 200 records match a replica that handles 2,000 records per second. Commits of
+    // 2,000 match one at full speed.
     let middle = HISTORY_RECORDS / 2;
     commits(&mut writer, 1..=middle, 200)?;
     commits(&mut writer, middle + 1..=HISTORY_RECORDS, 2000)?;
@@ -282,7 +290,8 @@ fn record(revision: u64) -> Record {
     }
 }
 
-/// Bytes that do not compress and are the same on every run.
+/// Returns `count` pseudo-random bytes. They do not compress, and are the same on every run for a
+/// given seed.
 fn noise(seed: u64, count: usize) -> Vec<u8> {
     let mut random = Random::new(seed);
     let mut bytes = Vec::with_capacity(count + 8);
@@ -293,7 +302,7 @@ fn noise(seed: u64, count: usize) -> Vec<u8> {
     bytes
 }
 
-/// What a directory's files occupy.
+/// Returns the disk space that a directory's files occupy, in bytes, including subdirectories.
 fn weight(path: &Path) -> Outcome<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(path)? {

@@ -1,14 +1,16 @@
-//! Hears what sled's own threads only log.
+//! Detects the errors of sled's background threads, which sled only logs.
 //!
-//! sled's flusher and writer threads report a failed write or sync with `log::error!` and go on (pitfall S3). A process calls
-//! [`install`] once, first of all; from then on such a record stops every store of the process at its next call.
-//! Without it a failed write-back is still seen by our own sync, because the kernel reports it once per open file.
+//! Those threads report a failed write or sync with `log::error!`, and carry on. A process must
+//! call [`install`] once, before anything else. After such a log record, every store in the process
+//! then fails on its next call. Even without this logger, our own sync would see a failed
+//! write-back, because the kernel reports it once to each open file.
 
 use crate::Error;
 use log::{Level, LevelFilter, Log, Metadata, Record};
 use std::sync::OnceLock;
 
-/// sled complains here about settings, not about the disk: "cache capacity is limited to the cgroup memory limit".
+/// The log target whose errors are ignored. sled uses it for messages about its settings, not about
+/// the disk, such as "cache capacity is limited to the cgroup memory limit".
 const HARMLESS_TARGET: &str = "sled::config";
 
 static FIRST_FAULT: OnceLock<String> = OnceLock::new();
@@ -16,22 +18,24 @@ static WATCH: Watch = Watch;
 
 struct Watch;
 
-/// Makes this the process's `log` logger. Warnings and errors, whoever's, go on to `tracing`.
+/// Installs the process-wide `log` logger that detects sled's background errors. It also forwards
+/// the warnings and errors of all libraries to `tracing`.
 ///
 /// # Errors
-/// `Logger` if the process has a logger already. Treat it as fatal.
+/// Returns `Logger` if the process already has a logger. The caller should treat this as fatal.
 pub fn install() -> Result<(), Error> {
     log::set_logger(&WATCH).map_err(|_| Error::Logger)?;
     log::set_max_level(LevelFilter::Warn);
     Ok(())
 }
 
-/// The first fault that sled's own threads reported in this process, if any. For status pages and metrics.
+/// Returns the first error that sled's background threads logged in this process, if any. Used for
+/// status pages and metrics.
 pub fn fault() -> Option<&'static str> {
     FIRST_FAULT.get().map(String::as_str)
 }
 
-/// Whether a record says that sled could not do its work.
+/// Returns true if a log record with this target and level reports a failure inside sled.
 fn is_fault(target: &str, level: Level) -> bool {
     let from_sled = target == "sled" || target.starts_with("sled::");
     from_sled && level == Level::Error && target != HARMLESS_TARGET

@@ -1,12 +1,15 @@
-//! The frame around every value: a checksum over key, kind and payload.
+//! Adds a checksum to every value stored in sled. It covers the value's key, its kind and its
+//! payload.
 //!
-//! sled has checksums of its own; these also catch a value that came back under the wrong key, of the wrong kind or
-//! of another time (the links in the log and in the history do the last).
+//! sled has its own checksums, but these also detect a value that is returned under the wrong key
+//! or has the wrong kind. An outdated value is detected separately, by the hash chains in the log
+//! and the history.
 
-/// Checksum and kind.
+/// The size of the header before each payload: 4 bytes of checksum and 1 byte for the kind.
 const FRAME_BYTES: usize = 5;
 
-/// Wraps a payload. CRC-32C (Castagnoli), little-endian, then the kind, then the payload.
+/// Returns the value to store for a payload: a little-endian CRC-32C checksum, then the kind, then
+/// the payload. The checksum also covers the key.
 pub(crate) fn frame(kind: u8, key: &[u8], payload: &[u8]) -> Vec<u8> {
     let mut value = Vec::with_capacity(FRAME_BYTES + payload.len());
     value.extend_from_slice(&checksum(kind, key, payload).to_le_bytes());
@@ -15,7 +18,8 @@ pub(crate) fn frame(kind: u8, key: &[u8], payload: &[u8]) -> Vec<u8> {
     value
 }
 
-/// The payload, if everything fits; otherwise what does not.
+/// Verifies the kind and checksum of a stored value, and returns its payload. On a mismatch,
+/// returns a description of the damage.
 pub(crate) fn unframe<'a>(kind: u8, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], String> {
     let Some((head, payload)) = value.split_at_checked(FRAME_BYTES) else {
         return Err(format!("database record {} is truncated", name(key)));

@@ -1,7 +1,9 @@
-//! One sled database made durable: the only place that opens, syncs and reads sled.
+//! A wrapper that makes a sled database durable. This is the only module that opens, syncs and
+//! reads sled.
 //!
-//! Durable means that [`Database::commit`] returned: sled's `flush()`, then `sync_data()` on a descriptor of our own.
-//! After one error every later call fails.
+//! Data is durable once [`Database::commit`] has returned. It calls sled's `flush()`, and then
+//! `sync_data()` on our own descriptor of sled's file. After the first error, every later call
+//! fails.
 
 mod options;
 mod parts;
@@ -24,58 +26,74 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 pub(crate) use witness::Witness;
 
-/// Values stay below this. sled moves a *page* above a quarter of its segment into a file that it never syncs (S6).
+/// The most payload bytes in one sled value. Values must be small, because sled moves any page (a
+/// group of values) larger than a quarter of a segment into a separate file that it never syncs.
 pub(crate) const VALUE_BYTES_MAX: usize = 60 * 1024;
 
-/// sled splits a leaf by its number of items (16), not by bytes: with values of 60 KiB a page image reaches 1.2 MiB.
-/// A quarter of this segment is 2 MiB, so no page ever becomes a file of its own. sled's default (512 KiB) would not do.
+/// sled's segment size. sled moves a page larger than a quarter of a segment into a separate file
+/// that it never syncs. It splits pages by item count (16), not by size, so with values of 60 KiB a
+/// page can reach 1.2 MiB. A quarter of this size is 2 MiB, which is enough; sled's default of 512
+/// KiB is not.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// Ledger and log live in memory; sled only needs its hot pages.
+/// The size of sled's page cache. It can be small, because the ledger and the log are kept in
+/// memory anyway.
 const CACHE_BYTES: u64 = 8 << 20;
 
-/// The background thread only cleans segments; durability never waits for it.
+/// The interval of sled's background flush thread. It is only needed to clean up segments;
+/// durability never depends on it.
 const FLUSH_EVERY_MS: u64 = 1_000;
 
-/// How long the lock of a database that this process has just closed may linger.
+/// How long to wait for sled's file lock when opening a database. The lock can linger briefly after
+/// this process has closed the same database.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause between two attempts to open a database whose file lock is still held.
 const LOCK_RETRY: Duration = Duration::from_millis(5);
 
-/// The record that every commit rewrites. Smallest of all keys.
+/// The key of the head record, which holds the database's small, frequently rewritten metadata. It
+/// sorts before all other keys.
 const HEAD_KEY: [u8; 1] = [1];
 
-/// Small records after the head, so that its leaf (at most 16 items) holds no large neighbour that would be rewritten with it.
+/// The number of tiny records stored right after the head record. sled rewrites a whole leaf of up
+/// to 16 records at once, and the padding keeps large values out of the head's leaf.
 const PADDING_RECORDS: u8 = 40;
 
-/// The last padding record names the store that the database is part of; empty until [`Database::belong_to`].
+/// The key of the last padding record, which holds the id of the data directory that the database
+/// belongs to. It is empty until [`Database::belong_to`] is called.
 const OWNER_KEY: [u8; 2] = [HEAD_KEY[0], PADDING_RECORDS - 1];
 
 const KIND_HEAD: u8 = b'h';
 const KIND_PADDING: u8 = b'p';
 
-/// An open database and what watches it.
+/// An open sled database, together with the state needed to make its writes durable and to detect
+/// failures.
 #[derive(Debug)]
 pub(crate) struct Database {
     db: Db,
     path: PathBuf,
-    /// Our own descriptor of sled's file: sled never syncs when it says "flushed" (S1).
+    /// Our own descriptor of sled's file. We sync through it, because sled's `flush()` does not
+    /// sync.
     file: File,
-    /// sled's directory of pages stored outside; must never change (S6).
+    /// sled's `blobs` directory, where it would put oversized pages without syncing them. Every
+    /// sync checks that this directory has not changed.
     blobs: File,
     blobs_changed: (i64, i64),
     witness: Witness,
     options: DatabaseOptions,
     first_error: OnceLock<String>,
-    /// Gets every write too.
+    /// The smaller copy of the database that is being built, if any. Every write also goes to this
+    /// copy.
     draft: Option<Box<shrink::Draft>>,
-    /// The bytes of the file and of its records after the last attempt to shrink it.
+    /// The size of the file and the size of its records, in bytes, at the last attempt to shrink
+    /// the file.
     shrunk: (u64, u64),
 }
 
 // === impl Database ===
 
 impl Database {
-    /// Makes a new database and its witness; durable on return, the directory entries of `path` included.
+    /// Creates a new database and its witness (the file that records the last acknowledged write).
+    /// Both are durable on return, including the entries of the directory `path`.
     pub(crate) fn create(path: &Path, head: &[u8]) -> Result<(), Error> {
         fs::create_dir_all(path).map_err(Error::io("create", path))?;
         Witness::create(path)?;
@@ -91,13 +109,14 @@ impl Database {
         sync_tree(path)
     }
 
-    /// Opens a database that [`Database::create`] made.
+    /// Opens a database that was created by [`Database::create`].
     pub(crate) fn open(path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
         let witness = Witness::open(path)?;
         remove_unfinished_snapshots(path)?;
         let db = open_sled(path, options.mode)?;
         let file = open_own_descriptor(path)?;
-        // sled wrote its snapshot file anew; make its name durable before anything is acknowledged.
+        // sled has rewritten its snapshot file while opening. Sync the directory, so that the
+        // file's name is durable before any write is acknowledged.
         sync_directory(path)?;
         let blobs_path = path.join("blobs");
         let blobs = File::open(&blobs_path).map_err(Error::io("open", &blobs_path))?;
@@ -116,8 +135,10 @@ impl Database {
         })
     }
 
-    /// Refuses a database of another store, which was copied in here: its votes and entries are not this member's. One that
-    /// names none yet is this store's from its next commit on.
+    /// Checks that the database belongs to the data directory with the id `store`. A database
+    /// copied from another directory is refused, because its votes and entries are another
+    /// member's. If the database has no owner yet, records `store` as the owner, which becomes
+    /// durable with the next commit.
     pub(crate) fn belong_to(&self, store: Uuid) -> Result<(), Error> {
         let value = self.value(&OWNER_KEY)?.unwrap_or_default();
         let owner = unframe(KIND_PADDING, &OWNER_KEY, &value).map_err(|what| self.damaged(what))?;
@@ -137,7 +158,7 @@ impl Database {
         }
     }
 
-    /// The head record's payload.
+    /// Reads the head record, which holds the database's metadata, and returns its payload.
     pub(crate) fn head(&self) -> Result<Vec<u8>, Error> {
         let Some(value) = self.value(&HEAD_KEY)? else {
             return Err(self.damaged("its header record is missing"));
@@ -146,12 +167,14 @@ impl Database {
         head.map(<[u8]>::to_vec).map_err(|what| self.damaged(what))
     }
 
-    /// Stops if the head, which carries `sequence`, is older than the newest commit that was ever acknowledged.
+    /// Returns an error if `sequence`, the number of the newest write found in the database, is
+    /// lower than that of the last acknowledged commit. Acknowledged writes have then been lost.
     pub(crate) fn check_sequence(&self, sequence: u64) -> Result<(), Error> {
         self.witness.check(sequence, &self.path)
     }
 
-    /// Applies a batch and the head record together: all or nothing after a crash. Not yet durable.
+    /// Applies a batch and replaces the head record, atomically with respect to crashes. The
+    /// changes are not durable until `commit`.
     pub(crate) fn apply(&self, mut batch: Batch, head: &[u8]) -> Result<(), Error> {
         batch.insert(&HEAD_KEY, frame(KIND_HEAD, &HEAD_KEY, head));
         self.guarded(|| {
@@ -164,18 +187,21 @@ impl Database {
         })
     }
 
-    /// Replaces the head record alone: one record is all or nothing without a batch, which sled writes apart. Not yet durable.
+    /// Replaces only the head record. This avoids a batch, which costs sled an extra disk write; a
+    /// single record is atomic anyway. The change is not durable until `commit`.
     pub(crate) fn replace_head(&self, head: &[u8]) -> Result<(), Error> {
         self.insert(&HEAD_KEY, frame(KIND_HEAD, &HEAD_KEY, head))
     }
 
-    /// Adds a payload of one part alone. Not yet durable.
+    /// Stores a payload that fits into one value, without using a batch. It is not durable until
+    /// `commit`.
     pub(crate) fn put_alone(&self, kind: u8, key: &[u8], payload: &[u8]) -> Result<(), Error> {
         let key = part_key(key, 0);
         self.insert(&key, frame(kind, &key, payload))
     }
 
-    /// Adds one framed value. Not yet durable.
+    /// Stores a value that already has its checksum header (see `frame`). It is not durable until
+    /// `commit`.
     pub(crate) fn insert(&self, key: &[u8], value: Vec<u8>) -> Result<(), Error> {
         self.guarded(|| {
             if let Some(draft) = &self.draft {
@@ -188,13 +214,13 @@ impl Database {
         })
     }
 
-    /// Removes keys, all or none. Not yet durable.
+    /// Removes the keys atomically. The removal is not durable until `commit`.
     pub(crate) fn remove(&self, keys: &[IVec]) -> Result<(), Error> {
         self.guarded(|| {
             if let Some(draft) = &self.draft {
                 draft.database.remove(keys)?;
             }
-            // A batch costs sled a second write of the disk.
+            // Remove a single key directly, because a batch costs sled a second disk write.
             let removed = match keys {
                 [key] => self.db.remove(key).map(drop),
                 _ => {
@@ -207,7 +233,8 @@ impl Database {
         })
     }
 
-    /// Makes everything applied so far durable, then notes `sequence` as acknowledged.
+    /// Makes all changes so far durable. Then records `sequence` in the witness file as the last
+    /// acknowledged write.
     pub(crate) fn commit(&self, sequence: u64) -> Result<(), Error> {
         self.guarded(|| {
             self.sync()?;
@@ -228,7 +255,8 @@ impl Database {
         Ok(())
     }
 
-    /// Extends the file to the end of its last segment: syncing a file that has grown costs a second write of the disk.
+    /// Preallocates the file up to the end of its last segment, because syncing a file that has
+    /// grown costs a second disk write.
     fn reserve_segment(&self) -> Result<(), Error> {
         let bytes = self.file_bytes()?;
         let rest = bytes.next_multiple_of(SEGMENT_BYTES as u64) - bytes;
@@ -240,19 +268,22 @@ impl Database {
         Ok(())
     }
 
-    /// Not by `stat`, after which the kernel gives the next write a new time stamp.
+    /// Returns the size of sled's file. Uses `seek` instead of `stat`, because after a `stat` the
+    /// kernel gives the next write a new timestamp.
     fn file_bytes(&self) -> Result<u64, Error> {
         (&self.file)
             .seek(SeekFrom::End(0))
             .map_err(Error::io("inspect", &self.path))
     }
 
-    /// Adds a payload of any size as consecutive values, and returns in how many.
+    /// Adds a payload of any size to the batch, split into consecutive values, and returns the
+    /// number of values.
     pub(crate) fn put_parts(&self, batch: &mut Batch, kind: u8, key: &[u8], payload: &[u8]) -> u16 {
         parts::put(batch, kind, key, payload)
     }
 
-    /// Puts a payload of `count` parts together again.
+    /// Reads a payload that was split into `count` values, verifies each value, and returns the
+    /// joined payload.
     pub(crate) fn parts(&self, kind: u8, key: &[u8], count: u16) -> Result<Vec<u8>, Error> {
         let mut payload = Vec::new();
         for number in 0..count {
@@ -266,19 +297,20 @@ impl Database {
         Ok(payload)
     }
 
-    /// Removes a payload of `count` parts.
+    /// Adds to the batch the removal of a payload that was split into `count` values.
     pub(crate) fn remove_parts(&self, batch: &mut Batch, key: &[u8], count: u16) {
         for number in 0..count {
             batch.remove(part_key(key, number));
         }
     }
 
-    /// One value as stored, frame included.
+    /// Returns the raw value stored under `key`, including its checksum header.
     pub(crate) fn value(&self, key: &[u8]) -> Result<Option<IVec>, Error> {
         self.guarded(|| self.db.get(key).map_err(Error::sled("read", &self.path)))
     }
 
-    /// Every key from `first` to before `end`, in order. Only while nobody writes: sled's iteration is no snapshot (S15).
+    /// Returns the keys from `first` (inclusive) to `end` (exclusive), in order. Call this only
+    /// while no writes are in progress, because sled's iterators do not see a consistent snapshot.
     pub(crate) fn keys(&self, first: &[u8], end: &[u8]) -> Result<Vec<IVec>, Error> {
         self.guarded(|| {
             let keys = self.db.range(first..end).keys();
@@ -295,7 +327,8 @@ impl Database {
         Error::damaged(&self.path, what)
     }
 
-    /// Fails if anything failed before.
+    /// Returns an error if an earlier operation on this database failed, or if sled has reported a
+    /// background error.
     pub(crate) fn check(&self) -> Result<(), Error> {
         let first = self.first_error.get().map(String::as_str);
         let reported = background::fault().filter(|_| self.options.heeds_sync_errors());
@@ -308,20 +341,24 @@ impl Database {
         }
     }
 
-    /// Runs one step unless an earlier one failed; remembers its failure.
+    /// Runs `step` unless an earlier operation has failed. If `step` fails, records the error, so
+    /// that all later operations fail too.
     fn guarded<R>(&self, step: impl FnOnce() -> Result<R, Error>) -> Result<R, Error> {
         self.check()?;
         step().inspect_err(|error| self.poison(error))
     }
 
-    /// After this every call fails.
+    /// Records a fatal error, so that every later operation on this database fails.
     pub(crate) fn poison(&self, error: &Error) {
         self.first_error.get_or_init(|| error.to_string());
     }
 }
 
-/// Opens sled itself, waiting for its lock: our directory's lock keeps other processes away, but sled's own worker threads give
-/// the file back a moment after the database was dropped, and so does a child between fork and exec.
+/// Opens sled, and retries for up to `LOCK_WAIT_MAX` while its file is locked.
+///
+/// The data directory's lock keeps other processes out. But sled's worker threads release the file
+/// only a moment after the database is dropped, and a forked child process holds it until it calls
+/// exec.
 fn open_sled(path: &Path, mode: Mode) -> Result<Db, Error> {
     let begun = Instant::now();
     loop {
@@ -341,12 +378,14 @@ fn open_sled(path: &Path, mode: Mode) -> Result<Db, Error> {
     }
 }
 
-/// sled wraps the system's error in its own words.
+/// Returns true if the error means that sled's file is locked. sled replaces the system's error
+/// with its own message, so the text has to be matched.
 fn is_lock_held(error: &sled::Error) -> bool {
     matches!(error, sled::Error::Io(error) if error.to_string().contains("could not acquire lock"))
 }
 
-/// sled refuses to open beside a snapshot that a crash left half-written (S4).
+/// Removes any of sled's own snapshot files that a crash left half-written, because sled refuses to
+/// open while one exists.
 fn remove_unfinished_snapshots(path: &Path) -> Result<(), Error> {
     for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
         let entry = entry.map_err(Error::io("list", path))?;
@@ -359,7 +398,8 @@ fn remove_unfinished_snapshots(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Opened after sled's own, and shown to be the same file.
+/// Opens a second descriptor of sled's file, for syncing, and checks that the file was not replaced
+/// in the meantime. Call this after sled has opened the file.
 fn open_own_descriptor(path: &Path) -> Result<File, Error> {
     let file_path = path.join("db");
     let file = File::options()
@@ -382,13 +422,14 @@ fn changed_at(directory: &File, path: &Path) -> Result<(i64, i64), Error> {
     Ok((metadata.mtime(), metadata.mtime_nsec()))
 }
 
-/// Syncs a directory's own entries.
+/// Syncs a directory, which makes the creation, renaming and removal of its files durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<(), Error> {
     let directory = File::open(path).map_err(Error::io("open", path))?;
     directory.sync_all().map_err(Error::io("sync", path))
 }
 
-/// Syncs every file and directory below `path`, then `path` itself (S8).
+/// Syncs every file and directory below `path`, and then `path` itself. sled does not sync the
+/// directories that it creates.
 fn sync_tree(path: &Path) -> Result<(), Error> {
     for entry in fs::read_dir(path).map_err(Error::io("list", path))? {
         let entry = entry.map_err(Error::io("list", path))?;

@@ -1,14 +1,16 @@
-//! A data directory: whose it is, that only one process has it, and that it is whole.
+//! A replica's data directory. This module records which cluster and member the directory belongs
+//! to, locks it against other processes, and checks that it is complete.
 //!
 //! ```text
-//! <data-dir>/creating          only while it is being made: nothing here was ever acknowledged
-//!            identity          whose it is; written last
-//!            note              what helps at the next start; nothing depends on it
-//!            lock              held by the process that uses it
-//!            ballast           room for getting started again on a full disk
-//!            log/              a sled database
+//! <data-dir>/creating          exists only during creation, before anything is acknowledged
+//!            identity          the cluster, member and store ids; written last
+//!            note              optional hints for the next start
+//!            lock              held by the process that uses the directory
+//!            ballast           reserves space for restarting on a full disk
+//!            log/              the raft log, in a sled database
 //!            events/           the history
-//!            log.witness  events.witness
+//!            log.witness       the number of the log's last acknowledged write
+//!            events.witness    the same for the history
 //! ```
 
 mod ballast;
@@ -33,11 +35,13 @@ use std::sync::Arc;
 const CREATING: &str = "creating";
 const LOG: &str = "log";
 const HISTORY: &str = "events";
-/// Where a directory of the first form has its history in sled.
+/// The folder in which a data directory of format 1 (release 0.1.0) keeps its history, as a sled
+/// database.
 const LEGACY: &str = "history";
 const SET_ASIDE: &str = "set-aside";
 
-/// What must be there in a whole store, besides the identity.
+/// The files and folders that a complete data directory must contain, in addition to the identity
+/// file.
 const PARTS: &[&str] = &[
     "log/db",
     "log/conf",
@@ -45,7 +49,8 @@ const PARTS: &[&str] = &[
     HISTORY,
     "events.witness",
 ];
-/// The same in the first form.
+/// The files and folders that a complete data directory of format 1 (release 0.1.0) must contain,
+/// in addition to the identity file.
 const LEGACY_PARTS: &[&str] = &[
     "log/db",
     "log/conf",
@@ -55,29 +60,32 @@ const LEGACY_PARTS: &[&str] = &[
     "history.witness",
 ];
 
-/// How a data directory is kept.
+/// The settings for a data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Bytes set aside so that a replica can start on a full disk; 0 = none.
+    /// The size of the ballast file, which reserves disk space so that a replica can start on a
+    /// full disk. 0 disables the file.
     pub ballast_bytes: u64,
-    /// Below this many available bytes [`Space::low`] is true.
+    /// The amount of free disk space below which [`Space::low`] is true.
     pub watermark_bytes: u64,
-    /// How the databases are opened.
+    /// The options for opening the raft log and the history.
     pub database: DatabaseOptions,
 }
 
-/// What a path holds.
+/// The result of inspecting a path for a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// No directory, or one without anything of ours.
+    /// The directory does not exist, or contains none of a store's files.
     Absent,
-    /// A creation that a crash cut short: nothing in it was ever acknowledged, [`Directory::create`] starts over.
+    /// The creation of a store was interrupted. Nothing in it was ever acknowledged, so
+    /// [`Directory::create`] starts over.
     Unfinished,
-    /// A whole store and whose it is.
+    /// The directory holds a complete store with this identity.
     Store(Identity),
 }
 
-/// A locked data directory. The lock lasts as long as this value or any store opened from it.
+/// A data directory that this process has locked. The lock is held until this value and all stores
+/// opened from it have been dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -91,9 +99,10 @@ pub struct Directory {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            // Enough for sled to open and write: a few segments of 8 MiB.
+            // This is enough for sled to open and write, which takes a few segments of 8 MiB.
             ballast_bytes: 64 << 20,
-            // Several seconds of full load, and room for one snapshot beside the old one.
+            // This covers several seconds of writes at full load, plus a new snapshot next to the
+            // old one.
             watermark_bytes: 256 << 20,
             database: DatabaseOptions::default(),
         }
@@ -103,10 +112,11 @@ impl Default for Options {
 // === impl Directory ===
 
 impl Directory {
-    /// Says what a path holds without locking or changing it.
+    /// Checks whether `path` holds a store, without locking or changing anything.
     ///
     /// # Errors
-    /// `Damaged` if a store is there in part; `Format` if a later version wrote it.
+    /// Returns `Damaged` if parts of the store are missing, or `Format` if its format is not
+    /// supported.
     pub fn inspect(path: &Path) -> Result<Found, Error> {
         if path.join(CREATING).exists() {
             return Ok(Found::Unfinished);
@@ -132,10 +142,11 @@ impl Directory {
         }
     }
 
-    /// Makes a new store for a member with a fresh store id; durable on return.
+    /// Creates an empty store for a member, with a new store id. The store is durable on return.
     ///
     /// # Errors
-    /// `Present` if a store is there already, `InUse`, `NetworkFilesystem`, or the disk's own.
+    /// Returns `Present` if the path already holds a store, `InUse`, `NetworkFilesystem`, or an IO
+    /// error.
     pub fn create(
         path: &Path,
         cluster_id: &str,
@@ -145,11 +156,12 @@ impl Directory {
         Self::build(path, cluster_id, member_id, options, |_| Ok(()))
     }
 
-    /// The same, with what `fill` writes into its log and history: until that is done, a crash leaves a creation that was cut
-    /// short, never half a store. `fill` closes what it opens.
+    /// Creates a store like [`Self::create`], and calls `fill` to write its initial log and
+    /// history. The store is marked as complete only after `fill` succeeds, so a crash never leaves
+    /// a half-filled store that looks valid. `fill` must close everything that it opens.
     ///
     /// # Errors
-    /// As [`Self::create`], and `fill`'s own.
+    /// Returns the errors of [`Self::create`], or the error of `fill`.
     pub fn build<E: From<Error>>(
         path: &Path,
         cluster_id: &str,
@@ -163,7 +175,8 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Everything is there but the word that it is whole.
+    /// Creates all files of a new store, but leaves the `creating` marker in place. The store is
+    /// not valid until `complete` removes the marker.
     fn begin(
         path: &Path,
         cluster_id: &str,
@@ -204,10 +217,11 @@ impl Directory {
         ballast::restore(path, self.options.ballast_bytes)
     }
 
-    /// Takes a whole store. On a nearly full disk the ballast is given up first, so that sled can open (S5).
+    /// Locks and opens an existing, complete store. On a nearly full disk, first deletes the
+    /// ballast file, because sled cannot open without free space.
     ///
     /// # Errors
-    /// `Absent`, `Damaged`, `Format`, `InUse`, `NetworkFilesystem`, or the disk's own.
+    /// Returns `Absent`, `Damaged`, `Format`, `InUse`, `NetworkFilesystem`, or an IO error.
     pub fn open(path: &Path, options: Options) -> Result<Self, Error> {
         if !path.is_dir() {
             return Err(Error::Absent { path: path.into() });
@@ -229,7 +243,7 @@ impl Directory {
         })
     }
 
-    /// Whose store this is.
+    /// Returns the cluster, member and store ids of this directory.
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
@@ -238,15 +252,16 @@ impl Directory {
         &self.path
     }
 
-    /// Its note, which may be read and written while the stores are open.
+    /// Returns the directory's note, a small file with hints for the next start. It may be read and
+    /// written while the log and the history are open.
     pub fn note(&self) -> Note {
         Note::of(&self.path)
     }
 
-    /// Refuses another cluster's or another member's store; `None` = any.
+    /// Checks that the directory belongs to the given cluster and member. `None` accepts any id.
     ///
     /// # Errors
-    /// `Stranger`, naming both.
+    /// Returns `Stranger`, with the id that was found and the one that was expected.
     pub fn expect(&self, cluster_id: Option<&str>, member_id: Option<u64>) -> Result<(), Error> {
         let stranger = |what, found: String, expected: String| Error::Stranger {
             path: self.path.clone(),
@@ -271,31 +286,34 @@ impl Directory {
         }
     }
 
-    /// Opens the raft log. Once per directory at a time: sled locks its file.
+    /// Opens the raft log. It can be open only once at a time, because sled locks its file.
     ///
     /// # Errors
-    /// `Damaged`, also if another store's was copied here, or the disk's own.
+    /// Returns `Damaged` if the log is corrupt or was copied from another data directory, or an IO
+    /// error.
     pub fn log(&self) -> Result<SledLog, Error> {
         let log = SledLog::open(&self.path.join(LOG), self.options.database)?;
         let log = log.belonging_to(self.identity.store)?;
         Ok(log.keeping(self.lock.clone()))
     }
 
-    /// How much room there is, and whether it is too little to take new work.
+    /// Returns the free disk space, and whether it is too low to accept new work.
     ///
     /// # Errors
-    /// The system's own.
+    /// Returns an IO error if the file system cannot be queried.
     pub fn space(&self) -> Result<Space, Error> {
         let ballast_bytes = ballast::size(&self.path);
         filesystem::space(&self.path, ballast_bytes, self.options.watermark_bytes)
     }
 
-    /// Moves everything in the directory out of the way, for joining as a new member, and says where it is now.
+    /// Moves the directory's content away, so that the server can join as a new member. Returns the
+    /// content's new path.
     ///
-    /// The directory is renamed to `<data-dir>.set-aside-N`; a mount point keeps its place and its contents move to `set-aside-N` inside.
+    /// The directory is renamed to `<data-dir>.set-aside-N`. If that fails, as it does for a mount
+    /// point, the content moves into the subfolder `set-aside-N` instead.
     ///
     /// # Errors
-    /// `InUse`, or the system's own.
+    /// Returns `InUse` if another process has locked the directory, or an IO error.
     pub fn set_aside(path: &Path) -> Result<PathBuf, Error> {
         let _lock = Lock::take(path)?; // held until the move is done
         let aside = first_free(|number| {
@@ -313,7 +331,8 @@ impl Directory {
     }
 }
 
-/// Takes a directory from the first form to the second. The identity says so before anything is removed.
+/// Upgrades a data directory from format 1 to format 2, and deletes its old sled history. The
+/// identity file is rewritten with the new format before anything is deleted.
 pub(crate) fn leave_legacy(path: &Path) -> Result<(), Error> {
     if let Some((_, identity)) = Identity::read(path)? {
         identity.write(path)?;
@@ -322,7 +341,8 @@ pub(crate) fn leave_legacy(path: &Path) -> Result<(), Error> {
     remove_part(path, LEGACY)
 }
 
-/// For a directory that cannot be renamed because something is mounted on it.
+/// Moves the directory's content into a new subfolder, and returns that subfolder. Used when the
+/// directory itself cannot be renamed because it is a mount point.
 fn set_contents_aside(path: &Path) -> Result<PathBuf, Error> {
     let aside = first_free(|number| path.join(format!("{SET_ASIDE}-{number}")));
     fs::create_dir(&aside).map_err(Error::io("create", &aside))?;
@@ -350,7 +370,8 @@ fn first_free(name: impl Fn(u32) -> PathBuf) -> PathBuf {
     name(number)
 }
 
-/// Takes away what an unfinished creation left; the `creating` mark stays until the next one is done.
+/// Removes the files left by an interrupted creation. The `creating` marker stays until the next
+/// creation has finished.
 fn remove_unfinished(path: &Path) -> Result<(), Error> {
     for part in [LOG, HISTORY, LEGACY] {
         remove_part(path, part)?;
@@ -358,7 +379,7 @@ fn remove_unfinished(path: &Path) -> Result<(), Error> {
     Identity::remove(path)
 }
 
-/// Removes a folder and its witness, if they are there.
+/// Removes the folder `part` and its `.witness` file, if they exist.
 fn remove_part(path: &Path, part: &str) -> Result<(), Error> {
     let directory = path.join(part);
     if directory.exists() {

@@ -1,6 +1,7 @@
-//! Reading and writing the few shapes that records are made of. A short or overlong input is `None`, never a panic.
+//! Encodes and decodes the primitive values that stored records consist of. Decoding never panics:
+//! it returns `None` for input that is truncated or too long.
 
-/// What is left to read.
+/// A cursor that decodes values from the front of a byte slice.
 #[derive(Clone)]
 pub(crate) struct Input<'a> {
     rest: &'a [u8],
@@ -31,10 +32,11 @@ impl<'a> Input<'a> {
         Some(u64::from_le_bytes(self.bytes(8)?.try_into().ok()?))
     }
 
-    /// LEB128, at most ten bytes.
+    /// Reads an unsigned LEB128 integer of at most ten bytes.
     #[inline]
     pub(crate) fn varint(&mut self) -> Option<u64> {
-        // An index has numbers of one and of two bytes in random order, so a branch on the length is often mispredicted.
+        // Decode one-byte and two-byte numbers without branching on the length. In a history index
+        // they are mixed at random, so such a branch would often be mispredicted.
         if let [low, high, ..] = *self.rest
             && low & high < 0x80
         {
@@ -61,13 +63,13 @@ impl<'a> Input<'a> {
         None
     }
 
-    /// A count or a length that fits this machine.
+    /// Reads a varint as a count or length. Returns `None` if it does not fit into `usize`.
     #[inline]
     pub(crate) fn length(&mut self) -> Option<usize> {
         usize::try_from(self.varint()?).ok()
     }
 
-    /// Bytes with their length before them.
+    /// Reads a byte string that is prefixed with its length.
     pub(crate) fn sized(&mut self) -> Option<&'a [u8]> {
         let length = self.length()?;
         self.bytes(length)
@@ -82,12 +84,12 @@ impl<'a> Input<'a> {
         (0..count).map(|_| self.varint()).collect()
     }
 
-    /// `Some` only if everything was read.
+    /// Returns `Some` if all input has been read, and `None` if bytes are left over.
     pub(crate) fn end(&self) -> Option<()> {
         self.rest.is_empty().then_some(())
     }
 
-    /// Bytes left.
+    /// Returns the number of bytes that have not been read yet.
     pub(crate) fn len(&self) -> usize {
         self.rest.len()
     }
@@ -97,7 +99,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// LEB128.
+/// Appends `value` as an unsigned LEB128 integer.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push((value as u8) | 0x80);
@@ -106,13 +108,13 @@ pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Bytes with their length before them.
+/// Appends a byte string, prefixed with its length.
 pub(crate) fn put_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
 
-/// A list of numbers with its count before it.
+/// Appends a list of numbers as varints, prefixed with their count.
 pub(crate) fn put_u64s(out: &mut Vec<u8>, values: &[u64]) {
     put_varint(out, values.len() as u64);
     for value in values {

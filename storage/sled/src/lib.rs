@@ -1,8 +1,10 @@
-//! What a replica keeps on its disk: the raft log and snapshots on sled, the history in files.
+//! A replica's on-disk storage: the raft log and snapshots in sled, and the event history in plain
+//! files.
 //!
-//! Knows nothing of addresses, raft's rules, events or their meaning: log entries, snapshot chunks, history bodies and
-//! posting keys are bytes here. Knows no clock, no network and no async; every call blocks its thread.
-//! The only crate that says sled. Read `OVERVIEW.md` beside this crate first.
+//! This crate knows nothing of addresses, raft's rules or the meaning of events. Log entries,
+//! snapshot chunks, history records and their index keys are opaque bytes here. It uses no network
+//! and no async code, and every call blocks its thread. It is the only crate that uses sled. Read
+//! this crate's `OVERVIEW.md` first.
 
 pub mod background;
 mod checksum;

@@ -1,20 +1,25 @@
-//! How log and history are opened, and the safeguards that tests take out.
+//! The options for opening the raft log and the history. Some exist only so that tests can switch a
+//! safeguard off.
 
 use crate::Error;
 use sled::Mode;
 use std::fs::File;
 use std::path::Path;
 
-/// How a database is opened.
+/// The options for opening the raft log's database and the history.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseOptions {
-    /// sled's own choice between throughput and space; measured in `OVERVIEW.md`.
+    /// Selects whether sled optimizes for throughput or for disk space. `OVERVIEW.md` compares the
+    /// two.
     pub(crate) mode: Mode,
-    /// A volume of the history is full with so many blocks.
+    /// The number of blocks after which the history starts a new volume (a data file with its
+    /// index).
     pub(crate) volume_blocks: usize,
-    /// Only for the tests that show what is lost without it.
+    /// Whether writes are synced to disk. It is false only in tests that show that data is lost
+    /// without syncing.
     pub(crate) barrier: bool,
-    /// Only for the test that shows what comes of a failed sync that nobody heeds.
+    /// Whether a failed sync is treated as an error. It is false only in the test that shows what
+    /// happens if such failures are ignored.
     #[cfg(feature = "planted")]
     pub(crate) heeds_sync_errors: bool,
 }
@@ -34,7 +39,7 @@ impl Default for DatabaseOptions {
 }
 
 impl DatabaseOptions {
-    /// Prefers a smaller file over speed.
+    /// Returns options with which sled prefers a smaller file over speed.
     pub fn low_space() -> Self {
         Self {
             mode: Mode::LowSpace,
@@ -42,7 +47,8 @@ impl DatabaseOptions {
         }
     }
 
-    /// A store that loses acknowledged data at a power cut: the negative control of the power-cut test.
+    /// Returns options that disable syncing, so that a power cut loses acknowledged data. The
+    /// power-cut test uses them as its negative control.
     #[cfg(feature = "planted")]
     pub fn broken_without_barrier() -> Self {
         Self {
@@ -51,7 +57,8 @@ impl DatabaseOptions {
         }
     }
 
-    /// A store that goes on when its disk has failed to sync: the negative control of the failing disk.
+    /// Returns options that ignore failed syncs. The test with a failing disk uses them as its
+    /// negative control.
     #[cfg(feature = "planted")]
     pub fn broken_heedless() -> Self {
         Self {
@@ -60,7 +67,8 @@ impl DatabaseOptions {
         }
     }
 
-    /// With history volumes of so many blocks, so that a test fills many.
+    /// Sets the number of blocks per history volume. Tests use a small number, so that they fill
+    /// many volumes quickly.
     pub fn with_volume_blocks(self, volume_blocks: usize) -> Self {
         Self {
             volume_blocks,
@@ -68,7 +76,7 @@ impl DatabaseOptions {
         }
     }
 
-    /// Makes what was written to a file of the store at `path` durable.
+    /// Syncs the data of `file` to disk. `path` is the store's path, which is used in the error.
     pub(crate) fn sync(&self, file: &File, path: &Path) -> Result<(), Error> {
         match self.barrier.then(|| file.sync_data()) {
             Some(Err(error)) if self.heeds_sync_errors() => Err(Error::io("sync", path)(error)),

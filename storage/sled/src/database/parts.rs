@@ -1,10 +1,11 @@
-//! A payload of any size as consecutive values below sled's limit.
+//! Splits a large payload into consecutive sled values (parts), each within the size limit for a
+//! value.
 
 use super::VALUE_BYTES_MAX;
 use crate::checksum::frame;
 use sled::Batch;
 
-/// The key of one part: the record's key, then the part's number.
+/// Returns the key of one part of a split record: the record's key, followed by the part's number.
 pub(crate) fn part_key(key: &[u8], number: u16) -> Vec<u8> {
     let mut part = Vec::with_capacity(key.len() + 2);
     part.extend_from_slice(key);
@@ -12,10 +13,11 @@ pub(crate) fn part_key(key: &[u8], number: u16) -> Vec<u8> {
     part
 }
 
-/// The longest payload that [`put`] takes.
+/// The largest payload that may be passed to [`put`].
 pub(crate) const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX * 4096;
 
-/// Adds the payload to the batch and says in how many parts; an empty payload is one empty part.
+/// Adds the payload to the batch, split into parts, and returns the number of parts. An empty
+/// payload is stored as one empty part.
 pub(super) fn put(batch: &mut Batch, kind: u8, key: &[u8], payload: &[u8]) -> u16 {
     let mut count = 0;
     let mut rest = payload;

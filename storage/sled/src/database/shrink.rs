@@ -1,7 +1,9 @@
-//! Gives the room of a past load back, which sled itself keeps (S10).
+//! Shrinks the database's file after a period of heavy load, because sled never gives disk space
+//! back.
 //!
-//! The records are copied into a new database beside this one, a few at a time, while every write goes to both. When the
-//! copy is durable, the two folders swap names in one step. So whatever a crash leaves under the draft's name is not needed.
+//! The records are copied, a few at a time, into a new database next to this one (the draft).
+//! Meanwhile, every write goes to both. Once the copy is durable, the two folders swap names
+//! atomically. After a crash, whatever has the draft's name can therefore be deleted.
 
 use super::{Database, SEGMENT_BYTES, sync_directory, sync_tree};
 use crate::Error;
@@ -11,20 +13,23 @@ use std::fs::{self, File};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
-/// sled needs this much beside twice its records.
+/// The disk space that a sled file normally takes in addition to twice the size of its records.
 const SPARE_BYTES: u64 = 5 * SEGMENT_BYTES as u64;
-/// A copy leaves half of the free room, and half of this is the default watermark.
+/// The free disk space that a copy requires, on top of the space for the copy itself. A copy is
+/// abandoned if the free space halves, and half of this value is the default threshold for a low
+/// disk.
 const FREE_BYTES_MIN: u64 = 512 << 20;
-/// A write waits for one step at most.
+/// The number of records copied in one step. It is small, because a log write may have to wait for
+/// one step.
 const STEP_RECORDS: usize = 16;
 
-/// A copy under way.
+/// A copy of the database that is being built in order to shrink its file.
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) database: Database,
-    /// Every key up to this one is copied.
+    /// The last key that has been copied. All smaller keys have been copied too.
     copied: IVec,
-    /// On the disk, when it began.
+    /// The free disk space at the time the copy began.
     free_bytes: u64,
 }
 
@@ -35,7 +40,9 @@ impl Database {
         self.draft.is_some()
     }
 
-    /// Whether the file is much larger than its records, and the disk has plenty of room.
+    /// Returns true if the file is much larger than its records, and the disk has plenty of room
+    /// for a copy. The file must also have grown, or the records shrunk, substantially since the
+    /// last attempt.
     pub(crate) fn is_worth_shrinking(&self, record_bytes: u64) -> Result<bool, Error> {
         let bytes = self.file_bytes()?;
         let (file_before, records_before) = self.shrunk;
@@ -45,7 +52,8 @@ impl Database {
         Ok(bytes > 2 * record_bytes + SPARE_BYTES && has_changed && has_room())
     }
 
-    /// False if no copy can be made.
+    /// Starts copying the database into a smaller file. Returns false if the copy could not be
+    /// created.
     pub(crate) fn begin_shrinking(&mut self, record_bytes: u64) -> Result<bool, Error> {
         (self.draft, self.shrunk) = (None, (self.file_bytes()?, record_bytes));
         match self.open_draft() {
@@ -55,13 +63,15 @@ impl Database {
         Ok(self.is_shrinking())
     }
 
-    /// One step; false after the last.
+    /// Copies the next few records, or replaces the database with the finished copy. Returns true
+    /// if more steps are needed.
     pub(crate) fn shrink(&mut self) -> Result<bool, Error> {
         self.check()?;
         let Some(mut draft) = self.draft.take() else {
             return Ok(false);
         };
-        // A full disk under the copy would stop the log too.
+        // Abandon the copy if the free space has halved since it began. If it filled the disk,
+        // writes to the log would fail too.
         if self.free_bytes() < draft.free_bytes / 2 {
             drop(draft);
             self.discard();
@@ -74,18 +84,21 @@ impl Database {
         Ok(self.is_shrinking())
     }
 
-    /// Removes an unfinished copy, or the database that a copy has replaced.
+    /// Removes the folder with the copy's name, if it exists. It holds either an unfinished copy,
+    /// or the old database that a copy has replaced.
     pub(crate) fn remove_leftover(beside: &Path) -> Result<(), Error> {
         let path = draft_path(beside);
         if !path.exists() {
             return Ok(());
         }
-        // A process may have been killed between the swap and its sync.
+        // Sync the parent directory first. An earlier process may have been killed after it swapped
+        // the two folders, but before it made the swap durable.
         sync_directory(&parent(beside))?;
         fs::remove_dir_all(&path).map_err(Error::io("remove", &path))
     }
 
-    /// The draft shares the witness, and notes nothing in it until it has taken over.
+    /// Creates the empty database for the copy. It shares the original's witness file, but writes
+    /// to that file only after it has replaced the original.
     fn open_draft(&self) -> Result<Draft, Error> {
         Self::remove_leftover(&self.path)?;
         let path = draft_path(&self.path);
@@ -108,7 +121,8 @@ impl Database {
         };
         parent.sync_all().map_err(Error::io("sync", &self.path))?;
         let (before, after) = (self.file_bytes()?, copy.file_bytes()?);
-        // sled goes on with its open file. It would need its old path only for pages outside the file, and has none (S6).
+        // sled keeps using its open file after the rename. It would need its old path only for
+        // oversized pages in separate files, and we never create those.
         (copy.path, copy.shrunk) = (self.path.clone(), (after, self.shrunk.1));
         *self = copy;
         tracing::info!(before, after, "compacted the raft log's file");
@@ -116,7 +130,8 @@ impl Database {
         Ok(())
     }
 
-    /// Nothing has changed if this fails. Returns the folder that has to be synced.
+    /// Syncs this database, and atomically swaps its folder with the one at `path`. Returns the
+    /// parent folder, which the caller must sync. On an error, the folders have not been swapped.
     fn swap_with(&self, path: &Path) -> Result<File, Error> {
         self.sync()?;
         sync_tree(&self.path)?;
@@ -159,7 +174,8 @@ fn parent(database: &Path) -> PathBuf {
 // === impl Draft ===
 
 impl Draft {
-    /// False if no record is left.
+    /// Copies up to `STEP_RECORDS` more records from `source`. Returns false if there were none
+    /// left to copy.
     fn copy_from(&mut self, source: &Database) -> Result<bool, Error> {
         let before = self.copied.clone();
         let rest = source

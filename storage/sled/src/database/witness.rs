@@ -1,19 +1,24 @@
-//! Remembers, beside log and history, the newest write that was acknowledged.
+//! A witness is a small file next to the raft log or the history. It records the sequence number of
+//! the last acknowledged write.
 //!
-//! Each takes a damaged end of its file for a torn write and silently goes back to an older state. The witness is written after
-//! the data's sync and is itself never synced: it may lag after a power cut, it never leads. So a store older than its witness
-//! has lost acknowledged data, and says so.
+//! Both stores treat damage at the end of their file as an interrupted write, and silently fall
+//! back to an older state. The witness detects this. It is written after the data is synced, and is
+//! not synced itself, so it may be behind after a power cut but is never ahead. A store that is
+//! older than its witness has therefore lost acknowledged data, and is refused.
 
 use crate::Error;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Two slots written in turn, each in a disk block of its own: a torn write leaves the other one whole.
+/// The distance between the file's two slots, which are written alternately. Each slot is in its
+/// own disk block, so a torn write leaves the other slot intact.
 const SLOT_DISTANCE_BYTES: u64 = 4096;
+/// The size of one slot: 8 bytes of magic, an 8-byte sequence number and a 4-byte checksum.
 const SLOT_BYTES: usize = 20;
 const MAGIC: [u8; 8] = *b"BERTHWIT";
 
+/// An open witness file, which records the sequence number of a store's last acknowledged write.
 #[derive(Debug)]
 pub(crate) struct Witness {
     file: File,
@@ -24,7 +29,7 @@ pub(crate) struct Witness {
 // === impl Witness ===
 
 impl Witness {
-    /// Writes both slots with zero and syncs.
+    /// Creates the witness file for `database`, with sequence number 0 in both slots, and syncs it.
     pub(crate) fn create(database: &Path) -> Result<(), Error> {
         let path = path_beside(database);
         let file = File::create(&path).map_err(Error::io("create", &path))?;
@@ -56,7 +61,9 @@ impl Witness {
         Ok(Self { file, path, newest })
     }
 
-    /// Refuses a store whose newest write, `sequence`, is older than one that was acknowledged before this was opened.
+    /// Returns an error if `sequence`, the number of the newest write in the store, is lower than
+    /// the number that the witness held when it was opened. The store has then lost acknowledged
+    /// writes.
     pub(crate) fn check(&self, sequence: u64, store: &Path) -> Result<(), Error> {
         let witnessed = self.newest;
         if sequence < witnessed {
@@ -68,7 +75,8 @@ impl Witness {
         Ok(())
     }
 
-    /// Call it only after the write is durable.
+    /// Records `sequence` as the number of the last acknowledged write. Call this only after that
+    /// write is durable.
     pub(crate) fn note(&self, sequence: u64) -> Result<(), Error> {
         let slot = sequence % 2;
         self.file

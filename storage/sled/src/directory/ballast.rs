@@ -1,4 +1,5 @@
-//! Room kept free by a file, for starting again on a full disk: sled cannot even open without some (S5).
+//! The ballast file reserves disk space, and is deleted when the server starts on a full disk. This
+//! is needed because sled cannot even open a database without free space.
 
 use super::filesystem;
 use crate::Error;
@@ -9,13 +10,16 @@ use std::path::Path;
 
 const FILE: &str = "ballast";
 
-/// The file is made again only when this many times its size is available, lest it fill the disk it protects.
+/// The ballast file is created only if the free space is at least this many times its size, so that
+/// the file does not fill the disk itself.
 const RESTORE_FACTOR: u64 = 4;
 
-/// What sled needs to open: a few of its segments.
+/// The free space that sled needs to open a database, which is a few of its segments. With less
+/// than this, the ballast file is deleted at startup.
 const OPEN_BYTES_MIN: u64 = 32 << 20;
 
-/// Makes the file unless it is there or the disk has too little room for it.
+/// Creates the ballast file with the given size, unless it already exists or the disk has too
+/// little free space.
 pub(super) fn restore(directory: &Path, bytes: u64) -> Result<(), Error> {
     let path = directory.join(FILE);
     let available = filesystem::available(directory)?;
@@ -25,7 +29,8 @@ pub(super) fn restore(directory: &Path, bytes: u64) -> Result<(), Error> {
     let file = File::create(&path).map_err(Error::io("create", &path))?;
     match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
         Ok(()) => file.sync_all().map_err(Error::io("sync", &path)),
-        // Some file systems cannot reserve room; then there is none to give back either.
+        // This file system cannot preallocate space. An empty ballast file would reserve nothing,
+        // so remove it.
         Err(rustix::io::Errno::OPNOTSUPP) => {
             tracing::info!(path = %path.display(), "the file system does not support fallocate, so no reserve file (ballast_mib) is kept; no action is needed");
             fs::remove_file(&path).map_err(Error::io("remove", &path))
@@ -35,7 +40,8 @@ pub(super) fn restore(directory: &Path, bytes: u64) -> Result<(), Error> {
     }
 }
 
-/// Before opening: gives the room up if the disk is nearly full, otherwise makes sure that it is kept.
+/// Deletes the ballast file if the disk is nearly full, and otherwise creates it if it is missing.
+/// Called before the store is opened.
 pub(super) fn settle(directory: &Path, bytes: u64) -> Result<(), Error> {
     if filesystem::available(directory)? < OPEN_BYTES_MIN {
         return release(directory);
@@ -55,7 +61,7 @@ fn release(directory: &Path) -> Result<(), Error> {
     }
 }
 
-/// 0 if there is none.
+/// Returns the size of the ballast file in bytes, or 0 if it does not exist.
 pub(super) fn size(directory: &Path) -> u64 {
     fs::metadata(directory.join(FILE)).map_or(0, |metadata| metadata.len())
 }

@@ -1,10 +1,12 @@
-//! What lies under a data directory: its kind and its room.
+//! Inspects the file system under a data directory: whether it is a network file system, and how
+//! much space is free.
 
 use crate::Error;
 use rustix::fs::{statfs, statvfs};
 use std::path::Path;
 
-/// `statfs(2)` magic numbers of file systems whose locks and syncs end on another machine (S14).
+/// The `statfs(2)` magic numbers of network file systems. A data directory on one of these is
+/// refused, because its locks and syncs would depend on another machine.
 const NETWORK_FILESYSTEMS: [(u32, &str); 10] = [
     (0x6969, "NFS"),
     (0x517b, "SMB"),
@@ -18,14 +20,16 @@ const NETWORK_FILESYSTEMS: [(u32, &str); 10] = [
     (0x564c, "NCP"),
 ];
 
-/// A disk's room.
+/// The free space on a data directory's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// What this process may still write, without the ballast.
+    /// The bytes that this process can still write, not counting the space that the ballast file
+    /// reserves.
     pub available_bytes: u64,
-    /// What giving up the ballast would add.
+    /// The size of the ballast file, which can be deleted to free that much space.
     pub ballast_bytes: u64,
-    /// Too little for new work: refuse it, still take what frees.
+    /// True if the free space is below the configured threshold. The server should then refuse new
+    /// work, but still accept requests that release resources.
     pub low: bool,
 }
 

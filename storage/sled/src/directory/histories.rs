@@ -1,4 +1,5 @@
-//! A directory's history, which one of release 0.1.0 has in an older format, or in both.
+//! Opens a data directory's history. A directory created by release 0.1.0 has its history in an
+//! older format, or in both formats.
 
 use super::{Directory, FORMAT, HISTORY, Identity, LEGACY, remove_part};
 use crate::Error;
@@ -7,10 +8,12 @@ use crate::history::{self, HistoryReader, HistorySource, HistoryWriter};
 use std::fs;
 
 impl Directory {
-    /// Opens the history. Once per directory at a time.
+    /// Opens the history for writing and reading. It must be open only once at a time. A history in
+    /// the format of release 0.1.0 is copied to the current format first.
     ///
     /// # Errors
-    /// `Damaged`, also if another store's was copied here, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt or was copied from another data directory, or an
+    /// IO error.
     pub fn history(&self) -> Result<(HistoryWriter, HistoryReader), Error> {
         let (store, options) = (self.identity.store, self.options.database);
         let path = self.path.join(HISTORY);
@@ -21,13 +24,14 @@ impl Directory {
         let (mut writer, reader) = history::open_for(store, &path, options)?;
         match has_legacy {
             true => writer.adopt(store, &self.path.join(LEGACY), options)?,
-            // A crash may have cut its removal short.
+            // Remove any remains of the old sled history, in case a crash interrupted its removal.
             false => remove_part(&self.path, LEGACY)?,
         }
         Ok((writer.keeping(self.lock.clone()), reader))
     }
 
-    /// Makes an empty history appear at once. The draft's witness has its final name already.
+    /// Creates an empty history atomically, by building it under a temporary name and renaming it.
+    /// Its witness file gets its final name from the start, so only the folder is renamed.
     fn add_history(&self) -> Result<(), Error> {
         let path = self.path.join(HISTORY);
         let draft = path.with_extension("new");
@@ -37,10 +41,11 @@ impl Directory {
         sync_directory(&self.path)
     }
 
-    /// Opens the history without converting it. Keep this directory while you read.
+    /// Opens the history for reading, in whichever format it has, without converting it. Keep this
+    /// `Directory` alive while reading, because it holds the lock.
     ///
     /// # Errors
-    /// As [`Self::history`].
+    /// Returns the same errors as [`Self::history`].
     pub fn history_source(&self) -> Result<HistorySource, Error> {
         let (store, options) = (self.identity.store, self.options.database);
         let path = self.path.join(HISTORY);
@@ -49,7 +54,8 @@ impl Directory {
             return files();
         }
         let legacy = HistorySource::legacy(store, &self.path.join(LEGACY), options)?;
-        // Either release may have run last.
+        // Use whichever of the two histories reaches further, because either release may have run
+        // last.
         let files = path.exists().then(files).transpose()?;
         Ok(files
             .filter(|files| files.through().revision >= legacy.through().revision)

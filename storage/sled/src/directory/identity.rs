@@ -1,4 +1,4 @@
-//! Whose a store is.
+//! The identity file, which records which cluster and member a data directory belongs to.
 
 use crate::Error;
 use crate::database::sync_directory;
@@ -8,27 +8,29 @@ use std::io::{self, Write};
 use std::path::Path;
 use uuid::Uuid;
 
-/// The layout this program writes.
+/// The format number of the data directories that this program creates.
 pub const FORMAT: u32 = DIRECTORY.newest;
 
 const FILE: &str = "identity";
 const TEMPORARY_FILE: &str = "identity.new";
 
-/// Whose a store is. A text file of one `name value` per line, closed by a checksum.
+/// The cluster, member and store ids of a data directory. They are stored in a text file with one
+/// `name value` pair per line, followed by a checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster's id, without line breaks.
+    /// The cluster's id. It contains no line breaks.
     pub cluster_id: String,
-    /// The member's id, never used again by another.
+    /// The member's id, which is never reused for another member.
     pub member_id: u64,
-    /// This very store. A member that comes back with another one has lost what it promised.
+    /// The unique id of this data directory. If a member comes back with a different one, it has
+    /// lost its votes and the entries that it acknowledged.
     pub store: Uuid,
 }
 
 // === impl Identity ===
 
 impl Identity {
-    /// A new store of a member.
+    /// Creates the identity of a new data directory for a member, with a random store id.
     pub(super) fn new(cluster_id: &str, member_id: u64) -> Self {
         Self {
             cluster_id: cluster_id.lines().collect(),
@@ -37,7 +39,8 @@ impl Identity {
         }
     }
 
-    /// With the form that it says; `None` if there is no identity file.
+    /// Reads the identity file, and returns the directory's format number and its identity. Returns
+    /// `None` if the file does not exist.
     pub(super) fn read(directory: &Path) -> Result<Option<(u32, Self)>, Error> {
         let path = directory.join(FILE);
         let text = match fs::read_to_string(&path) {
@@ -58,7 +61,8 @@ impl Identity {
         Ok(Some((format, identity)))
     }
 
-    /// Durable on return: a temporary file, synced, renamed, the directory synced.
+    /// Writes the identity file atomically, through a temporary file and a rename. It is durable on
+    /// return.
     pub(super) fn write(&self, directory: &Path) -> Result<(), Error> {
         let temporary = directory.join(TEMPORARY_FILE);
         let path = directory.join(FILE);
@@ -90,7 +94,9 @@ impl Identity {
     }
 }
 
-/// The format and the identity. The rest of another format's file is not looked at.
+/// Parses an identity file, and returns its format number and the identity. Returns `None` if the
+/// checksum is wrong or a field is missing. Any further lines, which another format may have, are
+/// ignored.
 fn parse(text: &str) -> Option<(u32, Identity)> {
     let (lines, checksum) = text.strip_suffix('\n')?.rsplit_once("checksum ")?;
     if format!("{:08x}", crc32c::crc32c(lines.as_bytes())) != checksum {

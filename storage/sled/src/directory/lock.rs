@@ -1,4 +1,4 @@
-//! One process per data directory.
+//! The file lock that keeps two processes from using the same data directory.
 
 use crate::Error;
 use rustix::fs::{FlockOperation, flock};
@@ -8,7 +8,8 @@ use std::path::Path;
 
 pub(super) const FILE: &str = "lock";
 
-/// Held until dropped or until the process ends, however it ends.
+/// An exclusive lock on a data directory. It is released when this value is dropped, or when the
+/// process ends for any reason.
 #[derive(Debug)]
 pub(crate) struct Lock {
     file: File,
@@ -36,7 +37,8 @@ impl Lock {
             Err(errno) => return Err(Error::io("lock", &path)(errno.into())),
         }
         file.set_len(0).map_err(Error::io("truncate", &path))?;
-        // On a full disk the number may not fit; it is only for people, the lock itself needs no room.
+        // Writing the process id may fail on a full disk. That is harmless, because the id is only
+        // used in error messages, and the lock itself needs no space.
         if let Err(error) = write!(file, "{}", std::process::id()) {
             tracing::warn!(%error, path = %path.display(), "cannot write the process id into the data directory's lock file; the lock still works, but check whether the disk is full");
         }
@@ -45,7 +47,8 @@ impl Lock {
 }
 
 impl Drop for Lock {
-    /// Closing is not enough: a child that another thread is starting shares the open file, and so the lock, until its exec.
+    /// Unlocks the file explicitly. Closing it is not enough, because a child process that another
+    /// thread has just forked shares the open file, and thus the lock, until it calls exec.
     fn drop(&mut self) {
         if let Err(error) = flock(&self.file, FlockOperation::Unlock) {
             tracing::warn!(%error, "could not unlock the data directory; it is free when this process ends, so no action is needed");

@@ -1,4 +1,5 @@
-//! What is good to have at the next start, and nothing depends on: a missing or damaged note is none.
+//! A note is a small text file in the data directory with hints for the next start. Correctness
+//! never depends on it, so a damaged note is treated like a missing one.
 
 use crate::Error;
 use crate::database::sync_directory;
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 const FILE: &str = "note";
 
-/// A directory's note: any text. It goes with the directory, and is in no backup.
+/// A file in the data directory that holds arbitrary text. It is deleted or moved together with the
+/// directory, and is not included in backups.
 #[derive(Clone, Debug)]
 pub struct Note {
     directory: PathBuf,
@@ -25,7 +27,7 @@ impl Note {
         }
     }
 
-    /// Another note of the same directory, in a file of this name.
+    /// Returns another note in the same directory, stored in the file with the given name.
     pub fn beside(&self, file: &'static str) -> Self {
         Self {
             file,
@@ -33,17 +35,17 @@ impl Note {
         }
     }
 
-    /// The text written last, if it is whole.
+    /// Returns the note's text, or `None` if the file is missing or does not match its checksum.
     pub fn read(&self) -> Option<String> {
         let text = fs::read_to_string(self.directory.join(self.file)).ok()?;
         let (text, checksum) = text.strip_suffix('\n')?.rsplit_once("\nchecksum ")?;
         (checksum == self::checksum(text)).then(|| text.to_owned())
     }
 
-    /// Durable on return, and the old one until then.
+    /// Replaces the note's text atomically. The new text is durable on return.
     ///
     /// # Errors
-    /// The disk's own. The store is not harmed by it.
+    /// Returns an IO error. Such a failure does not affect the rest of the store.
     pub fn write(&self, text: &str) -> Result<(), Error> {
         let temporary = self.directory.join(format!("{}.new", self.file));
         let mut file = File::create(&temporary).map_err(Error::io("create", &temporary))?;
