@@ -1,4 +1,6 @@
-//! Checks each call of an agent against the ledger that it has served, and begins a recovery if the ledger has gone back.
+//! Detects that the servers have lost data. Each call from an agent carries the last ledger
+//! position that the agent has seen. The guard compares this position with the ledger, and starts a
+//! recovery if the ledger has been rolled back.
 
 mod verdict;
 
@@ -22,21 +24,25 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use verdict::{Verdict, newest};
 
-/// The history is usually milliseconds behind. If it stalls, revisions alone decide.
+/// How long to wait for the history to be written up to an agent's revision, so that their hashes
+/// can be compared. The history is usually only milliseconds behind. After this time, only the
+/// revision numbers are compared.
 const HISTORY_WITHIN: Duration = Duration::from_millis(500);
-/// Whoever makes names up gets no more memory.
+/// The maximum number of entries in each of the guard's per-node collections. It keeps a client
+/// from exhausting memory by inventing node names.
 const NODES_MAX: usize = 10_000;
 
-/// How a node stands to this ledger.
+/// How the ledger position that a node remembers compares with this ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// The ledger has all that the node has seen.
+    /// The ledger contains every change that the node has seen.
     Current,
-    /// It may run pods that the ledger lacks. It must report them before it is told anything.
+    /// The node has seen changes that the ledger lacks, so it may run pods that are not recorded.
+    /// It must report its pods before it receives any data from the servers.
     Ahead,
 }
 
-/// Why a node is not served at all.
+/// The reason why the servers refuse all calls from a node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     #[error(
@@ -52,7 +58,8 @@ pub enum Denial {
     VersionTooLow,
 }
 
-/// What the guard needs of its server.
+/// The parts of the server process that the ledger guard needs: the ID of this run, the ledger's
+/// current position, and the wall clock.
 #[derive(Clone)]
 pub(crate) struct Process {
     pub boot: [u8; 16],
@@ -60,31 +67,37 @@ pub(crate) struct Process {
     pub wall: WallClock,
 }
 
-/// Its memory lasts as long as the process: disks go back only while their server is down.
+/// Checks the ledger positions that agents send, to detect a rolled-back ledger. Its state lasts as
+/// long as the process rather than one raft term, because a disk can only be rolled back while its
+/// server is down.
 pub struct LedgerGuard {
     admission: Arc<AdmissionGate>,
     process: Process,
-    /// When this process first answered an agent.
+    /// The time at which this process first sent a successful reply to an agent.
     serves_since: OnceLock<Instant>,
     votes: Mutex<Votes>,
 }
 
 #[derive(Default)]
 struct Votes {
-    /// The nodes that were ahead of the ledger.
+    /// The nodes that have reported a position ahead of the ledger.
     ahead: BTreeSet<NodeName>,
-    /// The most nodes that one of them remembers.
+    /// The largest cluster size (number of nodes) that any node ahead of the ledger remembers.
     nodes: usize,
-    /// The newest revision that any of them, or a denied node, has seen.
+    /// The newest revision reported by any node that was ahead of the ledger or was refused.
     newest: Revision,
-    /// The ledger's revision when this process last proposed a recovery.
+    /// The ledger's revision at the time when this process last proposed a recovery.
     proposed_at: Option<Revision>,
-    /// The founding times of the installations whose empty machines found this ledger empty. Their other machines may have pods.
+    /// The creation times of earlier Berth installations from which a node without pods called
+    /// while this ledger was empty. Other nodes of those installations may still run pods, so their
+    /// reports must still be able to start a recovery.
     predecessors: BTreeSet<u64>,
     denied: BTreeMap<NodeName, Denied>,
 }
 
-/// A denial, which ends with the ledger's next recovery, or with the node's next session or removal. Followers see these too.
+/// Records that a node was refused. The record expires with the ledger's next recovery, or when the
+/// node opens a new session or is removed. All of these are ledger changes, so the record also
+/// expires on followers.
 struct Denied {
     denial: Denial,
     recovered: Revision,
@@ -101,7 +114,8 @@ impl LedgerGuard {
         }
     }
 
-    /// Whether the position needs no lookup. That is the guard's only cost for an ordinary call.
+    /// Returns true if the agent's position is valid without a lookup in the history, for example
+    /// because this process issued it. This check is all that the guard adds to an ordinary call.
     pub fn is_current(&self, seen: &LedgerPosition) -> bool {
         let own = self.position();
         seen.revision == 0
@@ -111,7 +125,9 @@ impl LedgerGuard {
                 && newest(seen) <= own.revision
     }
 
-    /// The position for a successful answer. A node that was ahead has reported by now, and switches to this history.
+    /// Returns the ledger position to send to an agent with a successful reply. A node that was
+    /// ahead of the ledger has reported its pods by now, so its `switches` counter is raised to
+    /// make it adopt this position.
     pub fn answer(&self, seen: &LedgerPosition, standing: Standing) -> LedgerPosition {
         self.serves_since.get_or_init(Instant::now);
         LedgerPosition {
@@ -123,7 +139,9 @@ impl LedgerGuard {
         }
     }
 
-    /// Whether this leader's history has another hash at the position. False if it cannot tell.
+    /// Returns true if this server's history has a different hash than the agent's position at the
+    /// same revision, which means that the two histories have diverged. Returns false if that
+    /// cannot be determined.
     pub async fn has_forked(&self, seen: &LedgerPosition) -> bool {
         let history = self.admission.reads.history();
         let revision = Revision(seen.revision);
@@ -136,18 +154,22 @@ impl LedgerGuard {
         let whole_through = history.whole_through();
         match history.chain_at(revision).await {
             Ok(Some(chain)) => seen.chain != short_hash(chain),
-            // A recovery has skipped it.
+            // The history has no entry for this revision. If the revision lies within the stored
+            // range, a recovery skipped it, so the agent saw a different history.
             Ok(None) => (history.floor()..=whole_through).contains(&revision),
             Err(_) => false,
         }
     }
 
-    /// Whether the ledger has all that a copy from this position has.
+    /// Returns true if the ledger contains every change that is in a copy of the ledger taken at
+    /// position `copy`.
     pub async fn includes(&self, ledger: &Ledger, copy: &LedgerPosition) -> bool {
         verdict::includes(ledger, copy, self.has_forked(copy).await)
     }
 
-    /// Judges a position that is not [current](Self::is_current). If that begins a recovery, it has begun when this returns.
+    /// Decides whether to serve an agent whose position has failed the quick check in
+    /// [`Self::is_current`]. If the position shows that the servers have lost data, this starts a
+    /// recovery before it returns.
     pub async fn admit(
         self: &Arc<Self>,
         node: NodeName,
@@ -160,7 +182,8 @@ impl LedgerGuard {
             node,
             seen,
         };
-        // Followers say it too, because their hints would lead the agent away from its own cluster.
+        // Check whether a restored cluster has replaced this one. Followers check this too, because
+        // redirecting the agent to their leader would lead it away from its own cluster.
         if witness.seen.cluster_id != self.position().cluster.as_str() {
             let witness = witness.clone();
             if let Some(denial) = reads
@@ -193,10 +216,12 @@ impl LedgerGuard {
         Ok(Ok(Standing::Ahead))
     }
 
-    /// The command that makes agents accept this cluster again.
+    /// Returns the recovery command that makes agents accept this cluster again, after a restored
+    /// cluster had replaced it.
     pub fn reinstatement(&self, cluster: ClusterId) -> Command {
         let own = self.position().revision;
-        // The restored cluster has jumped from here, even if no agent has said so yet.
+        // Assume that the restored cluster's revisions are at least `JUMP_MIN` ahead of this
+        // ledger, even if no agent has reported that yet.
         let seen = self
             .votes()
             .newest
@@ -209,7 +234,8 @@ impl LedgerGuard {
         })
     }
 
-    /// Whether a recovery in place waits only for unknown nodes, and the agents remember none.
+    /// Returns true if an in-place recovery can end. That is the case if it only waits for nodes
+    /// that the ledger does not know, and the agents' reports show that there are no such nodes.
     pub(crate) fn has_all_reports(&self, ledger: &Ledger) -> bool {
         let votes = self.votes();
         let is_last = ledger
@@ -223,7 +249,8 @@ impl LedgerGuard {
                 .all(|name| ledger.node_named(name).is_some())
     }
 
-    /// The nodes that this server has turned away, and has not served since.
+    /// Returns the nodes that this server has refused and has not served since, each with the
+    /// reason.
     pub fn denials(&self, ledger: &Ledger) -> Vec<(NodeName, Denial)> {
         let recovered = ledger.position().recovered;
         let denied = &mut self.votes().denied;
@@ -236,7 +263,8 @@ impl LedgerGuard {
             .collect()
     }
 
-    /// Ends the denial of a node that has opened or resumed its session.
+    /// Removes the record that a node was refused. Called when the node has opened or resumed its
+    /// session.
     pub(crate) fn forget_denial(&self, node: &NodeName) {
         self.votes().denied.remove(node);
     }
@@ -255,12 +283,12 @@ impl LedgerGuard {
     }
 
     fn votes(&self) -> MutexGuard<'_, Votes> {
-        // Each field is valid by itself.
+        // A poisoned lock is safe to use, because each field is valid on its own.
         self.votes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// One node's word about the ledger.
+/// The ledger position that one node has reported, together with the guard that evaluates it.
 #[derive(Clone)]
 struct Witness {
     guard: Arc<LedgerGuard>,
@@ -299,13 +327,15 @@ impl Witness {
     }
 
     fn next_step(&self, ledger: &Ledger, has_forked: bool) -> Step {
-        // The first look may have come while a starting server still replayed its log.
+        // Check again whether this cluster was replaced. The first check may have run while the
+        // server was still replaying its log at startup.
         if let Some(denial) = self.replaced(ledger) {
             return Step::Answer(Err(denial));
         }
         let verdict = verdict::compare(ledger, &self.seen, has_forked);
         let mut votes = self.guard.votes();
-        // Such a machine has nothing that the ledger could have lost, so it has no vote.
+        // A node that has no pods and comes from another installation has nothing that the ledger
+        // could have lost, so it must not start a recovery.
         if self.seen.is_empty && !verdict::is_same_installation(ledger, &self.seen) {
             if ledger.allocations_len() == 0 && votes.predecessors.len() < NODES_MAX {
                 votes.predecessors.insert(self.seen.founded_wall_ms);
@@ -321,7 +351,8 @@ impl Witness {
         }
         votes.nodes = votes.nodes.max(self.seen.nodes as usize);
         votes.newest = votes.newest.max(newest(&self.seen));
-        // A planned restore's nodes are no votes for a later rollback.
+        // Count this node as evidence of a rollback, unless it is only ahead because of a planned
+        // restore from backup.
         let is_in_place = ledger
             .recovery()
             .is_some_and(|row| row.is_open() && row.kind.is_in_place());
@@ -329,7 +360,9 @@ impl Witness {
             votes.ahead.insert(self.node.clone());
         }
         if is_too_old {
-            // The version waits for this agent, which gets no session before it has risen.
+            // Record that this agent is upgraded. The cluster version only rises once the agents
+            // are upgraded, but this agent cannot open a session to show that until the version has
+            // risen.
             self.guard
                 .admission
                 .reads
@@ -353,7 +386,9 @@ impl Witness {
         })))
     }
 
-    /// A process recovers once, and not for a single node after the others have agreed with it for a whole session.
+    /// Returns true if this node's report of lost data must not start a recovery. A process starts
+    /// at most one recovery. It also starts none for a single node if other nodes have agreed with
+    /// the ledger for a whole session lifetime.
     fn is_outvoted(&self, ledger: &Ledger, votes: &Votes) -> bool {
         if votes
             .proposed_at
@@ -363,7 +398,9 @@ impl Witness {
         }
         let ttl = Duration::from_millis(self.guard.admission.sessions.times().ttl_ms);
         let is_stranger = !verdict::is_same_installation(ledger, &self.seen);
-        // The servers may have been emptied under this node's pods, and have heard only empty nodes so far.
+        // Accept the report of a node from another installation if this ledger was empty. The
+        // servers' data may have been wiped while its pods kept running, and only nodes without
+        // pods may have called so far.
         let was_empty = ledger.allocations_len() == 0
             || votes.predecessors.contains(&self.seen.founded_wall_ms);
         if is_stranger && was_empty {
@@ -384,7 +421,8 @@ fn last_session(ledger: &Ledger, node: &NodeName) -> Option<SessionEpoch> {
     Some(ledger.last_session(ledger.node_named(node)?.id)?.epoch)
 }
 
-/// As an agent remembers it, but from no server process.
+/// Converts a ledger position to the message that agents store. The `server` field, which
+/// identifies the issuing server process, is left unset.
 pub fn encode(position: &Position) -> LedgerPosition {
     LedgerPosition {
         cluster_id: position.cluster.to_string(),
@@ -399,7 +437,8 @@ pub fn encode(position: &Position) -> LedgerPosition {
     }
 }
 
-/// Enough to tell two histories apart.
+/// Returns the first 8 bytes of the history's chain hash, which are enough to tell two histories
+/// apart.
 pub fn short_hash(chain: Chain) -> u64 {
     let [a, b, c, d, e, f, g, h, ..] = chain.0;
     u64::from_be_bytes([a, b, c, d, e, f, g, h])

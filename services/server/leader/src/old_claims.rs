@@ -1,4 +1,6 @@
-//! The leader looks up in the history whether `delete` claims from before cluster version 8 had a holder, and stores the answer.
+//! Migrates claims with the release policy `delete` that were created before cluster version 8. The
+//! leader looks up in the history whether a pod has ever used each of them, and stores the result
+//! in the ledger.
 
 use crate::backend::Backend;
 use berth_domain::id::{ClaimId, Revision};
@@ -10,9 +12,11 @@ use berthd_replica::versions::server_proposal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+/// How often the leader checks for old claims that still need this lookup.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Until the process ends: an old claim may get the policy `delete` at any time.
+/// Periodically migrates old claims while this replica is the leader. Never returns, because an old
+/// claim can be given the policy `delete` at any time.
 pub async fn supervise(backend: Backend) {
     let mut pruned = BTreeSet::new();
     loop {
@@ -25,7 +29,8 @@ pub async fn supervise(backend: Backend) {
     }
 }
 
-/// `pruned` are the claims about which this server's history says nothing any more.
+/// Looks up every old claim whose past use is unknown, and stores the results. `pruned` collects
+/// the claims that are no longer in this server's history, so that they are not looked up again.
 async fn once(backend: &Backend, pruned: &mut BTreeSet<ClaimId>) -> Result<(), Failure> {
     let read = backend.reads.read_frozen(|ledger, _| {
         let doubtful = ledger

@@ -1,4 +1,6 @@
-//! What the settings for hosts outside the cluster ask of a node. Each renewal is compared with it.
+//! Computes what a node must do so that hosts outside the cluster can reach its pods: forwarding,
+//! masquerading, address announcements and BGP sessions. The report in each session renewal is
+//! compared with this.
 
 use berth_domain::Ledger;
 use berth_domain::id::NodeId;
@@ -7,7 +9,8 @@ use berthd_allocator::sessions::Expected;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// All that the node's report should have.
+/// Returns everything that the node should report about traffic with outside hosts, according to
+/// the BGP peers and the vSwitches' settings.
 pub(crate) fn expected(ledger: &Ledger, node: NodeId) -> Vec<Expected> {
     let Some(node) = ledger.node(node).filter(|_| is_used(ledger)) else {
         return Vec::new();
@@ -24,7 +27,8 @@ pub(crate) fn expected(ledger: &Ledger, node: NodeId) -> Vec<Expected> {
     all
 }
 
-/// Whether the cluster has any of these settings.
+/// Returns true if the cluster has any BGP peer, or any vSwitch with settings for traffic with
+/// outside hosts.
 pub fn is_used(ledger: &Ledger) -> bool {
     ledger.bgp_peers().next().is_some() || ledger.vswitches().any(|row| row.outside.is_set())
 }
@@ -45,7 +49,8 @@ pub fn pods_with_settings(
         .filter(|(_, vswitch)| vswitch.outside.is_set())
 }
 
-/// None = the conflist decides.
+/// Returns whether the node is expected to masquerade this address, or `None` if the vSwitch leaves
+/// that to the node's CNI configuration.
 pub fn masquerading(outside: &Outside, address: IpAddr) -> Option<Expected> {
     let is_on = outside
         .masquerade

@@ -1,4 +1,5 @@
-//! Reads of this replica: its ledger, history and facts, and who leads.
+//! Read access to this replica's ledger, its history, the Kubernetes state that the operator
+//! reports, and the current leader.
 
 use berth_domain::Ledger;
 use berth_domain::command::FactsVersion;
@@ -18,18 +19,19 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 
-/// When a caller that found the replica's inbox full should try again.
+/// How long a caller should wait before retrying when the replica's request queue was full.
 const RETRY_AFTER_MS: u64 = 50;
 
-/// Where each member listens for clients.
+/// Maps each cluster member to the endpoint on which it accepts client connections.
 pub(crate) type ClientEndpoints = Arc<RwLock<BTreeMap<MemberId, Endpoint>>>;
 
-/// A query's result. Without its type, the channel that carries it is compiled once instead of for each query.
+/// A query's result with its type erased, so that the channel code is compiled once instead of once
+/// for each query.
 type Erased = Box<dyn Any + Send>;
 type Query = Box<dyn FnOnce(&LedgerMachine) -> Erased + Send>;
 type StaleQuery = Box<dyn FnOnce(&LedgerMachine, &ReplicaStatus) -> Erased + Send>;
 
-/// Clones share one replica.
+/// A handle for reading this replica's state. All clones read the same replica.
 #[derive(Clone)]
 pub struct Reads(pub(crate) Arc<Sources>);
 
@@ -43,7 +45,8 @@ pub(crate) struct Sources {
 }
 
 impl Reads {
-    /// A linearizable read, on the leader. The query runs on the raft thread: keep it short, and page long lists.
+    /// Runs a linearizable read, which only succeeds on the leader. The query runs on the raft
+    /// thread, so keep it short and paginate long lists.
     pub async fn read<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Ledger) -> R + Send + 'static,
@@ -54,7 +57,8 @@ impl Reads {
         )
     }
 
-    /// Reads what this replica has applied, which may be stale. The query runs on the raft thread too.
+    /// Runs a query on the state that this replica has applied so far, which may be stale. The
+    /// query runs on the raft thread, so keep it short.
     pub async fn read_stale<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Ledger, &ReplicaStatus) -> R + Send + 'static,
@@ -64,7 +68,8 @@ impl Reads {
         typed(self.query_stale(query).await)
     }
 
-    /// Like [`Self::read_stale`], for a query that walks many rows: it runs on a clone and another thread, so no ADD waits for it.
+    /// Like [`Self::read_stale`], but for a query that reads many rows. The query runs on a
+    /// snapshot of the ledger and on another thread, so it does not delay ADDs.
     pub async fn read_frozen<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Ledger, &ReplicaStatus) -> R + Send + 'static,
@@ -76,14 +81,15 @@ impl Reads {
         typed(spawn_blocking(work).await.map_err(|_| stopping()))
     }
 
-    /// The whole state after a linearizable read, for a backup.
+    /// Returns a snapshot of the whole state for a backup, after a linearizable read.
     pub async fn freeze(&self) -> Result<(Ledger, BTreeSet<ClusterName>), Failure> {
         let query: Query =
             Box::new(|machine| Box::new((machine.ledger().clone(), machine.with_facts().clone())));
         typed(self.query(query).await)
     }
 
-    /// The whole state that this replica has applied, which on a follower may be a moment behind.
+    /// Returns a snapshot of the whole state that this replica has applied, for a backup. On a
+    /// follower it may be slightly out of date.
     pub async fn freeze_stale(&self) -> Result<backup::Source, Failure> {
         let history = self.history().clone();
         let query: StaleQuery = Box::new(move |machine, status| {
@@ -105,7 +111,7 @@ impl Reads {
                 .await;
         }
         let (done, answer) = oneshot::channel();
-        // The caller may have gone away.
+        // Ignore a failure to send the result, because the caller may have been cancelled.
         let asked = self
             .0
             .handle
@@ -132,7 +138,7 @@ impl Reads {
         &self.0.facts
     }
 
-    /// Which cluster versions the members can apply.
+    /// Returns the record of which cluster versions each member supports.
     pub fn versions(&self) -> &Versions {
         &self.0.versions
     }
@@ -146,7 +152,9 @@ impl Reads {
         self.0.facts.pod(cluster, namespace, name)
     }
 
-    /// The version of the synced facts by which this allocation's pod is deleted or has ended. Without facts a pod counts as alive.
+    /// Checks whether Kubernetes reports this allocation's pod as deleted or finished, and returns
+    /// the version of the operator's report that shows it. Returns `None` if the pod still runs, or
+    /// if there is no up-to-date report.
     pub(crate) fn pod_deleted_at(&self, row: &Allocation) -> Option<FactsVersion> {
         let pod = &row.pod;
         if pod.name.as_str().is_empty() || pod.uid.as_str().is_empty() {
@@ -154,7 +162,8 @@ impl Reads {
         }
         match self.pod_facts(&row.key.cluster, &pod.namespace, &pod.name) {
             Lookup::Gone(version) => Some(version),
-            // One that had an address and needs none has ended.
+            // The pod is gone if another pod now has its name. It has finished if it had an address
+            // but no longer needs one.
             Lookup::Known(fact, version) => {
                 (fact.uid != pod.uid.as_str() || fact.no_address).then_some(version)
             }
@@ -162,12 +171,14 @@ impl Reads {
         }
     }
 
-    /// Who leads; `ready` once its actors are there.
+    /// Returns this replica's raft role, including the current leader. Its `ready` flag is set once
+    /// the leader's actors have started.
     pub fn role(&self) -> Role {
         *self.0.role.borrow()
     }
 
-    /// Waits until this replica stops leading, and returns the failure for its callers.
+    /// Waits until this replica is no longer the leader, and returns the error that pending calls
+    /// should fail with.
     pub async fn deposed(&self) -> Failure {
         let mut role = self.0.role.clone();
         match role.wait_for(|role| !role.leads()).await {
@@ -176,7 +187,8 @@ impl Reads {
         }
     }
 
-    /// Hands the leadership to a member, or to the one with the longest log. Returns the new leader.
+    /// Transfers the leadership to the member `to`, or to the member with the longest log if `to`
+    /// is `None`. Returns the new leader.
     pub async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<MemberId, Failure> {
         let (done, answer) = oneshot::channel();
         let told = Box::new(move |result| {
@@ -199,7 +211,7 @@ impl Reads {
         }
     }
 
-    /// Fails unless this replica leads and its actors run.
+    /// Returns an error unless this replica is the leader and its actors have started.
     pub(crate) fn require_leader(&self) -> Result<(), Failure> {
         let role = self.role();
         if !role.leads() {
@@ -224,7 +236,8 @@ impl Reads {
         }
     }
 
-    /// The refusal of a follower, with the leader's endpoint if it is known.
+    /// Returns the `NotLeader` error that a follower replies with. It includes the leader's
+    /// endpoint if that is known.
     pub fn not_leader(&self) -> Failure {
         let role = self.role();
         let endpoints = self

@@ -1,7 +1,9 @@
-//! Counts the ADDs that this replica refused, by pod, node and reason, so that they can be found afterwards.
+//! Counts the ADDs that this replica refused, by pod, node and reason, so that an administrator can
+//! list them later.
 //!
-//! A kubelet retries for as long as the cause lasts, so none of this goes through raft. Each replica keeps what it refused while
-//! it led, and saves it beside its stores. Nothing is decided by it.
+//! The counts do not go through raft, because a kubelet keeps retrying for as long as the cause
+//! persists. Each replica keeps the refusals from its own time as leader, and saves them in its
+//! data directory. They are only informational, and no decision depends on them.
 
 use berth_proto::v1;
 use berth_store::directory::Note;
@@ -12,19 +14,20 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// In the data directory.
+/// The name of the file in the data directory that stores the counts of refused ADDs.
 pub const FILE: &str = "refusals";
-/// All of them fit into one gRPC message.
+/// The maximum number of stored refusals, chosen so that the whole list fits into one gRPC message.
 const ENTRIES_MAX: usize = 4_000;
+/// The length at which a stored error message is truncated.
 const MESSAGE_BYTES_MAX: usize = 500;
-/// A crash loses the counts of at most this time.
+/// How often the counts are saved to disk. A crash loses at most the refusals of this period.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
 
-/// Clones share the counts.
+/// The counts of refused ADDs. Clones share the same counts.
 #[derive(Clone, Debug, Default)]
 pub struct Refusals {
     state: Arc<Mutex<State>>,
-    /// Held while the file is written.
+    /// Held while the file is written, so that two saves cannot overlap.
     saving: Arc<Mutex<()>>,
 }
 
@@ -59,9 +62,10 @@ struct Saved {
 }
 
 impl Refusals {
-    /// Counts a failed ADD, unless the client only has to send it again.
+    /// Records a failed ADD. Failures that only require the client to send the request again, such
+    /// as a leader change, are not recorded.
     pub fn count(&self, request: &Allocate, failure: &Failure, wall_ms: u64) {
-        // They would push the real pods off the list.
+        // Skip the pods of load tests, because they would push the real pods off the list.
         if request.key.cluster.is_load_test() {
             return;
         }
@@ -84,7 +88,8 @@ impl Refusals {
         self.state().count(key, message, wall_ms);
     }
 
-    /// Those that the request asks for, newest first.
+    /// Returns the recorded refusals that match the request's namespace, pod and node filters,
+    /// newest first.
     pub fn list(&self, asked: &v1::ListRefusedPodsRequest) -> v1::ListRefusedPodsResponse {
         let is = |wanted: &str, name: &str| {
             wanted.trim().is_empty() || wanted.trim().eq_ignore_ascii_case(name)
@@ -103,7 +108,7 @@ impl Refusals {
         }
     }
 
-    /// Goes on from what an earlier run saved. A damaged file counts as none.
+    /// Loads the counts that an earlier run of the server saved. A damaged file is ignored.
     pub fn load(&self, note: &Note) {
         let saved = note
             .read()
@@ -115,7 +120,7 @@ impl Refusals {
         }
     }
 
-    /// Saves now and then, for ever.
+    /// Saves the counts every `SAVE_EVERY`. Never returns.
     pub async fn keep_saving(self, note: Note) {
         loop {
             tokio::time::sleep(SAVE_EVERY).await;
@@ -123,7 +128,7 @@ impl Refusals {
         }
     }
 
-    /// Writes the file, if anything has changed.
+    /// Writes the counts to their file, if they have changed since the last save.
     pub async fn save(&self, note: &Note) {
         let (refusals, note) = (self.clone(), note.clone());
         let written = tokio::task::spawn_blocking(move || refusals.write(&note)).await;
@@ -166,7 +171,8 @@ impl State {
         self.is_unsaved = true;
     }
 
-    /// A tenth at once, so that a storm of refusals does not sort for each one.
+    /// Removes the oldest tenth of the entries. Removing many at once means that a flood of
+    /// refusals does not search the list for each new entry.
     fn drop_oldest(&mut self) {
         let mut times: Vec<u64> = self.entries.values().map(|one| one.last_wall_ms).collect();
         let until = *times.select_nth_unstable(ENTRIES_MAX / 10).1;

@@ -1,4 +1,5 @@
-//! Registers nodes. It ties a node to the machine of its first session, and refuses other machines that use its name.
+//! Registers nodes. A node is tied to the machine that opens its first session, and other machines
+//! that use the same node name are refused.
 
 mod agentless;
 mod certificates;
@@ -27,53 +28,61 @@ use berthd_allocator::sessions::{Claimant, Contested, Former, Sessions};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// An agent's request to open or resume its session.
+/// An agent's request to open or resume its node's session.
 #[derive(Clone, Debug)]
 pub struct Opening {
     pub principal: Principal,
     pub trace_id: Option<[u8; 16]>,
-    /// None in clear text.
+    /// The client certificate of the agent's connection. `None` if the connection does not use TLS.
     pub certificate: Option<Arc<Certificate>>,
-    /// The node's name, as registered.
+    /// The name under which the node is registered.
     pub node: NodeName,
-    /// The identity that the node was registered with, if the agent sends it.
+    /// The identity under which the node was registered, if the agent sends one.
     pub identity: Option<NodeIdentity>,
-    /// The kernel's boot id.
+    /// The boot ID of the node's kernel, which changes with every reboot.
     pub boot: BootId,
-    /// Whether the agent can silence addresses.
+    /// True if the agent supports fencing, which means that it can block its pods' addresses when
+    /// its session runs out.
     pub fences: bool,
-    /// The agent fences the binds that it was sent at this revision; 0 = none.
+    /// The ledger revision of the allocations that the agent has received and now fences. 0 if
+    /// there are none.
     pub fenced: Revision,
-    /// The agent is ending, and asks for a long lease.
+    /// True if the agent is shutting down and asks for a session with a longer lifetime.
     pub long_lease: bool,
-    /// An identity that survives reboots, if the machine has one.
+    /// An ID of the machine that stays the same across reboots, if it has one.
     pub machine: Option<NodeIdentity>,
-    /// The boot before this one, as the machine remembers it.
+    /// What the machine remembers about its previous boot.
     pub former: Former,
-    /// Berth serves only secondary networks there.
+    /// True if Berth serves only secondary networks on this node.
     pub secondary_only: bool,
-    /// The agent has not reported its pods since its last session, and would if a restored cluster asked.
+    /// True if the agent is able to report its pods to a restored cluster, and has not done so
+    /// since its last session.
     pub can_report: bool,
-    /// See [`crate::guard::Standing::Ahead`].
+    /// True if the node has seen changes that the ledger lacks. See
+    /// [`crate::guard::Standing::Ahead`].
     pub is_ahead: bool,
-    /// How the node was registered, by its agent's word.
+    /// The node's registration as its agent remembers it. It is used to register the node again if
+    /// the ledger has lost it.
     pub remembered: Option<RegisterNode>,
 }
 
-/// The node that an opening names.
+/// What the ledger records about the node that an agent wants to open a session for.
 #[derive(Clone, Debug)]
 pub(crate) struct Known {
     pub node: Arc<Node>,
     pub last: Option<Arc<Session>>,
-    /// Whether the last session is open.
+    /// True if the node's most recent session is still open.
     pub is_open: bool,
-    /// The node has had no session since a recovery. That ends the sessions of living agents too, so it proves no silence.
+    /// True if the node has had no session since a recovery. A recovery also ends the sessions of
+    /// running agents, so in this case a closed session does not prove that the agent has stopped.
     is_restored: bool,
-    /// It has static addresses with fencing `lease`.
+    /// True if the node has static addresses that use the fencing mode `lease`.
     has_leases: bool,
-    /// It has no machine yet, and the one that asks can be it.
+    /// True if the node is so far identified only by its name, and the calling machine's ID can
+    /// become its identity.
     finds_its_machine: bool,
-    /// None = an administrator has registered it.
+    /// The details of the node's automatic registration, or `None` if an administrator registered
+    /// it.
     pub joined: Option<Joined>,
 }
 
@@ -88,16 +97,21 @@ impl Opening {
         }
     }
 
-    /// What the node is to be known by. An agent of an older release names its machine's id first.
+    /// Returns the identity to register a new node with, or `None` to identify it by its name for
+    /// now. Only agents of older releases get one here, because they send their machine ID as the
+    /// identity.
     pub(crate) fn new_identity(&self) -> Option<&NodeIdentity> {
         match self.former {
             Former::Unsaid => self.identity.as_ref(),
-            // Its first session ties it: another node may get a copied machine's id meanwhile.
+            // The machine ID is recorded later, with the node's first session. If the machine is a
+            // clone, another node may take the same ID in the meantime.
             _ => None,
         }
     }
 
-    /// What this machine is to the node's, by what both say. A node that is known by its name takes any machine's own id.
+    /// Compares the calling machine with the machine that the node is registered to, by their
+    /// identities and boot IDs. If the node is identified only by its name, any machine ID is
+    /// acceptable.
     fn relation(&self, known: &Known) -> Relation {
         let node = &known.node;
         let is_comparable = |said: &&NodeIdentity| {
@@ -121,7 +135,8 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Finds the agent's node, and registers it if only Kubernetes knows it. Refuses an agent that may be on another machine.
+    /// Returns the agent's node, and first registers it if it exists only in Kubernetes. Refuses
+    /// the agent if it may be running on a different machine than the registered one.
     pub(crate) async fn identify(&self, opening: &Opening) -> Result<Known, Failure> {
         let mut known = match self.find_node(opening).await? {
             Some(known) => known,
@@ -160,7 +175,8 @@ impl Registration {
         }
     }
 
-    /// The last session, if it is of another boot that this one cannot follow now.
+    /// Checks whether the calling boot may take over from the boot that had the node's last
+    /// session. If not, returns that session and how long the caller is refused.
     fn contested<'a>(
         &self,
         known: &'a Known,
@@ -177,7 +193,9 @@ impl Registration {
         ))
     }
 
-    /// A machine that waits for the old one's silence waits in vain if that one is locked out.
+    /// Replaces an `AnotherMachine` error with a more helpful one if the node's last certificate is
+    /// no longer valid. The old machine then cannot call the servers even if it runs, so waiting
+    /// for it to stop calling proves nothing.
     fn or_locked_out(&self, node: &Node, failure: Failure) -> Failure {
         let waits = matches!(failure, Failure::AnotherMachine { .. });
         if !waits || !self.sessions.is_locked_out(node.id) {
@@ -192,8 +210,9 @@ impl Registration {
         Failure::AnotherMachine { why }
     }
 
-    /// A node that has joined a pool is the instance that Kubernetes says, whose id its agent need not know: it is the machine that had its last session, or of which
-    /// Kubernetes hears under its name.
+    /// Returns true if the caller is the cloud instance of a node that joined a pool automatically.
+    /// The agent may not know its instance ID, so it is enough that this machine had the node's
+    /// last session, or that the Kubernetes Node shows its boot ID.
     fn is_its_instance(&self, known: &Known, opening: &Opening) -> bool {
         let node = &known.node;
         let remembers = |last: &Arc<Session>| {
@@ -227,7 +246,8 @@ impl Registration {
         known.await
     }
 
-    /// Stores the machine's identity at the node's first session. If that fails, the next opening tries again.
+    /// Stores the machine ID as the node's identity, if the node is so far identified only by its
+    /// name. If that fails, it is tried again when the agent next opens a session.
     pub(crate) async fn record_machine(&self, known: &Known, opening: &Opening) {
         if let Some(last) = known.last.as_ref().filter(|row| row.boot != opening.boot) {
             self.sessions.settle(&last.boot);
@@ -247,7 +267,7 @@ impl Registration {
     }
 }
 
-/// The command that leaves the node as it is.
+/// Returns a `RegisterNode` command with the node's current settings, which would change nothing.
 fn registration_of(node: &Node) -> RegisterNode {
     RegisterNode {
         name: node.name.clone(),
@@ -262,7 +282,8 @@ fn registration_of(node: &Node) -> RegisterNode {
     }
 }
 
-/// It says itself that it is another one. An agent that has several words for its machine tries the next one.
+/// Returns the error for a caller whose identity differs from the one that the node is registered
+/// with. An agent that has several IDs for its machine then tries the next one.
 fn not_it(node: &Node) -> Failure {
     let (identity, advice) = (&node.identity, advice(node));
     Failure::Refused(Refusal::Invalid {
@@ -274,7 +295,8 @@ fn not_it(node: &Node) -> Failure {
     })
 }
 
-/// In words that stay the same, for agents write each refusal into their logs once.
+/// Returns the error for a machine that uses the same node name as another boot. The text must stay
+/// the same between retries, because agents log each distinct refusal once.
 fn contest(node: &Node, last: &Session, contested: Contested) -> Failure {
     let (name, boot) = (&node.name, &last.boot);
     let why = match contested {
@@ -291,7 +313,7 @@ fn contest(node: &Node, last: &Session, contested: Contested) -> Failure {
     Failure::AnotherMachine { why }
 }
 
-/// What to do about two machines of one name.
+/// Returns advice for the user on what to do if two machines use the same node name.
 fn advice(node: &Node) -> String {
     format!(
         "Give this machine its own node name (BERTH_NODE, by default the host name). If it replaces the other machine, and that one is \
@@ -300,12 +322,13 @@ fn advice(node: &Node) -> String {
     )
 }
 
-/// The command that makes room for another machine under a node's name.
+/// Returns the shell command with which a user frees the node's name for a replacement machine.
 fn replacement(node: &Node) -> String {
     let (name, zone) = (&node.name, &node.zone);
     let remove = format!("berthctl node remove {name} --confirmed-dead");
     if node.joined {
-        // It joins by itself then.
+        // The node registered automatically, so it is enough to remove it. The new machine will
+        // register automatically too.
         return match node.uid {
             Some(_) => format!(
                 "`kubectl delete node {name}` and restart this machine's kubelet, or run `{remove}`"

@@ -1,4 +1,5 @@
-//! Compares the position that a node remembers with the ledger. Pure.
+//! Compares the ledger position that a node remembers with the current ledger. This module does no
+//! I/O.
 
 use berth_conventions::rebuild::OPERATOR;
 use berth_domain::Ledger;
@@ -7,29 +8,34 @@ use berth_domain::id::{NodeName, Revision};
 use berth_domain::row::RecoveryKind;
 use berth_proto::v1::LedgerPosition;
 
-/// A node's word adds at most this to a recovery's jump, so that it cannot use the revisions up.
+/// The most that a node's reported revision can add to the revision jump of a recovery. It keeps a
+/// false report from using up the range of revision numbers.
 const LEAD_MAX: u64 = 64 * JUMP_MIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The ledger has all that the node has seen.
+    /// The ledger contains every change that the node has seen.
     Current,
-    /// It lacks something, and a recovery accounts for that.
+    /// The ledger lacks changes that the node has seen, but a past or running recovery already
+    /// covers this loss.
     KnownLoss,
-    /// It lacks something, and has not recovered since.
+    /// The ledger lacks changes that the node has seen, and no recovery has covered this loss yet.
     NewLoss,
 }
 
-/// The newest revision that the node has acted on.
+/// Returns the newest revision that the node has received, either in a reply or through a stream.
 pub(super) fn newest(seen: &LedgerPosition) -> Revision {
     Revision(seen.revision.max(seen.streamed_revision))
 }
 
-/// Whether the node serves a cluster that was restored from this one's data, later than this one began.
+/// Returns true if the node belongs to a cluster that has replaced this one: that cluster was
+/// restored from the same installation's data, and more recently than this one was created or
+/// restored.
 pub(super) fn is_replaced(ledger: &Ledger, node: &NodeName, seen: &LedgerPosition) -> bool {
     let own = ledger.position();
-    // A person's order that the node has not followed yet counts, whatever the clocks say. The operator's does not: its builder's
-    // disk may return after a second rebuild.
+    // If an administrator ordered this cluster's recovery and the node has not joined it yet, that
+    // order wins regardless of the timestamps. An automatic rebuild by the operator does not,
+    // because the rebuilt server's disk may reappear after a second rebuild.
     let is_ordered = ledger.recovery().is_some_and(|recovery| {
         let row = ledger.node_named(node);
         recovery.kind != RecoveryKind::RolledBack
@@ -42,14 +48,17 @@ pub(super) fn is_replaced(ledger: &Ledger, node: &NodeName, seen: &LedgerPositio
         && !is_ordered
 }
 
-/// Restores do not change that.
+/// Returns true if the node's position comes from the same Berth installation as the ledger. A
+/// restore from backup keeps the installation's identity.
 pub(super) fn is_same_installation(ledger: &Ledger, seen: &LedgerPosition) -> bool {
     let own = ledger.position();
     seen.first_cluster_id == own.first_cluster.as_str()
         && seen.founded_wall_ms == own.founded_wall_ms
 }
 
-/// `has_forked`: the history has another hash at the node's revision. A rolled-back ledger may have overtaken the node by now.
+/// Checks whether the ledger lacks changes that the node has seen. `has_forked` is true if the
+/// history has a different hash at the node's revision. It is needed because a rolled-back ledger
+/// may since have passed the node's revision number.
 pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) -> Verdict {
     let own = ledger.position();
     let is_same =
@@ -66,7 +75,9 @@ pub(super) fn compare(ledger: &Ledger, seen: &LedgerPosition, has_forked: bool) 
     }
 }
 
-/// Whether the ledger has passed through the copy's position, or was rebuilt with that copy. A recovery's jump does not count as progress.
+/// Returns true if the ledger contains the changes of a copy taken at position `copy`: either its
+/// own history passed through that position, or it was rebuilt from that copy. Revisions that a
+/// recovery skipped do not count.
 pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool) -> bool {
     let revision = Revision(copy.revision);
     let is_reached = match ledger.recovery().filter(|row| row.began > revision) {
@@ -76,7 +87,8 @@ pub(super) fn includes(ledger: &Ledger, copy: &LedgerPosition, has_forked: bool)
     is_reached && is_same_installation(ledger, copy)
 }
 
-/// Far beyond what the nodes have seen, which may itself have followed a jump.
+/// Returns how many revision numbers a recovery should skip. The result leads well past `seen`, the
+/// newest revision known to the nodes, which may itself be the result of an earlier jump.
 pub(super) fn jump(own: Revision, seen: Revision, wall_ms: u64) -> u64 {
     let usual = revision_jump(own, wall_ms);
     let beyond = seen.0.saturating_sub(own.0).saturating_add(JUMP_MIN);

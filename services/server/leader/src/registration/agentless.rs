@@ -1,4 +1,6 @@
-//! Nodes whose plugin calls the servers itself. They open no session, so their first ADD registers them, and the leader moves them.
+//! Handles nodes without an agent, where the CNI plugin calls the servers directly. Such a node
+//! opens no session, so it is registered on its first ADD, and the leader itself moves it when its
+//! labels change.
 
 use super::certificates::in_use;
 use super::joined::Joined;
@@ -16,18 +18,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A refusal must reach its caller before the deadline.
+/// The part of an ADD's deadline that is not spent on registering its node, so that an error still
+/// reaches the caller in time.
 const ANSWER_MARGIN_MS: u64 = 500;
 
 impl Registration {
-    /// Whether this ADD failed only because its node has yet to register itself.
+    /// Returns true if this ADD failed only because its node has no agent and has not been
+    /// registered automatically yet.
     pub fn is_first_add(&self, request: &Allocate, failure: &Failure) -> bool {
         matches!(failure, Failure::Missing { what: "node", .. })
             && request.session.is_none()
             && !self.reads.facts().clusters_with_source().is_empty()
     }
 
-    /// Registers the ADD's node as its Node object says. Returns what is left of the ADD's deadline, in ms.
+    /// Registers the ADD's node with the settings from its Kubernetes Node object. Returns the time
+    /// left until the ADD's deadline, in milliseconds.
     pub async fn join_at_add(&self, request: &Allocate) -> Result<u64, Failure> {
         let began = Instant::now();
         let limit = Duration::from_millis(request.deadline_ms.saturating_sub(ANSWER_MARGIN_MS));
@@ -65,7 +70,8 @@ impl Registration {
             opening.boot = request.boot.clone();
         }
         let register = self.agentless_registration(&opening).await?;
-        // Another ADD, an agent or an administrator may have been faster, and their settings stay.
+        // Another ADD, an agent or an administrator may have registered the node in the meantime.
+        // Keep that registration.
         if self.find_node(&opening).await?.is_some() {
             return Ok(());
         }
@@ -77,13 +83,14 @@ impl Registration {
         Ok(())
     }
 
-    /// The zone in which an ADD would register this node. Changes nothing.
+    /// Returns the zone in which the node's first ADD would register it, without changing anything.
     pub async fn zone_at_first_add(&self, node: &NodeName) -> Result<Zone, Failure> {
         let opening = self.on_behalf_of(node);
         Ok(self.agentless_registration(&opening).await?.zone)
     }
 
-    /// Only an agent can use warm addresses while no leader answers, so this node keeps none.
+    /// Builds the registration for a node without an agent. It gets no warm (pre-allocated)
+    /// addresses, because only an agent can use those while no leader is available.
     async fn agentless_registration(&self, opening: &Opening) -> Result<RegisterNode, Failure> {
         Ok(RegisterNode {
             warm_target: 0,
@@ -91,7 +98,8 @@ impl Registration {
         })
     }
 
-    /// Gives a node the warm addresses that it would have had if its agent had come before its first ADD.
+    /// Enables warm (pre-allocated) addresses when an agent first connects to a node that an ADD
+    /// had registered without them. The node gets as many as if the agent had registered it.
     pub(super) async fn with_warm_target(
         &self,
         known: Known,
@@ -119,7 +127,9 @@ impl Registration {
         Ok(self.find_node(opening).await?.unwrap_or(known))
     }
 
-    /// Does what a new session does for a node with an agent: moves it if that is due, or if its zone has lost its vSwitches.
+    /// Moves a node without an agent to another zone or pool, if a move is due after a label change
+    /// or if its zone has lost its vSwitches. For a node with an agent, this happens when it opens
+    /// a session.
     pub(super) async fn follow_labels(
         &self,
         ledger: &Ledger,
@@ -137,7 +147,8 @@ impl Registration {
         Ok(())
     }
 
-    /// If the leader changes between the two steps, the next ADD registers the node.
+    /// Moves a node without an agent by removing it and registering it again. If the leader changes
+    /// between these two steps, the node's next ADD registers it.
     async fn move_agentless(&self, ledger: &Ledger, node: &Node) -> Result<(), Failure> {
         let opening = Opening {
             certificate: in_use(ledger, node).cloned().map(Arc::new),
@@ -149,7 +160,8 @@ impl Registration {
         self.register(&opening, register, why).await
     }
 
-    /// What the leader knows of a node that says nothing itself.
+    /// Builds an `Opening` for a node that has no agent to send one. The boot ID comes from the
+    /// Kubernetes Node object.
     pub(super) fn on_behalf_of(&self, node: &NodeName) -> Opening {
         let boot = self.reads.facts().place(node).and_then(|place| place.boot);
         Opening {

@@ -1,4 +1,6 @@
-//! The nodes' certificates: which one each uses, so that its removal revokes it, and which nodes cannot speak because of theirs.
+//! Tracks which client certificate each node uses, so that removing the node also revokes its
+//! certificate. Also finds the nodes that are locked out, which means that the servers no longer
+//! accept their certificate.
 
 use super::{Opening, Registration};
 use berth_client::{Authorities, Certificates};
@@ -12,21 +14,24 @@ use berthd_replica::request::proposal;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// Far below the shortest life of a session.
+/// How often the leader checks for nodes whose certificate is no longer accepted. It is much
+/// shorter than the shortest session lifetime.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// A node has called with this certificate.
+/// Describes the client certificate with which a node has made a call.
 #[derive(Debug)]
 pub struct CertificateNote {
     pub principal: Principal,
     pub node: NodeName,
     pub certificate: Arc<Certificate>,
-    /// Its session was opened or renewed. Without that, the caller may be another machine than the node's agent.
+    /// True if the call opened or renewed the node's session. Otherwise the caller may be a
+    /// different machine than the one that runs the node's agent.
     pub has_session: bool,
 }
 
 impl Registration {
-    /// Records it if it is news. If that fails, the node's next renewal or ADD tries again.
+    /// Stores a node's certificate in the ledger if it differs from the recorded one. If that
+    /// fails, the node's next session renewal or ADD tries again.
     pub async fn record_certificate(self: Arc<Self>, note: CertificateNote) {
         if !self.reads.role().leads() {
             return;
@@ -43,8 +48,9 @@ impl Registration {
         }
     }
 
-    /// Before a node without an agent is removed. It may have a newer certificate than its last ADD has shown, so all that were
-    /// issued until now count as its own.
+    /// Prepares the removal of a node without an agent, so that it revokes all certificates issued
+    /// to the node until now. The node may have a newer certificate than the one it used for its
+    /// last ADD.
     pub async fn record_all_certificates(
         &self,
         by: &Principal,
@@ -58,14 +64,16 @@ impl Registration {
                 authority: AuthorityKeyId::new("").ok()?,
             };
             let has_no_agent = ledger.last_session(node).is_none();
-            // A simulated node has no certificate, and its revocation would outlast the load test.
+            // Skip the simulated nodes of load tests. They have no certificate, and a revocation
+            // would remain after the test.
             let is_real = ledger.node(node).is_none_or(|row| !row.zone.is_load_test());
             (has_no_agent && is_real).then_some((node, Some(certificate)))
         };
         self.set_certificate(by, all).await
     }
 
-    /// Before a node is removed only to join anew: the certificate that asks for that stays valid.
+    /// Prepares the removal of a node that is about to register again, so that the removal does not
+    /// revoke the certificate that the caller is using.
     pub(super) async fn spare_certificate(
         &self,
         opening: &Opening,
@@ -81,7 +89,9 @@ impl Registration {
         self.set_certificate(&opening.principal, spared).await
     }
 
-    /// Proposes what `decide` returns, if the cluster's version can store it.
+    /// Proposes a `SetNodeCertificate` command for the node and certificate that `decide` returns.
+    /// Does nothing if it returns `None`, or if the cluster version is too low to store
+    /// certificates.
     async fn set_certificate(
         &self,
         by: &Principal,
@@ -100,7 +110,9 @@ impl Registration {
         Ok(())
     }
 
-    /// While this replica leads, tells its sessions which nodes are locked out. Until the process ends.
+    /// While this replica is the leader, periodically marks the nodes whose certificate is no
+    /// longer accepted, so that their addresses are not released when they stop calling. Never
+    /// returns.
     pub async fn watch_locked_out(self: Arc<Self>, certificates: Certificates) {
         let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
         loop {
@@ -123,7 +135,8 @@ impl Registration {
         let names: Vec<NodeName> = rows.filter_map(|row| row.node()).collect();
         let nodes = self.reads.read_stale(move |ledger, _| {
             let nodes = names.iter().filter_map(|name| ledger.node_named(name));
-            // One whose session has ended fell silent while it could still speak.
+            // Skip a node whose session has already expired, because it stopped calling while its
+            // certificate was still valid.
             let nodes = nodes.filter_map(|node| match ledger.last_session(node.id) {
                 Some(last) if last.expired.is_some() => None,
                 last => Some((node.id, node.name.clone(), last.map(|row| row.epoch))),
@@ -147,7 +160,8 @@ pub(super) fn in_use<'a>(ledger: &'a Ledger, node: &Node) -> Option<&'a Certific
     row.certificate.as_ref()
 }
 
-/// Whether the servers refuse the certificate that this identity last spoke with.
+/// Returns true if the servers would refuse the certificate that this identity last used, for
+/// example because it is revoked or has expired.
 fn is_locked_out(row: &Identity, authorities: &Authorities, now_ms: u64) -> bool {
     let Some(own) = &row.certificate else {
         let mut revocations = row.revocations.iter();
@@ -161,7 +175,8 @@ fn is_locked_out(row: &Identity, authorities: &Authorities, now_ms: u64) -> bool
         || !authority.is_empty() && !authorities.has_key(authority)
 }
 
-/// In whole seconds, as certificates have it.
+/// Returns the current Unix time in milliseconds, rounded down to whole seconds like the times in a
+/// certificate.
 fn now_ms() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() * 1_000
 }

@@ -1,4 +1,5 @@
-//! Which zone a node that registers itself belongs into, and whether it still does.
+//! Determines the zone of an automatically registered node, and detects when its Kubernetes labels
+//! no longer match its registration.
 
 use berth_domain::Ledger;
 use berth_domain::command::RegisterNode;
@@ -9,34 +10,41 @@ use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Its vSwitches serve every zone that has none of its own. The Helm chart puts subnets there unless it is told otherwise.
+/// The zone whose vSwitches serve every zone that has none of its own. The Helm chart creates
+/// subnets in this zone by default.
 pub(super) const DEFAULT_ZONE: &str = "default";
 
-/// A node that has joined, as the ledger has it.
+/// An automatically registered node, with the ledger data needed to compare it with its Kubernetes
+/// labels.
 #[derive(Clone, Debug)]
 pub struct Joined {
     pub(super) node: Arc<Node>,
-    /// An agent has opened a session for it at some time.
+    /// True if an agent has ever opened a session for this node.
     pub(super) has_agent: bool,
     pool: Option<NodePoolName>,
-    /// None for a node in a pool: an ENI cannot leave its zone.
+    /// The zones that the node could belong to. `None` for a node in a pool, which cannot use
+    /// another zone's vSwitches because an ENI is bound to its zone.
     zones: Option<Zones>,
 }
 
-/// How a Node object differs from its node's registration.
+/// Describes how a Kubernetes Node object differs from the node's registration.
 pub(super) struct Relabelled {
-    /// "node a was registered with pool b, but its Node now has pool c".
+    /// The difference as a sentence, such as "node a was registered with pool b, but its Node now
+    /// has pool c".
     pub change: String,
-    /// Outside pools, a bridge on the node may keep the old subnet's gateway until then. Only an agent's session shows a reboot.
+    /// True if the node can only move at its next reboot. Outside pools, a bridge on the node may
+    /// keep the old subnet's gateway until then. False for nodes without an agent, because only a
+    /// session reveals a reboot.
     pub needs_reboot: bool,
     pub place: NodePlace,
 }
 
-/// The zones that have vSwitches.
+/// The set of zones that have at least one vSwitch.
 #[derive(Clone, Debug)]
 pub(super) struct Zones {
     all: Arc<BTreeSet<Zone>>,
-    /// The zone "default", if it has a vSwitch that is not a cloud's.
+    /// The zone "default", if it has a vSwitch that is not a cloud vSwitch. It serves nodes whose
+    /// own zone has no vSwitch.
     fallback: Option<Zone>,
 }
 
@@ -55,7 +63,8 @@ impl Zones {
         }
     }
 
-    /// The zone whose vSwitches serve a node outside a pool that has this label.
+    /// Returns the zone that a node outside a pool belongs to, given its zone label. That is the
+    /// labelled zone, unless it has no vSwitch and the zone "default" has one.
     pub(crate) fn serving<'a>(&'a self, label: Option<&'a Zone>) -> Option<&'a Zone> {
         let own = label.filter(|zone| self.all.contains(*zone));
         own.or(self.fallback.as_ref()).or(label)
@@ -65,13 +74,15 @@ impl Zones {
 // === impl Joined ===
 
 impl Joined {
-    /// None = an administrator has registered it, which overrides Kubernetes.
+    /// Returns the details of an automatically registered node. Returns `None` if an administrator
+    /// registered the node, because Kubernetes labels do not apply then.
     pub fn of(ledger: &Ledger, node: NodeId) -> Option<Self> {
         let node = ledger.node(node).filter(|node| node.joined)?;
         Some(Self::new(ledger, node, || Zones::of(ledger)))
     }
 
-    /// Those that can move without a reboot: all if there are pools, and else those without an agent.
+    /// Returns the automatically registered nodes that may be able to move without a reboot. These
+    /// are all of them if the cluster has pools, and otherwise only those without an agent.
     pub(super) fn movable(ledger: &Ledger) -> Vec<Self> {
         let has_pools = ledger.node_pools().next().is_some();
         let zones = LazyCell::new(|| Zones::of(ledger));
@@ -91,24 +102,26 @@ impl Joined {
         }
     }
 
-    /// Whether a Node with this label belongs into the zone that the node is in.
+    /// Returns true if the node's registered zone is the right one for a Node with this zone label.
     fn fits(&self, label: &Zone) -> bool {
         let serving = self
             .zones
             .as_ref()
             .and_then(|zones| zones.serving(Some(label)));
-        // A node for secondary networks joins the zone "default" even before that has a vSwitch.
+        // A node that serves only secondary networks is registered in the zone "default" even if
+        // that has no vSwitch yet. It stays there as long as its labelled zone has none either.
         let has_nothing_better = self.node.zone.as_str() == DEFAULT_ZONE && { self.zones.as_ref() }
             .is_some_and(|zones| !zones.all.contains(label));
         *label == self.node.zone || serving == Some(&self.node.zone) || has_nothing_better
     }
 
-    /// Moves the node into the zone "default", if its own zone has lost its vSwitches. That needs no reboot: none of its pods
-    /// has an address of that zone.
+    /// Returns the command that moves the node into the zone "default", if its own zone has lost
+    /// all its vSwitches. This needs no reboot, because no pod can still have an address from the
+    /// old zone.
     pub(super) fn fallback(&self) -> Option<RegisterNode> {
         let node = &self.node;
         let zone = self.zones.as_ref()?.serving(Some(&node.zone))?;
-        // A node without a zone uses the vSwitches of all zones.
+        // Do not move a node without a zone, because it can use the vSwitches of all zones.
         let is_stranded = *zone != node.zone && !node.zone.as_str().is_empty();
         is_stranded.then(|| RegisterNode {
             zone: zone.clone(),
@@ -116,7 +129,8 @@ impl Joined {
         })
     }
 
-    /// Some if the Node's zone, pool, instance or instance type has changed since it joined.
+    /// Returns the difference if the Kubernetes Node's zone, pool, instance or instance type has
+    /// changed since the node was registered.
     pub(super) fn relabelled(&self, facts: &Facts) -> Option<Relabelled> {
         let (node, name) = (&self.node, &self.node.name);
         let place = facts.place(name)?;

@@ -1,4 +1,5 @@
-//! Registers an unknown node at its agent's first session, with the settings of its Node object.
+//! Registers an unknown node when its agent opens its first session, using the settings of its
+//! Kubernetes Node object.
 
 use super::joined::{DEFAULT_ZONE, Joined, Zones};
 use super::{Known, Opening, Registration};
@@ -14,13 +15,17 @@ use berthd_replica::request::proposal;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Warm addresses of a node that joins, at most: pods that start there while no leader answers.
+/// The maximum number of warm (pre-allocated) addresses for an automatically registered node. This
+/// many pods can start on the node while no leader is available.
 const WARM_MAX: u128 = 8;
-/// The first nodes of a zone share this part of a subnet for them, later ones get ever fewer: a small subnet has its addresses for pods.
+/// Limits warm (pre-allocated) addresses in small subnets, so that enough addresses remain for
+/// pods. A new node gets at most the subnet's size divided by this number and by the number of
+/// nodes in its zone.
 const WARM_PART: u128 = 16;
 
 impl Registration {
-    /// Builds the registration from the Node object. The failure says what is missing. `former` is the last boot of the same machine.
+    /// Builds a node's registration from its Kubernetes Node object, or returns an error that
+    /// explains what is missing. `former` is the previous boot ID of the same machine.
     pub(super) async fn registration_from_facts(
         &self,
         opening: &Opening,
@@ -36,7 +41,8 @@ impl Registration {
         };
         match &place.pool {
             Some(pool) => {
-                // The kubelet may not have reported the reboot yet.
+                // Also accept the machine's previous boot ID, because the kubelet may not have
+                // reported the reboot yet.
                 let boot = former.filter(|former| place.boot.as_ref() == Some(former));
                 self.in_pool(name, &place, pool, boot.unwrap_or(&opening.boot))
                     .await
@@ -57,7 +63,8 @@ impl Registration {
             let zone = Zones::of(ledger).serving(zone.as_ref()).cloned();
             let is_free = |id: &NodeIdentity| other_name(ledger, id, &name).is_none();
             let joined = ledger.version() >= MACHINES;
-            // A copied machine id is another node's already.
+            // Ignore the identity if another node already has it, as happens with a cloned machine
+            // ID.
             let identity = identity.filter(is_free);
             let checked = check_zone(ledger, zone);
             let warm_target =
@@ -66,11 +73,14 @@ impl Registration {
         });
         let (identity, joined, warm_target, checked) = found.await?;
         let zone = match checked {
-            // The definitions of secondary networks bring their own subnets.
+            // A node that serves only secondary networks needs no vSwitch in its zone, because
+            // those networks define their own subnets.
             Err(_) if opening.secondary_only => Zone::new(DEFAULT_ZONE).expect("a name"), // fixed text within the limit
             checked => checked.map_err(|why| unregistered(name, why(name)))?,
         };
-        // Without a leader an agent serves only pods whose annotations it knows, and Multus passes none.
+        // Warm addresses would be useless on a node that serves only secondary networks. Without a
+        // leader, an agent only serves pods whose annotations it knows, and Multus does not pass
+        // them.
         let warm_target = if opening.secondary_only {
             0
         } else {
@@ -109,7 +119,9 @@ impl Registration {
         })
     }
 
-    /// A node that the ledger has lost must be able to report its pods, also without the operator or a vSwitch.
+    /// Registers a node that is not in the ledger, using its Kubernetes Node object. If that fails
+    /// after the ledger has lost data, uses the registration that the agent remembers. The node
+    /// must be able to report its pods even without the operator or a vSwitch.
     pub(super) async fn join_unknown(&self, opening: &Opening) -> Result<Known, Failure> {
         let failure = match self.registration_from_facts(opening, None).await {
             Ok(register) => return self.join(opening, register).await,
@@ -120,7 +132,8 @@ impl Registration {
         };
         let identity = register.identity.clone();
         let is_lost = self.reads.read(move |ledger| {
-            // With another node's identity it would rename that one.
+            // Require that no other node has this identity, because the registration would rename
+            // that node.
             ledger.recovery().is_some_and(|row| row.kind.is_in_place())
                 && ledger.node_identified(&identity).is_none()
         });
@@ -132,7 +145,8 @@ impl Registration {
         self.find_node(opening).await?.ok_or(failure)
     }
 
-    /// See [`Joined::fallback`].
+    /// Moves the node into the zone "default" if its own zone has lost all its vSwitches (see
+    /// [`Joined::fallback`]), and returns the updated node.
     pub(super) async fn with_fallback(
         &self,
         known: Known,
@@ -147,7 +161,8 @@ impl Registration {
         Ok(self.find_node(opening).await?.unwrap_or(known))
     }
 
-    /// Removes a node. Unless its pods are `confirmed_dead`, the ledger refuses that while it has or may have any.
+    /// Removes a node. Unless `confirmed_dead` is true, the ledger refuses the removal while the
+    /// node has or may have pods.
     pub(super) async fn leave(
         &self,
         opening: &Opening,
@@ -188,7 +203,7 @@ impl Registration {
     }
 }
 
-/// The node that has this identity, if it is another one.
+/// Returns the name of the node that is registered with this identity, unless that name is `name`.
 pub(super) fn other_name(
     ledger: &Ledger,
     identity: &NodeIdentity,
@@ -199,7 +214,9 @@ pub(super) fn other_name(
     known.filter(|other| other != name)
 }
 
-/// How many addresses this node of the zone keeps warm, of the vSwitch that most pods there use.
+/// Returns how many warm (pre-allocated) addresses a new node in this zone should keep. The number
+/// depends on the size of the zone's vSwitch with the most pods, and on the number of nodes in the
+/// zone.
 pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 {
     let is_here = |row: &&Arc<VSwitch>| row.cloud.is_none() && row.zone == *zone;
     let here = || ledger.vswitches().filter(is_here);
@@ -207,7 +224,8 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
         .filter(|row| !row.is_opt_in(ledger.version(), here()))
         .filter_map(|row| ledger.counts(row.id));
     let pods = |counts: &Counts| counts.families().map(|(_, family)| family.bound).max();
-    // Of equals the oldest, as for pods.
+    // Pick the vSwitch with the most pods. On a tie, pick the oldest, as is done when choosing a
+    // vSwitch for a pod.
     let home = counts.reduce(|best, next| {
         if pods(&next) > pods(&best) {
             next
@@ -224,10 +242,11 @@ pub(super) fn warm_target(ledger: &Ledger, zone: &Zone, name: &NodeName) -> u32 
     (size / WARM_PART / nodes).min(WARM_MAX) as u32 // small
 }
 
-/// What to say of a node of that name.
+/// Builds the message that explains why a node cannot be registered, given the node's name.
 pub(super) type Why = Box<dyn FnOnce(&NodeName) -> String + Send>;
 
-/// The zone, if a node's pods would find a vSwitch there.
+/// Returns the zone if it has a vSwitch that a node outside a pool can use. Otherwise returns an
+/// explanation for the user.
 pub(super) fn check_zone(ledger: &Ledger, zone: Option<Zone>) -> Result<Zone, Why> {
     let is_open = |row: &&Arc<VSwitch>| row.cloud.is_none();
     let rows: Vec<&Arc<VSwitch>> = ledger

@@ -1,5 +1,6 @@
-//! Lets a node keep its name when its machine id changes, as a node of kind's does at every start. The machine must have the node's
-//! Node, certificate and state folder. A cloned disk has all three too, so the old agent's session must have expired.
+//! Lets a node keep its name when its machine ID changes, as happens on every start of a node in a
+//! `kind` cluster. The machine must have the node's Node object, certificate and state directory. A
+//! cloned disk has all three too, so the old agent's session must also have expired.
 
 use super::{Known, Opening, Registration, contest, not_it};
 use berth_domain::Ledger;
@@ -14,7 +15,9 @@ use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
 impl Opening {
-    /// Whether the node and the machine differ in no instance id.
+    /// Returns true if the node is outside any pool, and both its identity and the caller's are
+    /// machine IDs rather than cloud instance IDs. The caller may also identify itself by the
+    /// node's name.
     fn has_only_machine_ids(&self, node: &Node) -> bool {
         let mut said = self.identity.iter().chain(&self.machine);
         node.pool.is_none()
@@ -22,19 +25,23 @@ impl Opening {
             && said.all(|id| is_machine_id(id.as_str()) || node.name.is_said(id.as_str()))
     }
 
-    /// Any of the node's boots will do, because a crash may have lost the note of the last one.
+    /// Returns true if the caller remembers any of the node's earlier boots. It need not be the
+    /// latest, because a crash may have lost the record of that one.
     fn remembers_a_boot(&self, last: &Session) -> bool {
         let mut boots = last.ended_boots.iter().chain([&last.boot]);
         boots.any(|boot| self.former.of(boot).is_some())
     }
 
-    /// Whether this machine was the node, and has run on while another on its host took its place. Such containers have one boot id.
+    /// Returns true if the caller used to be this node and kept running while another machine took
+    /// its place. This covers nodes that are containers on the same host, and therefore share a
+    /// boot ID.
     fn was_replaced_by(&self, last: &Session, is_open: bool) -> bool {
         let shares_a_kernel = is_open && last.boot == self.boot;
         shares_a_kernel && self.was_accepted() && !self.is_ahead
     }
 
-    /// Whether servers have registered the node with this machine id before.
+    /// Returns true if the agent remembers that the node was once registered with the caller's
+    /// current machine ID.
     fn was_accepted(&self) -> bool {
         let remembered = self.remembered.as_ref();
         remembered.is_some_and(|row| Some(&row.identity) == self.machine.as_ref())
@@ -42,7 +49,9 @@ impl Opening {
 }
 
 impl Registration {
-    /// A boot that has ended and still asks was replaced, and a refused one stays refused, whatever the two machines' ids are.
+    /// Refuses a caller whose boot has been superseded by a later one, or was refused before. This
+    /// applies whatever the machine IDs are. A superseded boot that still calls must be a machine
+    /// that was replaced while it kept running.
     pub(super) fn check_boot(
         &self,
         known: &Known,
@@ -63,7 +72,9 @@ impl Registration {
         Err(failure)
     }
 
-    /// A session ends all binds of other boots, so a node's first agent must be on the machine whose shim has made them.
+    /// Checks that a node's first agent runs on the same machine as the CNI plugin that made the
+    /// node's existing allocations. This matters because opening a session releases all allocations
+    /// of other boots.
     pub(super) async fn check_first_agent(
         &self,
         node: &Node,
@@ -84,7 +95,9 @@ impl Registration {
             .check_machine(node, &opening.boot, Some(&machine), holders)
     }
 
-    /// Gives the node the machine's id, which is not its own, or refuses the machine. The API has checked the certificate.
+    /// Handles a caller whose machine ID differs from the node's identity. Stores the new ID if the
+    /// caller is proven to be the same node, and refuses it otherwise. The API has already checked
+    /// the caller's certificate.
     pub(super) async fn with_new_machine_id(
         &self,
         known: Known,
@@ -111,14 +124,16 @@ impl Registration {
             (free, ledger.version())
         });
         let (free, version) = read.await?;
-        // The history that a restore has lost had seen the proof.
+        // No further proof is needed for a re-imaged machine, or if the new ID had already been
+        // accepted before a restore lost that change.
         let is_proven = is_wiped || known.is_restored && opening.was_accepted();
         let can_prove =
             !known.is_restored && opening.remembers_a_boot(last) && self.may_have_a_node(&node);
         if !opening.has_only_machine_ids(&node) || !(is_proven || can_prove) {
             return refuse(not_it(&node));
         }
-        // Under one boot id, only a machine id of its own would keep the original out.
+        // Refuse if the boot ID is the same and the caller has no unique machine ID. Only such an
+        // ID could keep the original machine from acting as the node too.
         if free.is_none() && last.boot == opening.boot {
             return Err(not_it(&node));
         }
@@ -140,12 +155,16 @@ impl Registration {
         self.find_node(opening).await?.ok_or_else(|| not_it(&node))
     }
 
-    /// After a restart of the whole cluster, the operator may not have reported the Node yet.
+    /// Returns true if the node probably has a Kubernetes Node object. An automatically registered
+    /// node always counts, because the operator may not have reported its Node yet after a restart
+    /// of the whole cluster.
     fn may_have_a_node(&self, node: &Node) -> bool {
         node.joined || self.reads.facts().place(&node.name.small()).is_some()
     }
 
-    /// Refused while a part of the proof is still to come. A Node that was re-created is for [`Self::is_reimaged`].
+    /// Returns an error until the old agent's session has expired and the Kubernetes Node shows the
+    /// caller's boot ID. A Node that was deleted and re-created is handled by [`Self::is_reimaged`]
+    /// instead.
     fn check_proof(&self, known: &Known, opening: &Opening) -> Result<(), Failure> {
         let node = &known.node;
         let name = &node.name;
@@ -182,7 +201,8 @@ fn waits(node: &Node, until: &str) -> Failure {
     Failure::AnotherMachine { why }
 }
 
-/// The field tells the agent that its pods' addresses are no longer theirs.
+/// Returns the error for a machine that another machine has replaced. The agent recognises the
+/// field name `boot_id`, and concludes that its pods have lost their addresses.
 fn replaced(node: &Node) -> Failure {
     Failure::Refused(Refusal::Invalid {
         field: "boot_id",
