@@ -1,6 +1,6 @@
-//! Compares a caller's release with this one.
+//! Compares a caller's Berth version with the version of this server.
 
-/// Whether a user agent, such as "berth/0.4.0", names this release or a later one.
+/// Returns true if a user agent, such as "berth/0.4.0", names this server's version or a later one.
 pub fn is_upgraded(user_agent: &str) -> bool {
     let theirs = user_agent.strip_prefix("berth/");
     theirs.is_some_and(|theirs| numbers(theirs).ge(numbers(env!("CARGO_PKG_VERSION"))))

@@ -1,4 +1,4 @@
-//! The leader ends reservations when their date has come.
+//! Removes address reservations when they reach their end date. This runs on the leader.
 
 use crate::backend::Backend;
 use crate::wall_clock::now_wall_ms;
@@ -7,9 +7,10 @@ use berthd_replica::failure::Failure;
 use berthd_replica::versions::server_proposal;
 use std::time::Duration;
 
+/// How often the leader checks for expired reservations.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Until the process ends.
+/// Periodically removes expired reservations while this replica is the leader. Never returns.
 pub async fn supervise(backend: Backend) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -27,7 +28,8 @@ async fn once(backend: &Backend) -> Result<(), Failure> {
         let due = ledger
             .vswitches()
             .filter(|row| row.reservations().iter().any(|one| one.is_due(now)));
-        // After a restore, an administrator may have to extend a reservation again.
+        // Do not expire reservations during a recovery. The restore may have lost an extension,
+        // which an administrator then has to repeat.
         due.filter(|_| !ledger.is_recovering())
             .map(|row| row.name.clone())
             .collect::<Vec<_>>()

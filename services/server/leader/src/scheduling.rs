@@ -1,4 +1,5 @@
-//! Tells Kubernetes' scheduler, through the operator, what each pod needs and what each node can serve. No allocation depends on it.
+//! Computes what each pod needs and what each node can provide. The operator passes this on to the
+//! Kubernetes scheduler. Address allocation does not depend on these results.
 
 mod burst;
 mod needs;
@@ -25,15 +26,15 @@ use berthd_replica::history::blocking;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// All that decides what the nodes can serve, at one moment.
+/// A snapshot of everything that determines which pods each node can serve.
 struct Cluster {
     ledger: Ledger,
     limits: CloudLimits,
     instance_types: InstanceTypes,
-    /// The nodes that take no pods, and why.
+    /// The nodes that accept no new pods, each with the reason.
     closed: BTreeMap<NodeName, String>,
     facts: Facts,
-    /// None = the caller does not know it.
+    /// The CNI network that gives pods their `eth0`, or `None` if the caller does not know it.
     network: Option<PodNetwork>,
 }
 
@@ -56,13 +57,14 @@ impl Cluster {
     }
 }
 
-/// What the cloud does not give at the moment. Only the leader knows.
+/// Returns the current restrictions of the cloud, such as outages and exhausted quotas. Only the
+/// leader has this information.
 pub async fn cloud_limits(backend: &Backend) -> Result<CloudLimits, Failure> {
     let limits = backend.cloud.router.ask(GetCloudLimits).await;
     limits.map_err(|_| backend.reads.not_leader())
 }
 
-/// Those of these pods that cannot start.
+/// Returns those `pods` that need an address but cannot get one, each with an explanation.
 pub async fn unserved(
     backend: &Backend,
     mut pods: Vec<NamedPod>,
@@ -75,12 +77,13 @@ pub async fn unserved(
     blocking(move || Ok(troubles::unserved(&cluster, pods))).await
 }
 
-/// The pods without a node that no node can serve.
+/// Returns the unscheduled pods that no node can provide an address for, each with an explanation.
 pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> {
     let facts = backend.reads.facts().clone();
     let pods = blocking(move || {
         let mut pods = facts.asking(|fact| fact.node.is_empty());
-        // Pods that are known only from their ADDs have a node.
+        // Keep only pods that the operator has reported. A pod that is known only from its ADD is
+        // already on a node.
         pods.retain(|pod| {
             matches!(
                 facts.pod(&pod.cluster, &pod.namespace, &pod.name),
@@ -90,12 +93,14 @@ pub async fn unschedulable(backend: &Backend) -> Result<Vec<Unserved>, Failure> 
         Ok(pods)
     });
     let mut found = unserved(backend, pods.await?).await?;
-    // An ordinary pod without requests may be meant for a virtual node.
+    // Leave out pods without network restrictions that request none of Berth's resources, because
+    // they may be meant for a virtual node.
     found.retain(|one| one.is_restricted || !one.pod.fact.requests.is_empty());
     Ok(found)
 }
 
-/// The resources and the node affinity for a pod that is being created.
+/// Returns the extended resources that a new pod must request, and the zones and pools that it can
+/// run in.
 pub async fn placement(
     backend: &Backend,
     network: PodNetwork,
@@ -115,7 +120,8 @@ pub async fn placement(
         Pod::with_fact(&cluster, &namespace, &name, Arc::new(fact), facts).or_counted_from_zero();
     let found = backend.reads.read(move |ledger| {
         let needs = Needs::of(ledger, Some(&network), &pod);
-        // Most pods can run anywhere, and need no look at the nodes.
+        // Copy the ledger only if the pod is restricted. Most pods can run anywhere, so the nodes
+        // need not be examined for them.
         let copy = needs.is_restricted(ledger).then(|| ledger.clone());
         (placement::anywhere(&needs, ledger), needs, copy)
     });
@@ -126,7 +132,7 @@ pub async fn placement(
     }))
 }
 
-/// The extended resources that each Node is to have now.
+/// Returns the extended resources that each Kubernetes Node should currently advertise.
 pub async fn node_resources(
     backend: &Backend,
     network: PodNetwork,
@@ -153,7 +159,7 @@ pub async fn node_resources(
         })
 }
 
-/// The nodes that take no new pods, and why.
+/// Returns the nodes that accept no new pods, each with the reason.
 fn closed_nodes(backend: &Backend, ledger: &Ledger) -> BTreeMap<NodeName, String> {
     let registered = ledger.nodes().filter_map(|node| {
         let why = if node.pool.is_some() && ledger.cluster_row().is_released {

@@ -1,8 +1,13 @@
-//! Moves a relabelled node once it has no sandbox, or has rebooted: it is removed, which returns its ENIs, and joins again.
+//! Moves a node to another zone or pool after its Kubernetes labels have changed. The move happens
+//! once the node has no sandboxes, or has rebooted. The node is removed, which returns its ENIs,
+//! and is then registered again.
 //!
-//! 1. Each second the leader looks for such nodes, and checks that they could join. One that could not stays as it is.
-//! 2. Once the node is drained, the gate refuses new sandboxes, and the agent returns its lent addresses.
-//! 3. Once it is empty, its next renewal is refused. The agent opens a new session, and that moves the node. The leader moves one without an agent.
+//! 1. Every second, the leader finds relabelled nodes and checks that they could be registered with
+//!    their new labels. If not, a node stays as it is.
+//! 2. Once the node is drained, admission refuses new sandboxes, and the agent returns the
+//!    addresses lent to it.
+//! 3. Once the node is empty, its next session renewal is refused. The agent then opens a new
+//!    session, which moves the node. The leader itself moves a node that has no agent.
 
 use super::joined::{Joined, Relabelled, Zones};
 use super::joining::{check_zone, unregistered};
@@ -20,12 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
+/// How often the leader checks for nodes whose labels have changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// While no node moves, the leader skips one look for every so many nodes that it has compared.
+/// Makes the check for relabelled nodes less frequent in large clusters. While no node needs to
+/// move, the leader skips one check for every this many nodes.
 const NODES_PER_LOOK: usize = 1_000;
 
 impl Registration {
-    /// Keeps the gate's list of relabelled nodes, until the process ends.
+    /// Periodically updates the list of relabelled nodes that admission uses. Never returns.
     pub async fn watch_labels(self: Arc<Self>) {
         let mut ticks = berthd_replica::ticker::every(LOOK_EVERY);
         loop {
@@ -40,7 +47,8 @@ impl Registration {
         }
     }
 
-    /// Returns the number of looks to skip.
+    /// Finds the nodes whose labels have changed, and moves those without an agent if they are
+    /// ready. Returns how many of the next periodic checks to skip.
     async fn find_moves(self: &Arc<Self>) -> Result<usize, Failure> {
         if !self.reads.role().leads() {
             self.admission.moves.replace(Vec::new());
@@ -94,7 +102,8 @@ impl Registration {
         let before = self.admission.moves.get(&node.name);
         let was_checked = before
             .is_some_and(|before| before.change == relabelled.change && before.obstacle.is_none());
-        // A whole fleet may wait for its drain for days, and must not ask the cloud all that time.
+        // Check the target zone or pool only once until the node is drained. The check calls the
+        // cloud, and many nodes may wait days for their drain.
         let obstacle = match was_checked && !is_drained {
             true => None,
             false => self
@@ -139,7 +148,8 @@ impl Registration {
         self.in_pool(name, place, pool, &boot).await.map(drop)
     }
 
-    /// Whether the node waits for its last sandbox to end, and should get no new pods.
+    /// Returns true if the node will move to another zone or pool once its last sandbox has ended,
+    /// and should therefore get no new pods.
     pub fn is_moving(&self, node: &NodeName) -> bool {
         self.admission
             .moves
@@ -147,13 +157,14 @@ impl Registration {
             .is_some_and(|one| one.is_pending)
     }
 
-    /// Whether a new session would move the node, once its agent has returned the lent addresses.
+    /// Returns true if the node is ready to move. Its next session then moves it, provided that its
+    /// agent has returned the addresses lent to it.
     pub(crate) fn is_due(&self, joined: &Joined) -> bool {
         let found = self.admission.moves.get(&joined.node.name);
         found.is_some_and(|one| one.is_due && one.node == joined.node.id)
     }
 
-    /// Why the node is not where its labels say, if so.
+    /// Returns a warning if the node's Kubernetes labels differ from its registration.
     pub fn relabelled_warning(&self, ledger: &Ledger, node: NodeId) -> Option<String> {
         self.move_warning(
             &Joined::of(ledger, node)?,
@@ -161,7 +172,8 @@ impl Registration {
         )
     }
 
-    /// What a relabelled node with these pods waits for.
+    /// Returns a warning that explains what a relabelled node is waiting for before it can move, or
+    /// `None` if its labels have not changed. `pods` are the node's allocations.
     pub(crate) fn move_warning(
         &self,
         joined: &Joined,
@@ -198,7 +210,8 @@ impl Registration {
         })
     }
 
-    /// Removes a relabelled node that can move now, and returns its new registration.
+    /// Removes a relabelled node if it can move now, and returns the command that registers it
+    /// again. Returns `None` if the node stays.
     pub(super) async fn leave_if_relabelled(
         &self,
         known: &Known,
@@ -212,7 +225,8 @@ impl Registration {
         {
             return Ok(None);
         }
-        // The node's warning says why it cannot join.
+        // If the node cannot be registered with its new labels, leave it as it is. Its warning
+        // already explains the reason.
         let Ok(register) = self
             .registration_from_facts(opening, Some(&last.boot))
             .await
@@ -221,14 +235,16 @@ impl Registration {
         };
         let why = "the node has no pods left, and registers again with its Node's current zone, pool and instance";
         match self.leave(opening, &known.node, has_rebooted, why).await {
-            // A pod has come meanwhile, or the agent still has lent addresses.
+            // The ledger refused the removal, because a pod has started in the meantime or the
+            // agent still has lent addresses.
             Err(Failure::Refused(_)) if !has_rebooted => Ok(None),
             left => left.map(|()| Some(register)),
         }
     }
 }
 
-/// After a restore, pods may run that the ledger has no allocation for.
+/// Returns true if the node certainly has no pods. After a restore it may run pods without an
+/// allocation, so there must also be no such stray pods and no open recovery.
 fn is_empty(ledger: &Ledger, node: NodeId) -> bool {
     ledger.node_allocations(node).next().is_none()
         && ledger.node_strays(node).next().is_none()

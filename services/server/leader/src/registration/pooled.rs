@@ -1,4 +1,5 @@
-//! Builds the registration of a node that joins a pool. The cloud supplies what its Node object lacks.
+//! Builds the registration for a node that joins a pool. Any details that its Kubernetes Node
+//! object lacks are fetched from the cloud.
 
 use super::Registration;
 use super::joining::{other_name, unregistered};
@@ -19,9 +20,10 @@ use std::sync::Arc;
 struct Pool {
     row: Arc<NodePool>,
     stack: Stack,
-    /// Those of its vSwitches.
+    /// The zones of the pool's vSwitches.
     zones: BTreeSet<Zone>,
-    /// The cluster's version can record that a node has registered itself.
+    /// True if the cluster version is high enough to record that a node was registered
+    /// automatically.
     records_joined: bool,
 }
 
@@ -29,12 +31,14 @@ struct Machine {
     identity: NodeIdentity,
     zone: Zone,
     instance_type: InstanceType,
-    /// None = the cloud did not show it, and the Node object says enough.
+    /// The instance as the cloud describes it. `None` if the cloud did not return it, and the Node
+    /// object has all the necessary details.
     instance: Option<Instance>,
 }
 
 impl Registration {
-    /// Refuses a node whose pods would have no network there.
+    /// Builds the registration for a node that joins `pool`. Returns an error with advice if the
+    /// node's pods could not get a network in that pool.
     pub(super) async fn in_pool(
         &self,
         name: &NodeName,
@@ -156,7 +160,8 @@ impl Registration {
         })
     }
 
-    /// For clusters without a cloud controller manager.
+    /// Finds a node's cloud instance by its IP address. This is needed in clusters without a cloud
+    /// controller manager, where Nodes have no provider ID.
     async fn instance_by_address(&self, place: &NodePlace) -> Result<NodeIdentity, String> {
         let address = place.address.ok_or("the Node has no IPv4 address")?;
         let found = self.cloud.instances_at(address).await;
@@ -171,7 +176,8 @@ impl Registration {
         }
     }
 
-    /// Why the pool's ENIs could not be attached to this machine.
+    /// Returns the reason why the pool's ENIs could not be attached to this machine, or `None` if
+    /// they could.
     async fn obstacle(
         &self,
         name: &NodeName,
@@ -212,7 +218,7 @@ impl Registration {
 // === impl Pool ===
 
 impl Pool {
-    /// The error says which pools there are.
+    /// Looks up a pool by name. The error is a text that lists the existing pools.
     fn named(ledger: &Ledger, name: &str) -> Result<Self, String> {
         let name = NodePoolName::new(name).ok();
         let Some(row) = name.and_then(|name| ledger.node_pool_named(&name)) else {

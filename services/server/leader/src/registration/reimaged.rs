@@ -1,11 +1,15 @@
-//! Lets a re-imaged machine take its old name. It has another identity and remembers nothing, just like a rival, so it needs proof
-//! that the old machine is gone:
+//! Lets a re-imaged machine take over its old node name. Such a machine has a new identity and no
+//! stored state, just like an unrelated machine with the same name. It therefore needs proof that
+//! the old machine is gone:
 //!
-//! 1. Kubernetes hears the new machine under another Node object than the old one had. So somebody has deleted that one.
-//! 2. The old agent's session has ended, which takes its full time under a leader. Its fenced addresses are silent by then.
-//! 3. The pods that have addresses there are deleted.
+//! 1. Kubernetes reports the new machine under a different Node object, so the old Node must have
+//!    been deleted.
+//! 2. The old agent's session has expired, which requires a leader to be present for its full
+//!    lifetime. By then the old machine has stopped using its fenced addresses.
+//! 3. The pods that have addresses on the node are deleted.
 //!
-//! A machine that keeps its Node keeps its pods too. Its old address stands in for both deletions, and its start counts as a reboot.
+//! A machine that keeps its Node object also keeps its pods. In that case, having the old machine's
+//! IP address replaces conditions 1 and 3, and the start counts as a reboot.
 
 use super::{Known, Opening, Registration, advice, contest};
 use berth_domain::Ledger;
@@ -20,26 +24,30 @@ use berthd_facts::{Lookup, NodePlace};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// What is left of the old machine.
+/// What the ledger still records about the old machine of a re-imaged node.
 struct Remains {
     is_silent: bool,
-    /// After a restore, the ledger does not know all that runs there.
+    /// True if the ledger may not know all pods on the old machine, because of a restore.
     is_recovering: bool,
     allocations: Vec<Arc<Allocation>>,
 }
 
-/// Whether a new cluster has not heard the old machine. The unknown nodes keep its recovery open until the new one has registered.
+/// Returns true if a restored cluster's recovery is still waiting for the old machine's report, and
+/// also for unknown nodes. The wait for unknown nodes keeps the recovery open until the new machine
+/// has registered.
 fn is_awaited(ledger: &Ledger, node: NodeId) -> bool {
     let recovery = ledger.recovery().filter(|row| !row.kind.is_in_place());
     recovery.is_some_and(|row| row.waiting.contains(&node) && row.waiting.contains(&UNKNOWN_NODES))
 }
 
-/// The uid of the Node, if Kubernetes hears this boot under it.
+/// Returns the UID of the Kubernetes Node, if that Node shows the given boot ID.
 fn uid_of(place: Option<NodePlace>, boot: &BootId) -> Option<NodeUid> {
     place.filter(|place| place.boot.as_ref() == Some(boot))?.uid
 }
 
-/// The command that records the Node of a machine that renews; none if the ledger has it, or has no use for it.
+/// Returns the command that records the Kubernetes Node's UID for a node that renews its session.
+/// Returns `None` if the ledger already has this UID, or does not need it because an administrator
+/// registered the node.
 pub(crate) fn uid_change(
     ledger: &Ledger,
     node: &NodeName,
@@ -53,8 +61,9 @@ pub(crate) fn uid_change(
 }
 
 impl Registration {
-    /// Whether the node's machine is back under its old Node with an empty disk, whatever its machine id is. Refused while a part of the
-    /// proof is missing.
+    /// Returns true if the node's machine has come back with an empty disk under the same
+    /// Kubernetes Node, whatever its machine ID is. Returns an error if that seems to be the case
+    /// but is not proven yet.
     pub(super) fn is_wiped(&self, known: &Known, opening: &Opening) -> Result<bool, Failure> {
         let node = &known.node;
         let (Some(last), Some(uid), Some(old)) = (&known.last, &node.uid, &node.endpoint) else {
@@ -89,14 +98,17 @@ impl Registration {
         Err(Failure::AnotherMachine { why })
     }
 
-    /// Whether Kubernetes hears this machine under another Node object than the node had.
+    /// Returns true if Kubernetes reports the calling machine under a different Node object than
+    /// the one recorded for this node.
     pub(super) fn has_new_node(&self, node: &Node, opening: &Opening) -> bool {
         let now = uid_of(self.reads.facts().place(&node.name), &opening.boot);
         let uids = node.uid.as_ref().zip(now.as_ref());
         node.joined && uids.is_some_and(|(before, now)| before != now)
     }
 
-    /// Whether the machine that asks, which is not the node's, may take its place. Refused while a part of the proof is still to come.
+    /// Returns true if the calling machine may replace the node's old machine, because the
+    /// Kubernetes Node was re-created and the old machine is gone. Returns an error while the old
+    /// machine is not yet proven to be gone.
     pub(super) async fn is_reimaged(
         &self,
         node: &Node,
@@ -131,8 +143,10 @@ impl Registration {
         }
     }
 
-    /// A drain leaves the pods of DaemonSets, and Kubernetes hands them to a Node that is back within a minute. They would never
-    /// be deleted, so those with dynamic addresses are not waited for.
+    /// Returns true if this allocation of the old machine need not be waited for, because its pod
+    /// is deleted or is a DaemonSet pod with a dynamic address. A drain leaves DaemonSet pods, and
+    /// Kubernetes keeps them if the Node is re-created within a minute, so they would never be
+    /// deleted.
     fn has_left(&self, row: &Allocation) -> bool {
         let fact = self
             .reads
@@ -144,7 +158,8 @@ impl Registration {
 }
 
 impl Remains {
-    /// What has to happen first; none = the old machine is gone.
+    /// Describes what must happen before the new machine can take over the node's name. Returns
+    /// `None` if the old machine is proven to be gone.
     fn obstacle(&self, has_left: impl Fn(&Allocation) -> bool) -> Option<String> {
         if self.is_recovering {
             return Some("the recovery has finished; see `berthctl recover status`".into());

@@ -1,22 +1,28 @@
-//! How many more pods a node can be promised, so that all of them start in whichever order they come. Pure.
+//! Computes how many more pods a node can accept, such that all of them can start in whatever order
+//! they arrive. This module does no I/O.
 //!
-//! Classes compete for ENI slots. The model says how many each takes if it comes first, and together they must not exceed the spare ones.
+//! Pods of different classes (vSwitch and security groups) need separate ENIs, and so compete for
+//! the node's ENI slots. The ENI model gives the number of slots that each class would take if its
+//! pods came first. The sum must not exceed the node's spare slots.
 
 use berth_domain::id::VSwitchId;
 use berth_domain::row::EniKind;
 use berthd_allocator::eni_model::{Need, NodeEnis, Primary};
 
-/// A need, and the addresses that it counts on.
+/// What one kind of pod needs from a node, together with the vSwitches that its addresses would
+/// come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Order {
     pub need: Need,
-    /// The vSwitch in which addresses are set aside for it; none = it gets no new ones.
+    /// The vSwitch in which addresses are set aside for these pods. `None` if the node cannot get
+    /// new addresses for them.
     pub source: Option<VSwitchId>,
-    /// Its other vSwitches that have a few addresses. They may run out at any moment, also just after they have taken a slot.
+    /// The other vSwitches that these pods may use, and that have only a few addresses left. They
+    /// can run out at any moment, even just after an ENI slot was used for them.
     pub doubtful: Vec<VSwitchId>,
 }
 
-/// A node's ENIs, and the pods that may come.
+/// A node's ENIs, together with the pods for which room has been set aside on them.
 #[derive(Clone, Debug)]
 pub(super) struct Burst {
     pub node: NodeEnis,
@@ -39,7 +45,7 @@ impl Burst {
         }
     }
 
-    /// How many pods with such a need may come.
+    /// Returns the number of pods that room is set aside for and whose need matches `is_meant`.
     pub fn count(&self, is_meant: impl Fn(&Need) -> bool) -> u32 {
         let meant = self
             .promised
@@ -48,7 +54,8 @@ impl Burst {
         meant.map(|(_, pods)| pods).sum()
     }
 
-    /// How many pods may come that can take a place from this need, its own among them.
+    /// Returns the number of expected pods that compete with `need` for room on the same ENIs. This
+    /// includes the pods with exactly this need.
     pub fn rivals(&self, need: &Need) -> u32 {
         let spec = &self.node.spec;
         self.count(|other| {
@@ -58,7 +65,7 @@ impl Burst {
         })
     }
 
-    /// For how many more pods, up to `limit`.
+    /// Returns how many more pods of this kind are sure to fit on the node, up to `limit`.
     pub fn room(&self, order: &Order, limit: u32) -> u32 {
         let fits = |pods| {
             let mut burst = self.clone();
@@ -75,12 +82,14 @@ impl Burst {
         1 + counts.partition_point(|pods| fits(*pods)) as u32 // below the limit
     }
 
-    /// The node without the addresses that the order does not count on.
+    /// Returns a model of the node in which the order's nearly exhausted (`doubtful`) vSwitches
+    /// have run out of addresses.
     pub fn worst_case(&self, order: &Order) -> NodeEnis {
         let mut node = self.node.clone();
         node.free.extend(order.doubtful.iter().map(|id| (*id, 0)));
         for eni in &mut node.enis {
-            // Other nodes can get all but the primary address.
+            // Assume that other nodes take this ENI's unused addresses. Only its primary address
+            // cannot be taken.
             if order.doubtful.contains(&eni.class.vswitch) {
                 eni.warm = u32::from(eni.primary == Primary::Warm);
                 eni.pending = u32::from(eni.primary == Primary::Pending);
@@ -106,7 +115,8 @@ impl Burst {
         {
             return false;
         }
-        // Static and dynamic pods of one class fill the same ENIs, so the worse of the two counts.
+        // Compute the ENI slots that each class of pods needs. Static and dynamic pods of the same
+        // class share ENIs, so only the larger of their two numbers counts.
         let mut classes: Vec<(&Need, u32)> = Vec::new();
         let mut creates_trunk = false;
         for (order, _) in &self.promised {
@@ -127,7 +137,8 @@ impl Burst {
         slots <= self.node.spare_slots() + u32::from(creates_trunk)
     }
 
-    /// At most, if its rivals take as much of its room as they can. None = one of its pods may not fit.
+    /// Returns the most ENI slots that the order's pods can take, assuming that competing pods use
+    /// up as much of their room as possible. Returns `None` if one of the pods might not fit.
     fn slots_taken(&self, order: &Order, node: &mut NodeEnis) -> Option<u32> {
         let spare = self.node.spare_slots();
         let used = |node: &NodeEnis| {
@@ -138,7 +149,8 @@ impl Burst {
             node.admit(&order.need).ok()?;
             late_pods += u32::from(late_pods > 0 || used(node) > 0);
         }
-        // A pod takes one slot at most, and those that fit before the first new ENI take none.
+        // Limit the result by the number of pods. Each pod takes at most one slot, and pods that
+        // fit before the first new ENI is needed take none.
         let own_pods = self.count(|need| share_slots(need, &order.need));
         let wasted = if node.spec.is_dedicated(&order.need) {
             0
@@ -149,7 +161,8 @@ impl Burst {
     }
 }
 
-/// All members share the trunk's slot.
+/// Returns true if pods with these two needs use the same ENI slots. All trunk member ENIs share
+/// the slot of the trunk.
 fn share_slots(one: &Need, other: &Need) -> bool {
     one.is_member == other.is_member
         && (one.is_member || one.vswitches == other.vswitches && one.groups == other.groups)

@@ -1,6 +1,7 @@
-//! Turns the request of a pod's `eth0` into what the model of ENIs judges.
+//! Converts a pod's request for its `eth0` into the requirements that the ENI model evaluates.
 //!
-//! An annotation that makes no sense restricts nothing: the pod's ADD is refused with the reason.
+//! An invalid annotation adds no restriction here. The pod is scheduled anyway, and its ADD is then
+//! refused with an explanation.
 
 use berth_domain::Ledger;
 use berth_domain::id::*;
@@ -14,7 +15,7 @@ use berthd_allocator::request::{AddressRequest, Fit, Interface, Placement, Pod};
 use berthd_allocator::router::CloudLimits;
 use std::sync::Arc;
 
-/// The CNI network that gives pods their `eth0`.
+/// Identifies the CNI network that gives pods their `eth0` interface.
 #[derive(Clone, Debug)]
 pub struct PodNetwork {
     pub cluster: ClusterName,
@@ -22,24 +23,28 @@ pub struct PodNetwork {
     pub peer_annotations: bool,
 }
 
-/// The default is an ordinary pod.
+/// What a pod requires of the node that provides its address. The default value describes an
+/// ordinary pod without requirements.
 #[derive(Clone, Debug, Default)]
 pub struct Needs {
-    /// None also for one that changes nothing about ENIs.
+    /// The PodNetworking rule that selects the pod. `None` if there is no such rule, or if it has
+    /// no effect on ENIs.
     pub(super) rule: Option<Arc<PodNetworking>>,
-    /// The one that an annotation names.
+    /// The vSwitch that the pod's annotation names.
     pub(super) vswitch: Option<VSwitchId>,
-    /// Those of its rule or annotation that are not open to its namespace.
+    /// The vSwitches from the pod's rule or annotation that its namespace is not allowed to use.
     pub(super) barred: Vec<VSwitchId>,
     pub(super) claim: Option<Arc<Claim>>,
-    /// With the name of its first slot, for messages.
+    /// The pod's claim template, with the name of the template's first claim for use in messages.
     pub(super) template: Option<(Arc<ClaimTemplate>, ClaimName)>,
     pub(super) address: AddressKind,
-    /// Where it keeps its address, if it may get another elsewhere.
+    /// The zone of the pod's static address, if the pod is also allowed to move to another zone and
+    /// get a new address there.
     pub(super) preferred_zone: Option<Zone>,
 }
 
-/// Places on `eth0` what is in the cloud.
+/// A `Placement` under which a request applies to `eth0` unless it names a vSwitch that is not a
+/// cloud vSwitch.
 struct OnEnis;
 
 impl Placement for OnEnis {
@@ -57,12 +62,14 @@ impl Placement for OnEnis {
     }
 }
 
-/// Other vSwitches are for secondary networks, or for nodes outside pools.
+/// Returns the vSwitch if it is a cloud vSwitch. Others do not affect scheduling, because they
+/// serve secondary networks or nodes outside pools.
 fn in_cloud(ledger: &Ledger, id: VSwitchId) -> Option<&Arc<VSwitch>> {
     ledger.vswitch(id).filter(|row| row.cloud.is_some())
 }
 
-/// Whether the template's next pod gets an address that a slot has already.
+/// Returns true if the next pod of this claim template will reuse the address of one of its
+/// existing claims, instead of getting a new address.
 fn has_address(ledger: &Ledger, template: &ClaimTemplate) -> bool {
     let slots =
         || (0..template.slots).map(|number| ledger.claim_named(&template.name.slot(number)));
@@ -72,7 +79,8 @@ fn has_address(ledger: &Ledger, template: &ClaimTemplate) -> bool {
         || template.overflow == Overflow::Wait && slots().all(|claim| claim.is_some())
 }
 
-/// Leaves out the vSwitches with an objection, and refuses with one of those if none is left.
+/// Removes from `need` the vSwitches for which `objection` returns a reason. If no vSwitch is left,
+/// returns the first vSwitch's reason as an error.
 fn without(
     need: Need,
     objection: impl Fn(VSwitchId, &Need) -> Option<String>,
@@ -89,7 +97,8 @@ fn without(
 }
 
 impl Needs {
-    /// Without `network`, annotations that name it, or are another IPAM's, do not count.
+    /// Determines what the pod needs for its `eth0`. If `network` is `None`, annotations that name
+    /// a network and annotations of other IPAM plugins are ignored.
     pub fn of(ledger: &Ledger, network: Option<&PodNetwork>, pod: &Pod) -> Self {
         let mut interface = Interface::eth0(pod, ledger);
         interface.placement = &OnEnis;
@@ -133,7 +142,8 @@ impl Needs {
         needs
     }
 
-    /// Of a new pod about which only this rule says something.
+    /// Returns the needs of a new pod that this PodNetworking rule selects, and that has no claim
+    /// or annotations.
     pub fn of_rule(rule: &Arc<PodNetworking>) -> Self {
         let spec = &rule.spec;
         let matters = !spec.vswitches.is_empty()
@@ -149,7 +159,8 @@ impl Needs {
         }
     }
 
-    /// In the zone of its static address, if it has one.
+    /// Returns the pod's requirements in the form that the ENI model uses. If the pod has a static
+    /// address, they apply to that address's zone.
     pub fn requirements(&self) -> Requirements<'_> {
         let of_template = self
             .template
@@ -172,7 +183,7 @@ impl Needs {
         }
     }
 
-    /// What it needs of this node, or why it can never run there.
+    /// Returns what the pod needs from this node, or the reason why it can never run there.
     pub fn on(&self, node: &NodeSpec, ledger: &Ledger) -> Result<Need, Refusal> {
         let mut pod = self.requirements();
         if self
@@ -204,7 +215,8 @@ impl Needs {
         })
     }
 
-    /// The same, without the classes that the cloud refuses now.
+    /// Like `on`, but also leaves out the combinations of vSwitch and security groups that the
+    /// cloud currently refuses.
     pub(super) fn within(
         &self,
         node: &NodeSpec,
@@ -219,7 +231,8 @@ impl Needs {
         without(self.on(node, ledger)?, refused)
     }
 
-    /// The cloud's vSwitches that it is tied to; empty = any of its node's pool.
+    /// Returns the cloud vSwitches that the pod is restricted to. An empty list means that it can
+    /// use any vSwitch of its node's pool.
     pub(super) fn vswitches<'a>(&self, ledger: &'a Ledger) -> Vec<&'a Arc<VSwitch>> {
         let claimed = self.requirements().claim.and_then(|claim| claim.vswitch);
         let mut ids = match (
@@ -240,17 +253,18 @@ impl Needs {
             .collect()
     }
 
-    /// Whether only a node with ENIs can serve it, and perhaps not each of those.
+    /// Returns true if the pod can only run on nodes with ENIs, and possibly only on some of them.
     pub(super) fn is_restricted(&self, ledger: &Ledger) -> bool {
         !self.vswitches(ledger).is_empty() || self.requirements().check_without_enis("").is_err()
     }
 
-    /// The trunk member that moves with its static address.
+    /// Returns the trunk member ENI that carries the pod's static address, if there is one. That
+    /// ENI moves to another node together with the address.
     pub(super) fn own_member<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
         self.home(ledger).filter(|eni| eni.kind == EniKind::Member)
     }
 
-    /// The ENI that has its static address now.
+    /// Returns the ENI that currently has the pod's static address.
     pub(super) fn home<'a>(&self, ledger: &'a Ledger) -> Option<&'a Arc<Eni>> {
         let address = *self.claim.as_ref()?.addresses.first()?;
         if let AddressState::Held { on: Some(on), .. } = ledger.address_state(address)? {

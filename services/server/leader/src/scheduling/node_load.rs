@@ -1,4 +1,5 @@
-//! One node of a pool, with the pods that are placed on it and have no address yet. Pure.
+//! Models the load on one node of a pool, including the pods that are scheduled on it but have no
+//! address yet. This module does no I/O.
 
 use super::Cluster;
 use super::burst::{Burst, Order};
@@ -13,7 +14,8 @@ use berthd_allocator::eni_model::{AddressKind, Need, NodeEnis, Primary, Shortage
 use berthd_facts::NamedPod;
 use std::cmp::Reverse;
 
-/// More addresses than the scheduler places pods between two updates.
+/// A vSwitch with at least this many unused addresses is treated as unlimited. The scheduler places
+/// fewer pods than this between two updates of the nodes' resources.
 const PLENTY: u32 = 500;
 
 pub(super) struct NodeLoad<'a> {
@@ -21,12 +23,15 @@ pub(super) struct NodeLoad<'a> {
     pub node: &'a Node,
     pub burst: Burst,
     pub waiting: Vec<(&'a NamedPod, Needs)>,
-    /// Places on shared or exclusive ENIs, for pods of all classes. Below zero if the node has too many pods.
+    /// How many more pods of any class fit on the node's shared or exclusive ENIs. Negative if the
+    /// node has too many pods.
     pub free_pods: i64,
     pub free_members: i64,
 }
 
-/// The addresses that any node of a vSwitch can get, now or once they have cooled or come back from another node.
+/// Returns the number of available addresses in each vSwitch that could run out. This includes
+/// addresses that are in their cooling period, or that another node can give back. vSwitches with
+/// plenty of addresses are left out.
 pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
     let ledger = &cluster.ledger;
     let unused = ledger.vswitches().filter_map(|row| {
@@ -37,7 +42,8 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
         Some((row.id, u32::try_from(families.min()?).unwrap_or(u32::MAX)))
     });
     let mut stock: Stock = unused.collect();
-    // A static address counts as reserved or releasing while it moves.
+    // Subtract static addresses that are moving between ENIs. They are counted as reserved or
+    // releasing, but are not available to other pods.
     let moving = ledger
         .jobs()
         .flat_map(|job| &job.addresses)
@@ -60,7 +66,8 @@ pub(super) fn stock(cluster: &Cluster, loads: &[&NodeLoad<'_>]) -> Stock {
     stock
 }
 
-/// Without the name of the refused field, which means nothing to a pod's owner.
+/// Returns a refusal's message without the name of the refused field, which would mean nothing to
+/// the pod's owner.
 pub(super) fn reason(refusal: Refusal) -> String {
     match refusal {
         Refusal::Invalid { reason, .. } => reason,
@@ -69,7 +76,8 @@ pub(super) fn reason(refusal: Refusal) -> String {
 }
 
 impl<'a> NodeLoad<'a> {
-    /// None = it is in no pool.
+    /// Builds the load model for a node and the pods scheduled on it. Returns `None` if the node is
+    /// unknown or not in a pool.
     pub fn of(cluster: &'a Cluster, name: &NodeName, pods: &[&'a NamedPod]) -> Option<Self> {
         let node = cluster.ledger.node_named(name)?;
         let enis = NodeEnis::of(
@@ -101,7 +109,9 @@ impl<'a> NodeLoad<'a> {
         Some(load)
     }
 
-    /// A pod with requests counts for as long as the scheduler counts it, also after its DEL. Otherwise its place would be offered twice.
+    /// Takes a place on the node for a pod that is scheduled here but has no allocation. A pod that
+    /// requests Berth's resources is counted for as long as the scheduler counts it, even after its
+    /// DEL. Otherwise its place would be offered twice.
     fn count(&mut self, pod: &'a NamedPod) {
         let rows = self
             .cluster
@@ -120,7 +130,8 @@ impl<'a> NodeLoad<'a> {
         self.waiting.push((pod, needs));
     }
 
-    /// Needs that fill the same ENIs come out equal.
+    /// Returns what the pod needs from this node, normalised so that pods which would use the same
+    /// ENIs get equal results.
     fn need(&self, needs: &Needs) -> Result<Need, Refusal> {
         let spec = &self.burst.node.spec;
         let mut need = needs.within(spec, &self.cluster.ledger, &self.cluster.limits)?;
@@ -140,8 +151,10 @@ impl<'a> NodeLoad<'a> {
         !self.burst.node.free.contains_key(&vswitch)
     }
 
-    /// Unused addresses that no other node can get, on all ENIs or on those that fit a need. Warm addresses go back to an exhausted
-    /// vSwitch, except the primary address of an ENI that stays.
+    /// Returns, for each ENI, its vSwitch and the number of its unused addresses that no other node
+    /// can get. If `need` is given, only ENIs that fit it are included. Warm (pre-allocated)
+    /// addresses are normally returned when their vSwitch runs out, but the primary address of an
+    /// ENI that is in use cannot be.
     fn own_addresses(&self, need: Option<&Need>) -> Vec<(VSwitchId, u32)> {
         let node = &self.burst.node;
         let enis = node.enis.iter().filter(|eni| {
@@ -171,7 +184,9 @@ impl<'a> NodeLoad<'a> {
         .unwrap_or(0)
     }
 
-    /// Whether the pod's static address is on an ENI here that fits it or that its new one replaces, so that it needs no room.
+    /// Returns true if the pod needs no additional room, because its static address is already on
+    /// an ENI of this node. That ENI must either fit the pod, or be the one that the pod's new ENI
+    /// replaces.
     pub fn is_home(&self, needs: &Needs) -> bool {
         let home = needs
             .home(&self.cluster.ledger)
@@ -187,7 +202,8 @@ impl<'a> NodeLoad<'a> {
         })
     }
 
-    /// What the node lacks for one such pod, if no other comes first.
+    /// Returns what the node lacks to serve one pod with these needs, assuming that no other pod
+    /// comes first. Returns `Ok(None)` if the pod fits.
     pub fn shortage(&self, needs: &Needs, stock: &Stock) -> Result<Option<Shortage>, Refusal> {
         let need = self.need(needs)?;
         let mut node = self.burst.node.clone();
@@ -197,7 +213,8 @@ impl<'a> NodeLoad<'a> {
         Ok(node.serve(&need).err().filter(|_| !self.is_home(needs)))
     }
 
-    /// The same as a sentence with the remedy.
+    /// Explains in a sentence why the node cannot serve a pod with these needs, and what to do.
+    /// Returns `None` if it can.
     pub fn obstacle(&self, needs: &Needs, stock: &Stock) -> Option<String> {
         let shortage = match self.shortage(needs, stock) {
             Ok(shortage) => shortage?,
@@ -217,7 +234,8 @@ impl<'a> NodeLoad<'a> {
         ))
     }
 
-    /// Why the cloud brings it no more addresses.
+    /// Returns the reason why the cloud currently gives this node no more addresses, if there is
+    /// one.
     pub fn cloud_refusal(&self, shortage: Option<Shortage>) -> Option<&'a String> {
         let limits = &self.cluster.limits;
         let no_eni = limits
@@ -231,7 +249,9 @@ impl<'a> NodeLoad<'a> {
             .or(no_eni)
     }
 
-    /// Counts on the fullest vSwitch from which the node can serve the pod. None = it can never serve it.
+    /// Builds the `Order` for a pod with these needs. Its addresses are to come from the vSwitch
+    /// with the most addresses left from which this node can serve the pod. Returns `None` if the
+    /// node can never serve the pod.
     pub fn order(&self, needs: &Needs, stock: &Stock) -> Option<Order> {
         let need = self.need(needs).ok()?;
         let mut sources = need.vswitches.clone();
@@ -251,7 +271,8 @@ impl<'a> NodeLoad<'a> {
         Some(serving.unwrap_or_else(|| order(sources.first().copied())))
     }
 
-    /// Promises their room to the pods that are placed here, and takes their addresses from what is `left` of the stock.
+    /// Sets room aside for the pods that are already scheduled on this node, and subtracts the
+    /// addresses they will need from `left`.
     pub fn reserve(&mut self, stock: &Stock, left: &mut Stock) {
         let ledger = &self.cluster.ledger;
         let exhausted = stock.iter().filter(|(_, left)| **left == 0);
@@ -269,7 +290,9 @@ impl<'a> NodeLoad<'a> {
             let is_home = needs
                 .home(ledger)
                 .is_some_and(|eni| self.burst.node.unpark(&order.need, eni.number));
-            // When it goes, the scheduler gives its request to a pod that needs a new address.
+            // Count an address even for a pod that already has a static one, if it requests the
+            // resource for new addresses. When it ends, the scheduler gives its place to a pod that
+            // needs a new address.
             let frees_a_request = needs.address == AddressKind::Static
                 && pod
                     .fact
@@ -284,7 +307,8 @@ impl<'a> NodeLoad<'a> {
         }
     }
 
-    /// For up to `limit` more pods.
+    /// Returns how many more pods of this kind the node can take, up to `limit`, and how many
+    /// addresses they would need.
     pub fn demand(&self, order: &Order, limit: u32, stock: &Stock) -> Demand {
         let room = if self.has_equal_places(order) {
             limit
@@ -294,7 +318,9 @@ impl<'a> NodeLoad<'a> {
         self.cost(order, room, stock)
     }
 
-    /// On an exclusive node any free place can get an ENI of any class, so the classes need not divide them.
+    /// Returns true if every free place on the node can serve this order. That is the case on a
+    /// node with one ENI per pod, where any free slot can get an ENI of any class, so the slots
+    /// need not be divided among the classes.
     pub fn has_equal_places(&self, order: &Order) -> bool {
         let node = &self.burst.node;
         let mut empty = node.clone();
@@ -302,7 +328,8 @@ impl<'a> NodeLoad<'a> {
         !node.spec.pool.mode.shares() && empty.serve(&order.need).is_ok()
     }
 
-    /// Whether the place that any pod leaves will serve this order.
+    /// Returns true if the place that any pod on this node frees when it ends could serve this
+    /// order.
     pub fn is_uniform(&self, order: &Order) -> bool {
         let node = &self.burst.node;
         let mut used = node
@@ -317,7 +344,8 @@ impl<'a> NodeLoad<'a> {
             || strangers == 0 && used.all(|eni| node.spec.fits(&order.need, eni.kind, &eni.class))
     }
 
-    /// What so many pods take from the stock. A new shared ENI for static pods needs a primary address beside theirs.
+    /// Returns how many addresses `room` pods of this kind would take from their vSwitches. A new
+    /// shared ENI for static pods needs a primary address in addition to the pods' addresses.
     fn cost(&self, order: &Order, room: u32, stock: &Stock) -> Demand {
         let need = &order.need;
         let mut demand = Demand {

@@ -1,8 +1,10 @@
-//! The extended resources of all nodes. Pure.
+//! Computes the extended resources that each node advertises to the scheduler. This module does no
+//! I/O.
 //!
-//! The scheduler subtracts the requests of a node's pods, so a node offers those plus what is really free. A kubelet fails pods
-//! whose requests exceed its Node's number, also running ones when it restarts, but it ignores a resource that the Node lacks.
-//! So a node with too little has no number at all.
+//! The scheduler subtracts the requests of a node's pods, so a node advertises those requests plus
+//! its actual free room. A kubelet fails pods whose requests exceed the advertised amount, and does
+//! this even to running pods when it restarts. But it ignores resources that the Node does not
+//! list. So a node that has too little of a resource does not list it at all.
 
 use super::burst::Order;
 use super::needs::Needs;
@@ -15,19 +17,24 @@ use berthd_allocator::eni_model::AddressKind;
 use berthd_facts::{NamedPod, SchedulingNode};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// More than any node has pods.
+/// The amount that is advertised for a resource without a limit. It is higher than any node's
+/// number of pods.
 const UNLIMITED: u32 = 9_999;
-/// How long a node or a resource keeps its turn for the last addresses and slots.
+/// When addresses or ENI slots are scarce, they are offered to nodes and resources in rotation.
+/// This is the length of one turn.
 const TURN_MS: u64 = 5_000;
+/// The maximum number of problems with nodes and pods that one reply lists.
 const TROUBLES_MAX: usize = 1_000;
 
 struct Offer<'a> {
     node: &'a SchedulingNode,
     pods: Vec<&'a NamedPod>,
-    /// None = Berth knows no limit of it.
+    /// The model of the node's ENIs and pods. `None` if the node is in no pool, so that Berth knows
+    /// of no limit for it.
     load: Option<NodeLoad<'a>>,
     is_open: bool,
-    /// By resource; absent = the node can never serve its pods.
+    /// The room that is set aside for each extended resource. A resource is missing if the node can
+    /// never serve its pods.
     shares: BTreeMap<&'a str, Share>,
     resources: Vec<NodeResource>,
 }
@@ -37,17 +44,20 @@ struct Share {
     pods: u32,
 }
 
-/// A resource that counts one kind of need.
+/// An extended resource that pods request, together with the network requirements that it stands
+/// for.
 struct Wanted<'a> {
     name: &'a str,
     needs: Needs,
-    /// Of the pods that request it, and have no node.
+    /// The needs of the pods that request this resource and are not scheduled yet.
     pending: Vec<Needs>,
-    /// All its pods request a trunk member too.
+    /// True if all pods that request this resource also request a trunk member ENI.
     is_for_members: bool,
 }
 
-/// After scheduling was switched off. A pod keeps its requests for life, and would never be placed without this.
+/// Returns the nodes' resources for when Berth's scheduling support has been switched off: every
+/// node offers an unlimited amount of whatever pending pods request. A pod's requests cannot
+/// change, so these pods would otherwise never be scheduled.
 pub(super) fn for_pending_pods(
     nodes: &[SchedulingNode],
     pods: &[NamedPod],
@@ -93,7 +103,8 @@ pub(super) fn of<'a>(
     for offer in &mut offers {
         offer.prepare(&all, &stock, &mut left);
     }
-    // Pending pods come first, in turns: one that waits for another reason must not keep the room from the rest.
+    // Set room aside first for the resources that pending pods request. Rotate their order, so that
+    // a pod which is pending for an unrelated reason cannot keep the room from the others forever.
     let mut urgent = Vec::from_iter(all.iter().filter(|one| !one.pending.is_empty()));
     let turn = (now_ms / TURN_MS) as usize;
     let count = urgent.len().max(1);
@@ -143,7 +154,8 @@ fn unlimited(name: &str) -> NodeResource {
     }
 }
 
-/// By name, so that of ordinary pods comes first, and gets all spare slots.
+/// Returns the address resources that pods request, sorted by name. The resource of ordinary pods
+/// sorts first, so it gets all spare ENI slots.
 fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
     let mut by_name = BTreeMap::from([(NEW_ADDRESS, Vec::new())]);
     for pod in pods {
@@ -160,7 +172,8 @@ fn wanted<'a>(cluster: &Cluster, pods: &'a [NamedPod]) -> Vec<Wanted<'a>> {
     let all = by_name.into_iter().filter_map(|(name, pods)| {
         let pending = pods.iter().filter(|pod| pod.fact.node.is_empty());
         let pending = Vec::from_iter(pending.map(|pod| cluster.needs(pod)));
-        // A pod's needs may have changed since it was created.
+        // Find the requirements that this resource stands for. Only use a pod whose needs still map
+        // to this name if possible, because they may have changed since the pod was created.
         let mut of_pods = pods.iter().map(|pod| cluster.needs(pod));
         let needs = resource::needs(name, ledger)
             .or_else(|| of_pods.find(|needs| resource::name(needs, ledger, false) == name))
@@ -185,7 +198,8 @@ impl<'a> Offer<'a> {
             node,
             load: NodeLoad::of(cluster, &node.name, &pods),
             pods,
-            // A node that is ready without Berth has another plugin. One that is not may be about to join a pool.
+            // An unregistered node that is ready must use another network plugin, so it accepts
+            // pods. One that is not ready may be about to join a pool, so it gets no resources yet.
             is_open: (is_registered || node.is_ready) && !cluster.closed.contains_key(&node.name),
             shares: BTreeMap::new(),
             resources: Vec::new(),
@@ -213,7 +227,8 @@ impl<'a> Offer<'a> {
         let mut limit = load.free(need).saturating_sub(share.pods);
         if is_for_pending {
             limit = limit.min(u32::try_from(wanted.pending.len()).unwrap_or(u32::MAX));
-            // Every node sets this room aside, so it is one shared ENI at a time.
+            // Limit the room for pending pods to one shared ENI at a time, because every node sets
+            // this room aside.
             let spec = &load.burst.node.spec;
             if !spec.is_dedicated(need) {
                 limit = limit.min(spec.addresses_per_eni);
@@ -254,7 +269,9 @@ impl<'a> Offer<'a> {
         } else {
             load.is_uniform(&share.order)
         };
-        // Where the count of pods or members is limit enough, there is no second one: an autoscaler takes a full node as the model of a new one.
+        // Advertise no limit for this resource if the node's count of pods or trunk members already
+        // limits it enough. An autoscaler uses an existing, full node as the template for a new
+        // one, so an unneeded limit would mislead it.
         if is_counted && covered >= load.free(need) && (is_static || share.order.source.is_some()) {
             return self.add(wanted.name, None);
         }
@@ -262,13 +279,16 @@ impl<'a> Offer<'a> {
         if wanted.pending.iter().all(|needs| load.is_home(needs)) {
             pods = pods.max(wanted.pending.len() as i64);
         }
-        // With a number, a pod that ends would make room for another, even if it keeps its address.
+        // Leave out a resource with no free room, unless its pods free their place when they end.
+        // Otherwise the scheduler would replace an ended pod with a new one, even though the ended
+        // pod keeps its static address.
         if pods > 0 || has_plenty && (need.is_member || need.address == AddressKind::Dynamic) {
             self.add(wanted.name, Some(pods));
         }
     }
 
-    /// `free`: none = no limit.
+    /// Adds a resource to those that the node advertises. `free` is the number of additional pods
+    /// that fit, or `None` for no limit. A resource is left out if `free` is negative.
     fn add(&mut self, name: &str, free: Option<i64>) {
         let requests = self.pods.iter().flat_map(|pod| &pod.fact.requests);
         let requests = requests

@@ -1,4 +1,5 @@
-//! Turns a pod's needs into resources, zones and pools. Pure.
+//! Converts a pod's needs into the extended resources that it must request, and the zones and pools
+//! it can run in. This module does no I/O.
 
 use super::needs::Needs;
 use super::resource;
@@ -27,7 +28,9 @@ pub(super) fn anywhere(needs: &Needs, ledger: &Ledger) -> GetPodPlacementRespons
     }
 }
 
-/// It names the pools that cannot serve the pod, so that a later pool is allowed. A node that can serve it is never excluded.
+/// Returns the placement for a pod that only some nodes can serve. It lists the pools to exclude
+/// rather than those to allow, so that pools created later are allowed. A node that can serve the
+/// pod is never excluded.
 pub(super) fn restricted(
     needs: &Needs,
     ledger: &Ledger,
@@ -53,18 +56,21 @@ pub(super) fn restricted(
             _ => others.push(node),
         }
     }
-    // Without a cloud controller, a new node lacks the label until the operator has set it.
+    // Restrict the zones only if all suitable nodes have a zone label. Without a cloud controller
+    // manager, a new node lacks the label until the operator sets it.
     let has_zones = serving.iter().all(|node| node.has_zone_label);
     let zones = needs.vswitches(ledger).into_iter().filter(|_| has_zones);
     let zones: BTreeSet<String> = zones.map(|row| row.zone.to_string()).collect();
     let are_labelled = |nodes: &[&SchedulingNode]| nodes.iter().all(|node| node.has_pool_label);
-    // A pod cannot request one resource or another.
+    // Request a trunk member only if the pod needs one on every possible node, because a pod cannot
+    // request "either this resource or that one".
     let slot = if !possible.is_empty() && possible.iter().all(|need| need.is_member) {
         MEMBER_ENI
     } else {
         POD
     };
-    // Its address may hold a place there that no other pod can take.
+    // If the node with the pod's static address is full, use a resource specific to that address's
+    // ENI. The address occupies a place there that only this pod can use.
     let by_home = is_home_full(needs, ledger, types).unwrap_or(false);
     GetPodPlacementResponse {
         resources: vec![slot.to_owned(), resource::name(needs, ledger, by_home)],
@@ -75,7 +81,8 @@ pub(super) fn restricted(
     }
 }
 
-/// Whether the node that has the pod's static address on a shared ENI has no room for another such pod.
+/// Returns `Some(true)` if the pod's static address is on a shared ENI, and that ENI's node has no
+/// room for another pod of this kind.
 fn is_home_full(needs: &Needs, ledger: &Ledger, types: &InstanceTypes) -> Option<bool> {
     let node = ledger.node(needs.home(ledger)?.node)?;
     let enis = NodeEnis::of(ledger, node, types, &CloudLimits::default())?;
@@ -83,7 +90,9 @@ fn is_home_full(needs: &Needs, ledger: &Ledger, types: &InstanceTypes) -> Option
     Some(!enis.spec.is_dedicated(&need) && enis.serve(&need).is_err())
 }
 
-/// On the pool's nodes, which may differ in their types and security groups, and on a future one in each of its zones.
+/// Returns what the pod would need on each node of the pool that can serve it. This covers the
+/// current nodes, whose instance types and security groups may differ, and a hypothetical new node
+/// in each of the pool's zones.
 fn needs_in(
     needs: &Needs,
     ledger: &Ledger,

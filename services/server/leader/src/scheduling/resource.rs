@@ -1,14 +1,18 @@
-//! Names the extended resource that counts a pod's kind of need. Pods that request the same one can take each other's place. Pure.
+//! Derives the name of the extended resource that a pod requests from its network requirements.
+//! Pods that request the same resource can take each other's place on a node. This module does no
+//! I/O.
 
 use super::needs::Needs;
 use berth_conventions::resources::{NEW_ADDRESS, OF_POD_NETWORKING, OF_VSWITCH, is_label_value};
 use berth_domain::Ledger;
 use berthd_allocator::eni_model::{AddressKind, Settings};
 
-/// Leaves room for both endings within the 63 characters of a resource's name.
+/// The maximum length of the vSwitch name within a resource name. It leaves room for the kind and
+/// hash suffixes within Kubernetes' limit of 63 characters.
 const STEM_MAX: usize = 40;
 
-/// With `by_home`, only pods whose static addresses are on the same ENI share the name.
+/// Returns the name of the extended resource for a pod with these needs. If `by_home` is true, the
+/// name is shared only by pods whose static addresses are on the same ENI.
 pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     if let Some(name) = plain_name(needs, ledger) {
         return name;
@@ -18,7 +22,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     let vswitch = vswitch.and_then(|id| ledger.vswitch(id));
     let mut stem = vswitch.map_or("any", |row| row.name.as_str());
     let mut details = Vec::from_iter(needs.rule.iter().map(|rule| format!("rule {}", rule.name)));
-    // Kubernetes would refuse the whole pod for a resource with a bad name.
+    // Move an unsuitable vSwitch name into the hash, because Kubernetes would reject the whole pod
+    // for an invalid resource name.
     if stem.len() > STEM_MAX || !is_label_value(stem) {
         details.push(format!("vswitch {stem}"));
         stem = "any";
@@ -26,7 +31,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     if let Some(claim) = claim {
         details.extend(claim.groups.iter().map(ToString::to_string));
     }
-    // What lets a pod use a vSwitch outside its node's pool.
+    // Give a separate name to pods that have no explicit claim to the vSwitch, because such a claim
+    // lets a pod use a vSwitch outside its node's pool.
     if vswitch.is_some_and(|row| ledger.is_in_a_rule(row.id) || !ledger.is_in_a_pool(row.id))
         && !claim.is_some_and(|claim| claim.is_explicit)
     {
@@ -36,7 +42,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
         details.push(format!("elsewhere {}", needs.vswitch.map_or(0, |id| id.0)));
     }
     details.extend(needs.barred.iter().map(|id| format!("barred {}", id.0)));
-    // With groups of its own it is a member on every trunk anyway.
+    // Mark a pod whose static address is on a trunk member ENI. A pod with its own security groups
+    // needs no mark, because it uses a member ENI on every trunk node anyway.
     if needs.requirements().check_without_enis("").is_ok() && needs.own_member(ledger).is_some() {
         details.push("member".into());
     }
@@ -62,7 +69,8 @@ pub(super) fn name(needs: &Needs, ledger: &Ledger, by_home: bool) -> String {
     }
 }
 
-/// For a pod about which at most one rule or one annotation says something.
+/// Returns a readable resource name without a hash, if the pod's needs come from at most one
+/// PodNetworking rule or one vSwitch annotation.
 fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
     if needs.requirements().claim.is_some() || !needs.barred.is_empty() {
         return None;
@@ -79,7 +87,8 @@ fn plain_name(needs: &Needs, ledger: &Ledger) -> Option<String> {
     is_label_value(name).then(|| format!("{prefix}{name}"))
 }
 
-/// The reverse of [`plain_name`]; none = only the pods that request it can tell.
+/// Derives the needs from a resource name; this is the reverse of [`plain_name`]. Returns `None` if
+/// they can only be derived from the pods that request the resource.
 pub(super) fn needs(name: &str, ledger: &Ledger) -> Option<Needs> {
     if let Some(name) = name.strip_prefix(OF_POD_NETWORKING) {
         return ledger
@@ -97,14 +106,15 @@ pub(super) fn needs(name: &str, ledger: &Ledger) -> Option<Needs> {
     })
 }
 
-/// Whether it counts pods that have their addresses already.
+/// Returns true if this resource is requested by pods whose static address already exists.
 pub(super) fn is_static(name: &str) -> bool {
     name.rsplit('.')
         .next()
         .is_some_and(|kind| kind.starts_with("static"))
 }
 
-/// Pods keep their requests for life, so the hash must be the same in every release.
+/// Computes the 32-bit FNV-1a hash that is used in resource names. It must stay the same in every
+/// release, because a pod's requests never change.
 fn fnv1a(text: &str) -> u32 {
     text.bytes().fold(0x811c_9dc5, |hash, byte| {
         (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193)

@@ -1,33 +1,41 @@
-//! Divides the last addresses of vSwitches among nodes. If each node offered all of them, a burst would place too many pods. Pure.
+//! Divides the remaining addresses of nearly exhausted vSwitches among the nodes. If every node
+//! advertised all of them, the scheduler could place more pods than there are addresses. This
+//! module does no I/O.
 
 use berth_domain::id::VSwitchId;
 use std::collections::BTreeMap;
 
-/// So many nodes hand their share on in one turn, which the operator can write in one round.
+/// The maximum number of nodes that pass their share of addresses on to other nodes in one turn.
+/// The operator can update this many Nodes in one round.
 const STEP_MAX: usize = 100;
 
-/// The addresses of the vSwitches that a burst could exhaust. One that is absent has enough.
+/// Maps each vSwitch that a burst of new pods could exhaust to its number of available addresses. A
+/// vSwitch that is not in the map has enough.
 pub(super) type Stock = BTreeMap<VSwitchId, u32>;
 
-/// Of one node, for one kind of pod.
+/// How many pods of one kind a node can take, and which addresses they would need.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Demand {
-    /// For so many more pods.
+    /// The number of additional pods that fit on the node.
     pub room: u32,
-    /// So many of them take nothing from the stock.
+    /// How many of these pods need no address from a scarce vSwitch, for example because the node
+    /// already has one for them.
     pub own: u32,
-    /// How many addresses each other pod may take.
+    /// The number of addresses that each of the remaining pods may take from a vSwitch.
     pub price: u32,
-    /// The vSwitch that must have these.
+    /// The vSwitch that must have enough addresses for these pods.
     pub source: Option<VSwitchId>,
-    /// The pod may take them from one of these instead.
+    /// Other vSwitches from which a pod may take its addresses instead of `source`.
     pub others: Vec<VSwitchId>,
 }
 
-/// Takes each node's share from the stock. If some get nothing, `turn` decides who: a pod may fit only one node.
+/// Returns how many pods each node may be offered, and subtracts their addresses from `stock`. If
+/// there are too few addresses for all nodes, `turn` rotates which nodes get them, because a pod
+/// may fit on only one node.
 ///
-/// Pods that have a choice may empty the vSwitch on which others depend, so those get only what is left. But if pods are pending,
-/// they come first, or they might never start.
+/// Pods that can choose between vSwitches may exhaust the one that other pods depend on, so the
+/// dependent pods get only what is left. When `turn` is set, pods are pending, and the dependent
+/// ones come first because they might otherwise never start.
 pub(super) fn divide(stock: &mut Stock, nodes: &[Demand], turn: Option<usize>) -> Vec<u32> {
     let mut shares = Vec::from_iter(nodes.iter().map(|node| node.own.min(node.room)));
     let mut queues: BTreeMap<_, Vec<usize>> = BTreeMap::new();
@@ -68,7 +76,8 @@ pub(super) fn divide(stock: &mut Stock, nodes: &[Demand], turn: Option<usize>) -
 }
 
 impl Demand {
-    /// Sets one pod's addresses aside, as far as there are any.
+    /// Subtracts one pod's addresses from each vSwitch that the pod might use, without going below
+    /// zero.
     pub fn take(&self, stock: &mut Stock) {
         for id in self.source.iter().chain(&self.others) {
             stock

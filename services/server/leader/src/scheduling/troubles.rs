@@ -1,4 +1,5 @@
-//! Says why a node takes few pods, and why no node can serve a pod or a rule. Pure.
+//! Explains why a node can take fewer pods than usual, and why no node can serve a pod or a
+//! PodNetworking rule. This module does no I/O.
 
 use super::needs::Needs;
 use super::node_load::{self, NodeLoad, reason};
@@ -18,17 +19,19 @@ use std::collections::HashMap;
 const NO_POOL: &str =
     "no node is in a pool, so none has ENIs; add a node to a pool (see `berthctl pool list`)";
 
-/// A pod without an address, which its node cannot serve. If it has none yet, no node can.
+/// A pod that cannot get an address: either its node cannot provide one, or it is unscheduled and
+/// no node can.
 #[derive(Debug)]
 pub struct Unserved {
     pub pod: NamedPod,
     pub rule: Option<PodNetworkingName>,
     pub(super) is_restricted: bool,
-    /// The cause, and what to do.
+    /// A message that gives the cause, and what to do about it.
     pub message: String,
 }
 
-/// Why no node could serve such a pod, even without any other pods.
+/// Explains why no node could serve a pod with these needs, even if the nodes had no other pods.
+/// Returns `None` if some node could.
 pub fn never_served(
     ledger: &Ledger,
     types: &InstanceTypes,
@@ -53,7 +56,11 @@ pub fn never_served(
     })
 }
 
-/// The obstacle of the node that comes nearest. `obstacle` also says whether a pool's node only lacks room.
+/// Explains why no node can serve the pod, or returns `None` if some node can.
+///
+/// `obstacle` returns `(only_lacks_capacity, reason)` for a pool node that cannot serve it. The
+/// closest match is reported: preferably a node that only lacks capacity, then one in the same zone
+/// as the pod's vSwitches.
 fn on_no_node(
     ledger: &Ledger,
     needs: &Needs,
@@ -105,7 +112,8 @@ pub(super) fn unserved(cluster: &Cluster, pods: Vec<NamedPod>) -> Vec<Unserved> 
         let needs = cluster.needs(&pod);
         let path = format!("{}/{}", pod.namespace, pod.name);
         let message = if pod.fact.node.is_empty() {
-            // A cause names the pod's claim.
+            // Cache the explanation per resource name. Include the pod's claim in the key, because
+            // the explanation may name it.
             let key = (
                 resource::name(&needs, ledger, false),
                 needs
@@ -136,7 +144,8 @@ pub(super) fn unserved(cluster: &Cluster, pods: Vec<NamedPod>) -> Vec<Unserved> 
     found.collect()
 }
 
-/// Those of the node, and of the pods that are stuck on it.
+/// Returns the problems of one node: why it takes no or fewer new pods, and which pods scheduled on
+/// it cannot get an address.
 pub(super) fn of_node(
     cluster: &Cluster,
     name: &NodeName,
@@ -165,7 +174,8 @@ pub(super) fn of_node(
     of_node.into_iter().chain(of_pods).collect()
 }
 
-/// Why it offers ordinary pods less than its ENIs carry.
+/// Returns the reason why the node offers less room to ordinary pods than its ENIs could carry, if
+/// it does.
 fn limit(load: &NodeLoad<'_>, stock: &Stock) -> Option<(Reason, String)> {
     let shortage = load
         .shortage(&Needs::default(), stock)
