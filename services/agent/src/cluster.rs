@@ -1,4 +1,5 @@
-//! What the node knows about its cluster, and the routes that follow from it.
+//! Keeps the node's copy of the cluster's network state (nodes, subnets, and the node of each pod
+//! address), and the routes to other nodes that are derived from it.
 
 pub mod mirror;
 pub mod routes;
@@ -23,47 +24,59 @@ use crate::mutex::Mutex;
 use mirror::Mirror;
 use routes::Routes;
 
-/// The stream normally takes a few milliseconds.
+/// How long an ADD waits for the servers' route stream to show its new address on this node. The
+/// update normally arrives within a few milliseconds.
 const ANNOUNCED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Follows the cluster's state, and keeps the routes to other nodes current.
+/// Holds the node's copy of the cluster's network state, and keeps the routes to other nodes in
+/// line with it.
 pub struct Cluster {
     host: &'static Host,
     pub settings: Settings,
-    /// Only a thread that holds `routes` writes it.
+    /// The node's copy of the cluster's network state. A thread must hold the `routes` lock to
+    /// apply an update to it.
     mirror: RwLock<Mirror>,
     routes: Mutex<Routes>,
-    /// It follows from the mirror and the node's own networks.
+    /// The address ranges that belong to pods, derived from `mirror` and from the node's own
+    /// networks.
     ranges: Mutex<PodRanges>,
     file: PathBuf,
-    /// `berth-operator node` keeps the conflist's `node_cidrs` there, one per line.
+    /// The file in which `berth-operator node` lists the CNI configuration's `node_cidrs`, one per
+    /// line.
     node_cidrs_file: PathBuf,
-    /// The overlay's subnets. Sent after each change has reached the kernel.
+    /// The subnets that the overlay carries. Receivers are notified after each change has been
+    /// applied to the kernel.
     applied: watch::Sender<Vec<IpNet>>,
-    /// See [`Overlay::lacks_tunnel`].
+    /// True if the VXLAN device is missing or down, although some node can only be reached through
+    /// it. Caches [`Overlay::lacks_tunnel`].
     lacks_tunnel: AtomicBool,
     changed: watch::Sender<()>,
-    /// An ADD waits for the stream.
+    /// Becomes true when an ADD needs the servers' route stream, which makes the agent open the
+    /// stream if it has not yet.
     is_demanded: watch::Sender<bool>,
-    /// Signals new subnets, for which the peers and the firewall must be checked.
+    /// Signals that the pod subnets have changed, so that the other nodes and the firewall are
+    /// checked again immediately.
     pub check_now: watch::Sender<()>,
-    /// None until the first check is over.
+    /// The result of the latest connectivity check of other nodes. `None` until the first check has
+    /// finished.
     pub report: watch::Sender<Option<Report>>,
-    /// The findings of all features, as the servers get them.
+    /// The problems that all of the agent's features currently detect. They are sent to the servers
+    /// with each session renewal.
     pub problems: watch::Sender<Vec<Problem>>,
 }
 
-/// The result of the last check of the peers.
+/// The result of the latest connectivity check of other nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// None = the node has no uplink, or carries no packets itself.
+    /// How other nodes can reach this one. `None` if the node has no uplink, or does not forward
+    /// pod traffic itself.
     pub endpoint: Option<NodeEndpoint>,
-    /// Routed subnets whose pods are all behind a router.
+    /// The routed subnets whose pods are all behind a router, rather than on this node's link.
     pub off_link: BTreeSet<IpNet>,
 }
 
 impl Cluster {
-    /// With the state that an earlier run saved. It changes nothing in the kernel.
+    /// Loads the cluster state that an earlier run of the agent saved. Does not change the kernel.
     pub fn open(
         host: &'static Host,
         state_dir: &Path,
@@ -77,7 +90,7 @@ impl Cluster {
         let mut routes = Routes::default();
         routes.overlay = overlay.transpose()?;
         let mirror = Mirror::load(&file, node);
-        // The first repair reads them again.
+        // Ignore a failure, because the first periodic repair reads the node's networks again.
         routes.networks = host.networks().unwrap_or_default();
         Ok(Self {
             host,
@@ -97,19 +110,23 @@ impl Cluster {
         })
     }
 
-    /// Whether this node carries packets to other nodes' pods itself.
+    /// Returns true if Berth itself routes this node's traffic to pods on other nodes, which is the
+    /// case with an overlay or with `--pod-cidr`.
     pub fn is_needed(&self) -> bool {
         self.settings.overlay.is_some() || !self.settings.pod_cidrs.is_empty()
     }
 
-    /// Signals each update from the servers, after it has reached the mirror and the overlay.
+    /// Returns a receiver that is notified of each update from the servers, after the update has
+    /// been applied to the local state and to the overlay.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Waits until the node has a reason to follow the servers' stream.
+    /// Waits until the node needs the servers' route stream. That may be immediately, or only once
+    /// the node has a routed pod or an ADD asks for the stream.
     pub async fn wait_until_needed(&self, links: &Links) {
-        // The node acts on saved peers and settings, so it must hear when they change.
+        // If BGP peers or masquerading and announcement settings were saved, the node keeps acting
+        // on them. It then needs the stream at once, to receive changes to them.
         let has_saved = {
             let mirror = self.mirror();
             !mirror.bgp_peers.is_empty() || !mirror.state.outside.is_empty()
@@ -123,13 +140,15 @@ impl Cluster {
         }
     }
 
-    /// Waits for the first check of the peers, which says which routed subnets are behind a router.
+    /// Waits for the first connectivity check of other nodes, which determines the routed subnets
+    /// that are behind a router.
     pub async fn wait_for_report(&self) {
-        // The sender lives as long as the agent.
+        // The wait cannot fail, because the sender lives as long as the agent.
         drop(self.report.subscribe().wait_for(Option::is_some).await);
     }
 
-    /// Starts the stream if the node does not follow it yet, and waits until the mirror meets the condition. False after `limit`.
+    /// Waits until the node's copy of the cluster state satisfies `is_met`, and starts the route
+    /// stream if necessary. Returns false if that takes longer than `limit`.
     pub async fn wait_for(&self, limit: Duration, is_met: impl Fn(&Mirror) -> bool) -> bool {
         self.is_demanded.send_replace(true);
         let mut changed = self.changed();
@@ -145,7 +164,8 @@ impl Cluster {
         self.ranges.lock().clone()
     }
 
-    /// The subnets whose packets this node passes on to the right node, so that a router may send them here.
+    /// Returns the subnets in which this node can forward packets to any pod, on whichever node. A
+    /// router may send all traffic for these subnets here.
     pub fn carried_subnets(&self) -> Vec<IpNet> {
         if self.lacks_tunnel.load(Ordering::Relaxed) {
             return Vec::new();
@@ -165,18 +185,20 @@ impl Cluster {
         all
     }
 
-    /// Whether the ledger has put the address on another node since the bind with this generation.
+    /// Returns true if the address has moved to another node since it was allocated here.
+    /// `generation` is the ledger revision of that allocation, and older cluster state is ignored.
     pub fn has_moved(&self, address: IpAddr, generation: u64) -> bool {
         let mirror = self.mirror();
         mirror.revision >= generation && mirror.state.is_local(address) == Some(false)
     }
 
-    /// Whether the ledger has the address on this node.
+    /// Returns true if the latest cluster state places the address on this node.
     pub fn is_here(&self, address: IpAddr) -> bool {
         self.mirror().state.is_local(address) == Some(true)
     }
 
-    /// Whether the overlay carries the address, only pods can have it, and the ledger has it on no node.
+    /// Returns true if the address is certainly not in use: it is in an overlay subnet that only
+    /// pods use, and the ledger places it on no node.
     pub fn is_unused(&self, address: IpAddr) -> bool {
         let is_carried = self
             .applied
@@ -187,8 +209,10 @@ impl Cluster {
         is_carried && !is_shared && self.mirror().state.is_local(address).is_none()
     }
 
-    /// Before a pod uses its addresses: waits until the stream has put them here. All nodes get that update together, so they can answer
-    /// the pod's first packet. A warm address is here already.
+    /// Waits up to a second until the route stream places a new pod's addresses on this node. All
+    /// nodes receive that update at about the same time, so they can then route replies to the
+    /// pod's first packet. A warm (pre-allocated) address is already placed here, and needs no
+    /// wait.
     pub async fn wait_for_location(&self, addresses: &[IpAddr]) {
         let is_here = |subnets: &Vec<IpNet>| {
             let mirror = self.mirror();
@@ -197,11 +221,13 @@ impl Cluster {
             all.all(|address| is_carried(address) && mirror.is_announced(*address))
         };
         let mut applied = self.applied.subscribe();
-        // Without the stream the pod works on this node, and from others as soon as they hear of it.
+        // A timeout is not an error. The pod works on this node, and other nodes can reach it as
+        // soon as they receive the update.
         drop(timeout(ANNOUNCED_WITHIN, applied.wait_for(is_here)).await);
     }
 
-    /// For the next renewal.
+    /// Returns the node's endpoint and its current network problems, to be sent with the next
+    /// session renewal.
     pub fn for_renewal(&self) -> (Option<NodeEndpoint>, Vec<NetworkProblem>) {
         let report = self.report.borrow().clone().unwrap_or_default();
         let on_wire = |problem: Problem| NetworkProblem {
@@ -220,7 +246,8 @@ impl Cluster {
         )
     }
 
-    /// For the pods' links.
+    /// Returns what the data path needs to know about the cluster's subnets to set up pods'
+    /// interfaces.
     pub fn subnets(&self) -> ClusterSubnets {
         let off_link = self
             .report

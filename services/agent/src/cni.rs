@@ -1,4 +1,8 @@
-//! The calls of `berth-cni`: the servers' `berth.v1.Allocator`, served on a unix socket for this node only.
+//! Serves the calls of `berth-cni` on a Unix socket. The agent implements the same gRPC service as
+//! the servers, `berth.v1.Allocator`, but only for its own node.
+//!
+//! To follow an ADD, start at `Service::add`. It calls `attach::run`, which gets the pod's
+//! addresses from `allocate::run` and then creates the pod's interface.
 
 mod allocate;
 mod attach;
@@ -31,12 +35,13 @@ use crate::pods::record::Key;
 use crate::refusal;
 use call::Call;
 
-/// Bounds of `deadline_ms` on the wire; see allocator.proto.
+/// The minimum and maximum of a request's `deadline_ms`, as allocator.proto defines them.
 const DEADLINE_MS: (u64, u64) = (1_000, 120_000);
-/// The answer must still be on its way when the shim's time is up.
+/// The agent stops working on a call this long before the plugin's deadline, so that its reply
+/// still arrives in time.
 const ANSWER_WITHIN: Duration = Duration::from_millis(100);
 
-/// Answers the CNI plugin.
+/// The gRPC service that handles the CNI plugin's calls.
 #[derive(Clone, Copy)]
 pub struct Service {
     pub parts: &'static Parts,
@@ -44,7 +49,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// Takes a request apart. `deadline_ms`: what its message says; the shim's gRPC timeout is the same.
+    /// Splits a gRPC request into the call's context and its message. `deadline_ms` extracts the
+    /// time limit from the message, which equals the plugin's gRPC timeout.
     fn call<Q>(
         &self,
         request: Request<Q>,
@@ -55,7 +61,7 @@ impl Service {
         let header = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let sandbox = header(SANDBOX_HEADER).unwrap_or_default().to_owned();
         let traceparent = header(trace::HEADER);
-        // Without the sending of spans the caller's own goes on unchanged.
+        // If the agent does not export traces, forward the caller's trace context unchanged.
         let traceparent = span
             .in_scope(traceparent_of_current_span)
             .or(traceparent.map(str::to_owned));
@@ -86,7 +92,8 @@ impl Service {
         trace::call(path, request, &self.parts.session.identity.node)
     }
 
-    /// A DEL or a CHECK names only a sandbox, so its pod is that of the allocation.
+    /// Adds the container, the pod and the addresses to the trace span of a DEL or CHECK. These
+    /// calls name only the sandbox, so the pod is looked up in the agent's records.
     fn describe(&self, span: &Span, key: &Key) {
         if span.is_disabled() {
             return;
@@ -103,6 +110,8 @@ impl Service {
         }
     }
 
+    /// Handles an ADD. The work is registered as in flight, so that a DEL for the same interface
+    /// can cancel it.
     async fn add(
         &self,
         rpc: &Span,
@@ -124,7 +133,8 @@ impl Service {
                  needed",
             ))
         });
-        // The servers number what they bind.
+        // A generation of 0 means that the agent assigned the address itself, because the servers
+        // give every allocation a non-zero generation.
         let ended = Outcome::of(&outcome, |response| response.generation == 0);
         self.metrics.answered("ADD", started, ended);
         if let Ok(response) = &outcome {
@@ -145,7 +155,7 @@ impl Service {
         self.describe(rpc, &key);
         required::field("invoked_at_ms", &request.invoked_at_ms)?;
         let outcome = release::run(call, key, request).instrument(span).await;
-        // What was written down has no revision yet.
+        // A revision of 0 means that the DEL was only queued, and has not reached the servers yet.
         let ended = Outcome::of(&outcome, |done| done.released && done.revision == 0);
         self.metrics.answered("DEL", started, ended);
         answer(outcome)
@@ -196,7 +206,9 @@ impl Allocator for Service {
         trace::ended(&rpc, self.add(&rpc, request).await)
     }
 
-    /// A runtime asks for one interface at a time, each is made safe on the node by itself, and the servers bind them together.
+    /// Always fails, because the agent does not support this call. A runtime adds one interface at
+    /// a time, and the agent must prepare each one separately. The servers still allocate all of a
+    /// pod's interfaces together.
     async fn allocate_all(
         &self,
         _: Request<AllocateAllRequest>,

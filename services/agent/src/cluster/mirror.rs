@@ -1,4 +1,5 @@
-//! The node's copy of the cluster's state: built from the servers' updates, and saved as one snapshot in the same format.
+//! The node's copy of the cluster's network state. It is built from the servers' updates, and saved
+//! to disk as a snapshot in the same format.
 
 mod macs;
 mod outside;
@@ -23,22 +24,26 @@ use crate::pods::record;
 #[derive(Debug, Default)]
 pub struct Mirror {
     pub state: ClusterState,
-    /// All of the cluster, with their passwords.
+    /// All BGP peers that are configured in the cluster, including their passwords.
     pub bgp_peers: Vec<BgpPeer>,
-    /// The cluster has an egress claim.
+    /// True if the cluster has any egress claim, which gives pods a fixed source address for
+    /// outgoing traffic.
     pub has_egress: bool,
     former: macs::Former,
     origin: String,
-    /// 0 = the node knows nothing yet.
+    /// The ledger revision of the last applied update, or 0 if the node has no cluster state yet.
     pub revision: u64,
-    /// The last snapshot was only added to what the node had, so the stream cannot be resumed.
+    /// True if the last snapshot was merged into the existing state instead of replacing it. The
+    /// stream then cannot be resumed, and the next one must start with a snapshot.
     is_merged: bool,
-    /// False if the kernel may know better, as after a restart. Then no route is replaced or removed.
+    /// False if this state may be older than the kernel's routes, as after an agent restart. Routes
+    /// are then only added, and never replaced or removed.
     pub is_current: bool,
 }
 
 impl Mirror {
-    /// A missing or damaged file gives an empty one; the servers then send a snapshot.
+    /// Loads the saved cluster state. If the file is missing or damaged, returns an empty state,
+    /// for which the servers send a full snapshot.
     pub fn load(path: &Path, node: &str) -> Self {
         let mut mirror = Self {
             state: ClusterState::new(node.to_owned()),
@@ -61,7 +66,8 @@ impl Mirror {
             .replace([self.snapshot().encode_to_vec()])
     }
 
-    /// The origin and the revision from which the stream can continue.
+    /// Returns the origin and revision from which the route stream can resume. Empty values make
+    /// the servers send a snapshot.
     pub fn position(&self) -> (String, u64) {
         match self.is_merged {
             true => Default::default(),
@@ -69,18 +75,19 @@ impl Mirror {
         }
     }
 
-    /// The next stream begins with a snapshot.
+    /// Discards the stream position, so that the next stream starts with a snapshot.
     pub fn forget_position(&mut self) {
         self.origin.clear();
     }
 
-    /// The address' subnet and its settings, if it has any.
+    /// Returns the address's subnet with its masquerading and announcement settings, or `None` if
+    /// the subnet has no such settings.
     pub fn outside_of(&self, address: IpAddr) -> Option<(IpNet, &Outside)> {
         let mut all = self.state.outside.iter();
         all.find_map(|(subnet, outside)| subnet.contains(&address).then_some((*subnet, outside)))
     }
 
-    /// Whether other nodes send the packets for this address here.
+    /// Returns true if other nodes send this address's packets to this node through the overlay.
     pub fn is_announced(&self, address: IpAddr) -> bool {
         let holder = self
             .state
@@ -89,13 +96,15 @@ impl Mirror {
         holder.is_some_and(|peer| peer.name == self.state.own_name && peer.vxlan_port != 0)
     }
 
-    /// `updates`: one snapshot or one set of changes, up to the update that is `synced`.
+    /// Applies one snapshot or one batch of changes, and records what changed in `changes`.
+    /// `updates` must end with an update that is marked `synced`.
     pub fn apply(&mut self, updates: &[NetworkUpdate], changes: &mut Changes) {
         let Some(last) = updates.last() else { return };
         let is_snapshot = updates[0].begins_snapshot;
         let is_partial = updates.iter().any(|update| update.partial);
         if is_snapshot {
-            // Servers that have lost their data know no address, but the pods still run.
+            // Merge a partial or empty snapshot instead of replacing our state. Servers that have
+            // lost their data list no addresses, although the pods are still running.
             let is_empty = updates.iter().all(|update| update.locations.is_empty());
             self.is_merged = is_partial || is_empty && self.state.locations().len() > 0;
             if !self.is_merged {
@@ -128,7 +137,9 @@ impl Mirror {
         (self.origin, self.revision) = (last.origin.clone(), last.revision);
     }
 
-    /// The ledger may lack their younger pods. They are found by name, because a recovery changes the ids.
+    /// Keeps the addresses of nodes that have not reported to the servers since a recovery, because
+    /// the restored ledger may lack their newest pods. Nodes are matched by name, because a
+    /// recovery changes their IDs.
     fn keep_silent_nodes(&mut self, old: &ClusterState, snapshot: &[NetworkUpdate]) {
         let nodes = snapshot.iter().flat_map(|update| &update.nodes);
         let silent = nodes.filter(|node| snapshot[0].silent_nodes.contains(&node.id));
@@ -150,7 +161,9 @@ impl Mirror {
             };
             let mut subnets = BTreeMap::from_iter(listed.subnets.iter().filter_map(read));
             for (subnet, known) in std::mem::take(&mut self.state.subnets) {
-                // After its last pod a subnet keeps its networks: a warm address may be used while the servers are down.
+                // If the update lists no CNI networks for a subnet, as happens after its last pod
+                // ends, keep the previous ones. A new pod may get a pre-allocated address from that
+                // subnet while the servers are down.
                 if subnets.get(&subnet).map_or(self.is_merged, Vec::is_empty) {
                     subnets.insert(subnet, known);
                 }
@@ -169,7 +182,9 @@ impl Mirror {
         }
     }
 
-    /// A restored ledger may lack settings and peers by which running pods are reached, so they stay until it is complete.
+    /// Applies the subnets' masquerading and announcement settings, and the BGP peers. A partial
+    /// update removes none of them, because a restored ledger may lack some that running pods
+    /// depend on.
     fn apply_outside(&mut self, listed: &PodSubnets, is_partial: bool) {
         let mut kept = std::mem::take(&mut self.state.outside);
         for one in &listed.subnets {
@@ -200,7 +215,8 @@ impl Mirror {
     ) {
         let (node, is_static) = (list.node, list.is_static);
         for address in list.addresses() {
-            // Until all nodes have reported, the servers may know only an earlier holder.
+            // Do not move an address on a partial update. Until all nodes have reported after a
+            // restore, the servers may have only an outdated location for it.
             if is_partial && self.is_on_another_node(address, node) {
                 continue;
             }
@@ -224,7 +240,9 @@ impl Mirror {
         }
     }
 
-    /// By name, because a restored cluster may have other ids. A node without an endpoint is of no use either.
+    /// Returns true if the address is currently placed on a node other than `node`, or if `node`
+    /// has no endpoint to route to. Nodes are compared by name, because a restored cluster may use
+    /// different IDs.
     fn is_on_another_node(&self, address: IpAddr, node: u64) -> bool {
         let nodes = &self.state.nodes;
         let known = self
@@ -319,7 +337,7 @@ pub fn endpoint(
         vxlan_port: vxlan_port.into(),
         networks: networks.iter().map(IpNet::to_string).collect(),
         macs: macs.iter().map(Mac::to_string).collect(),
-        // The servers choose the epoch, once an agent has said that it supports one.
+        // Zero signals that this agent supports tunnel epochs. The servers choose the actual value.
         tunnel_epoch: Some(0),
     }
 }

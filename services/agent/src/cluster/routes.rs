@@ -1,4 +1,5 @@
-//! Passes the cluster's state to the kernel: each update at once, and everything again from time to time.
+//! Applies the cluster's network state to the kernel's routes. Each update is applied immediately,
+//! and a periodic repair compares everything.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,21 +12,23 @@ use tracing::warn;
 use super::Cluster;
 use crate::kernel::links::Links;
 
-/// A round compares about so many routes on average, so a large cluster is compared and saved less often.
+/// The average number of routes that one repair round compares. A cluster with more addresses is
+/// fully compared and saved only every few rounds.
 const ADDRESSES_PER_ROUND: usize = 5_000;
 
-/// The kernel's side of the cluster's state.
+/// Tracks the kernel's routes to other nodes, and whether they match the cluster's state.
 #[derive(Default)]
 pub struct Routes {
     pub overlay: Option<Overlay>,
-    /// As of the last repair, or the last change of a node or subnet.
+    /// The node's own networks, as read at the last repair or the last change of a node or subnet.
     pub networks: Arc<NodeNetworks>,
-    /// Why a change did not reach the kernel. It stays until a repair succeeds.
+    /// The error from a change that could not be applied to the kernel. It remains set until a
+    /// repair succeeds.
     pub error: Option<String>,
-    /// A lookup has missed a route, so the next repair compares all.
+    /// True if a route lookup found a route missing. The next repair then compares all routes.
     pub has_gaps: bool,
     is_unsaved: bool,
-    /// The fenced binds that the file has.
+    /// The generations of the fenced (blocked) allocations that the state file already contains.
     saved_fences: Vec<u64>,
 }
 
@@ -47,18 +50,19 @@ impl Routes {
         }
     }
 
-    /// After a failure the last ones stay.
+    /// Rereads the node's own networks. On failure, keeps the previous ones.
     fn read_networks(&mut self, cluster: &Cluster) {
         if let Ok(networks) = cluster.host.networks() {
             self.networks = networks;
         }
     }
 
-    /// Whether they have changed.
+    /// Recomputes the pods' address ranges from the cluster's state. Returns true if they changed.
     fn update_ranges(&self, cluster: &Cluster, state: &ClusterState) -> bool {
         let new = PodRanges::new(state, &cluster.settings, &self.networks);
         let old = std::mem::replace(&mut *cluster.ranges.lock(), new.clone());
-        // The health check finds out which routed subnets are behind a router.
+        // Without an overlay, a change of subnets triggers the connectivity check, which determines
+        // the subnets that are behind a router.
         let is_alike = old.subnets().eq(new.subnets()) && old.unused().eq(new.unused());
         if !is_alike && cluster.settings.overlay.is_none() {
             cluster.check_now.send_replace(());
@@ -76,7 +80,8 @@ impl Routes {
     }
 }
 
-/// `updates` ends with one that is `synced`. Blocks.
+/// Applies updates from the servers to the node's cluster state and to the kernel. `updates` must
+/// end with one that is marked `synced`. Blocks the thread.
 pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     let mut changes = Changes::default();
     let mut routes = cluster.routes();
@@ -91,7 +96,8 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     };
     let settings_before = settings();
     for together in updates.split_inclusive(|update| update.synced) {
-        // A new snapshot replaces one that was not finished.
+        // If the batch contains several snapshots, use only the last. The earlier ones were never
+        // completed.
         let first = together.iter().rposition(|update| update.begins_snapshot);
         cluster
             .mirror_mut()
@@ -128,21 +134,25 @@ pub fn update(cluster: &Cluster, links: &Links, updates: Vec<NetworkUpdate>) {
     if settings_changed || statics_moved || ranges_changed {
         links.keep_up_now();
     }
-    // After a restart without servers, the node masquerades and announces by what it has saved.
+    // Save now if masquerading or announcements are affected. If the agent restarts while the
+    // servers are down, it relies on the saved state for both.
     let may_announce = !cluster.mirror().state.outside.is_empty();
     if settings_changed || is_handed_here || statics_moved && may_announce {
         routes.save(cluster);
     }
 }
 
-/// The generations of the fenced binds whose packets the kernel drops. They are saved first, so that a reboot keeps the promise. Blocks.
+/// Returns the generations of other nodes' fenced allocations whose packets this node's kernel is
+/// dropping. The fences are saved to disk first, so that they still apply after a reboot. Blocks
+/// the thread.
 pub fn dropped(cluster: &Cluster) -> Vec<u64> {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
     let peers = mirror.state.fenced_peers();
     let fenced = Vec::from_iter(peers.flat_map(|(_, peer)| peer.fenced.keys().copied()));
     if fenced != routes.saved_fences {
-        // The regular saves warn of a failing disk.
+        // Confirm no fence if the save fails. The periodic save already logs a warning about the
+        // disk.
         if mirror.save(&cluster.file).is_err() {
             return Vec::new();
         }
@@ -155,13 +165,15 @@ pub fn dropped(cluster: &Cluster) -> Vec<u64> {
     if is_in_force { fenced } else { Vec::new() }
 }
 
-/// Restores what another program has removed, follows the node's address, and saves the state. Blocks.
+/// Runs one round of the periodic repair. It restores routes that another program removed, adapts
+/// to a changed node address, and saves the state. Blocks the thread.
 pub fn repair(cluster: &Cluster, round: usize) {
     let mut routes = cluster.routes();
     let mirror = cluster.mirror();
     routes.read_networks(cluster);
     routes.update_ranges(cluster, &mirror.state);
-    // Without any state, whatever the kernel has is the best that there is.
+    // Without any cluster state there is nothing to compare with, so leave the kernel's routes as
+    // they are.
     if mirror.revision == 0 {
         return;
     }

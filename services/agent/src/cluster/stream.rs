@@ -1,4 +1,5 @@
-//! The handler for the servers' stream of routes.
+//! Handles the servers' stream of route updates, which lists the nodes, the subnets and the node of
+//! each pod address.
 
 use berth_client::{Client, Error};
 use berth_proto::v1::{NetworkUpdate, WatchNetworkRequest};

@@ -1,5 +1,9 @@
-//! ADD: forwarded as the node's own, then made safe on the node: asked about on the link, fenced, announced. While no leader answers an
-//! ordinary pod is served here.
+//! Gets the addresses for an ADD. The agent forwards the request to the leader within the node's
+//! session, and checks that no other host on the network uses the addresses. A static address is
+//! then also fenced and announced.
+//!
+//! If the leader is unreachable, a pod without a static address gets one of the node's
+//! pre-allocated addresses: see `offline`.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -24,14 +28,18 @@ use crate::session::Session;
 use crate::session::state::State;
 use crate::session::warm_pool::texts;
 
-/// No runtime waits longer: the shim of an older ADD is gone, and the servers may have forgotten its DEL already.
+/// The maximum age of an ADD that the agent accepts. No runtime waits longer, so the plugin that
+/// sent an older ADD is gone. The servers may also have forgotten a DEL that cancelled it.
 const AGE_MAX_MS: u64 = 120_000;
-/// DELs that this node has acknowledged are told to the servers first: the same pod may come again, and its static address with it. One
-/// that waits for a link to go takes two seconds at most.
+/// How long an ADD waits for queued DELs to reach the servers. The DELs go first because the new
+/// pod may need the static address that one of them releases. A queued DEL itself waits at most two
+/// seconds for its interface to disappear.
 const EARLIER_DELS_WITHIN: Duration = Duration::from_secs(2);
-/// An election takes about a second. An ADD that takes longer may wait for a cloud, or for nobody.
+/// How long an ADD may take before the agent checks whether the leader is still reachable. An
+/// election takes about a second. A slower ADD is either waiting for the cloud, or has no leader.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
-/// A choice that is begun later would have no time to be answered.
+/// The time that must be left before the deadline to request another address after a conflict. With
+/// less, the response would arrive too late.
 const CHOICE_WITHIN: Duration = Duration::from_millis(500);
 
 const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static address has since been assigned to a newer instance of the pod; no action is \
@@ -39,14 +47,19 @@ const SUPERSEDED: &str = "this attempt to start the pod is outdated: its static 
 
 const REPORTED_WITHOUT: &str = "the servers began a recovery while this pod got its address; the container runtime will try again";
 
-/// The servers' answer to an ADD.
+/// A successful response of the servers to an ADD, with the state in which the request was sent.
 struct Granted {
     response: AllocateResponse,
     invoked_at_ms: u64,
-    /// [`Session::reports`] when the request was sent.
+    /// The value of [`Session::reports`] when the request was sent. If it has changed since, the
+    /// agent has reported its pods to a recovering cluster without this allocation, so the ADD must
+    /// fail.
     reports: u64,
 }
 
+/// Gets the addresses for a pod's interface, and records them. The request goes to the leader,
+/// together with a suggested warm (pre-allocated) address. If the leader is unreachable, the agent
+/// tries to assign a warm address itself.
 pub(super) async fn run(
     call: Call,
     key: Key,
@@ -87,7 +100,8 @@ pub(super) async fn run(
             Some(served) => served,
             None => match offline::bind(&call, &key, &request, offer.take()).await {
                 Ok(response) => return Ok(response),
-                // A leader may come back in time.
+                // The agent cannot serve this pod itself. Keep waiting for the forwarded request,
+                // because a leader may return before the deadline.
                 Err(why) => offline::refused(served.await, &why),
             },
         }
@@ -100,8 +114,9 @@ pub(super) async fn run(
     finish_add(call, key, request.pod, granted).await
 }
 
-/// Until it is known that no leader answers this node. A renewal is answered by none but one that a quorum follows, so where an ADD takes long
-/// it is what tells a leader that waits from one that is not there.
+/// Waits until the leader is known to be unreachable. Meanwhile it triggers a session renewal every
+/// two seconds. Only a leader with a quorum can confirm a renewal, so this distinguishes a slow
+/// leader from a missing one.
 async fn left_alone(session: &'static Session) {
     let mut state = session.state.subscribe();
     loop {
@@ -113,13 +128,15 @@ async fn left_alone(session: &'static Session) {
     }
 }
 
-/// What the servers give, and nobody on the link has.
+/// Requests addresses from the servers until it gets some that no other host on the network uses. A
+/// conflicting address is returned to the servers before the next attempt.
 async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, Box<Refusal>> {
     let mut strangers: Vec<Conflict> = Vec::new();
     loop {
         let granted = ask(call, &mut request).await?;
         let response = &granted.response;
-        // Before the link is asked: an earlier sandbox of the pod may still be there, and its DEL come late or never.
+        // Before probing the network, end any older allocation of these addresses on this node. The
+        // pod's previous sandbox may still be using them, because its DEL can arrive late or never.
         let earlier = {
             let attachments = call.pods.attachments();
             attachments.superseded_by(&assigned(response), response.generation)
@@ -129,7 +146,10 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
         let Some(stranger) = somebody_has(call, response).await else {
             return Ok(granted);
         };
-        // A pod's first static address may be another one; what its claim had before is given again.
+        // If only a node's MAC answered, a switch may merely remember the pod's previous node.
+        // Accept a static address then if it was requested explicitly, or if the servers returned
+        // it a second time. They do that for an address that the claim had before, whereas a new
+        // claim can get a different one.
         let is_repeat = strangers
             .iter()
             .any(|known| known.address == stranger.address);
@@ -153,19 +173,24 @@ async fn forward(call: &Call, mut request: AllocateRequest) -> Result<Granted, B
             return Err(taken(&strangers, is_static));
         }
         strangers.push(stranger);
-        // Asked again before it is back, the servers would answer with the same address as a repeat.
+        // Give up if the address could not be returned, because the servers would treat the next
+        // request as a repeat and assign it again. Also give up after too many attempts, near the
+        // deadline, or if the caller requested this exact address.
         let is_over = !is_back || strangers.len() >= CHOICES_MAX;
         let is_late = Instant::now() + CHOICE_WITHIN > call.deadline;
         if is_over || is_late || is_requested {
             let is_fixed = is_requested || is_static && strangers.len() == 1;
             return Err(taken(&strangers, is_fixed));
         }
-        // What is asked now comes after what was just given back.
+        // Give the retry a new timestamp, so that the servers order it after the release that was
+        // just sent.
         request.invoked_at_ms = boot_time_ms();
         request.offered_addresses.clear();
     }
 }
 
+/// Sends an ADD to the leader within the node's session. If the session has ended, waits for a new
+/// one and sends the request again.
 async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<Refusal>> {
     loop {
         let Some(epoch) = call.session.epoch_by(call.deadline).await else {
@@ -184,13 +209,15 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<
             Err(error) => of_error(error),
         };
         if refusal.code() == RefusalCode::Recovering {
-            // The session is of before: the next renewal finds it out, and the node says what lives here.
+            // The cluster was restored after this session was opened. Renew now, so that the agent
+            // notices the restore and reports the node's pods.
             call.session.renew_soon();
         }
         if refusal.code() != RefusalCode::SessionOver {
             return Err(refusal);
         }
-        // It ended on the way: asked again in the next one.
+        // The session ended while the request was in flight. Record that, wait for a new session,
+        // and retry.
         let why = refusal.message.clone();
         let over = |session: &mut State| session.ended(epoch, why, boot_time_ms());
         call.session.state.send_modify(over);
@@ -200,7 +227,8 @@ async fn ask(call: &Call, request: &mut AllocateRequest) -> Result<Granted, Box<
     }
 }
 
-/// Why nothing can be asked for this node now.
+/// Builds the refusal for a call that cannot be forwarded, because the agent has no session with
+/// the servers.
 pub(super) fn no_session(session: &Session) -> Box<Refusal> {
     let state = session.state.borrow();
     let trouble = state.trouble().unwrap_or("the agent is still connecting");
@@ -210,7 +238,9 @@ pub(super) fn no_session(session: &Session) -> Box<Refusal> {
     refusal(RefusalCode::Unavailable, message)
 }
 
-/// The servers have said yes; now the node does its part. After a failure here the runtime sends a DEL, or asks again.
+/// Completes an ADD that the servers have granted. It records the allocation, and for a static
+/// address also installs the fence and announces the address. Nothing is rolled back on failure,
+/// because the runtime then sends a DEL or retries.
 async fn finish_add(
     call: Call,
     key: Key,
@@ -258,15 +288,19 @@ async fn finish_add(
     Ok(response)
 }
 
-/// Whether a renewal opens its fence by then.
+/// Renews the session, and returns true if that opened the pod's fence before the call's deadline.
+/// An open fence lets the pod send from its static address.
 async fn opened(call: &Call, key: &Key) -> bool {
     let (fences, key) = (call.kernel.fences.as_ref(), key.clone());
-    // The fences are locked while the kernel changes their rules: not on the thread that serves.
+    // Check on a blocking thread, because the fences' lock is held while nftables rules are being
+    // changed.
     let is_open = move || fences.is_some_and(|fences| fences.are_open(std::iter::once(&key)));
     call.session.renewed_by(call.deadline).await && spawn_blocking(is_open).await.unwrap_or(false)
 }
 
-/// What a static address needs before it is used: its sandbox written down, and the fence, closed. Whether it waits for a renewal.
+/// Prepares a static address for use. Saves the sandbox's record to disk and, if the address needs
+/// a lease, installs a closed fence that blocks its traffic. Returns true if the caller must then
+/// renew the session to open the fence.
 fn prepare(
     pods: &Pods,
     fences: Option<&Fences>,
@@ -287,7 +321,8 @@ fn prepare(
         return Ok(false);
     };
     if !allocation.is_fenced() {
-        // The same sandbox once more, as under podman: its DEL may have silenced what it had.
+        // The sandbox may be reused, as podman does, and its earlier DEL may have left rules that
+        // block the address. Remove those rules.
         let is_inherited = pods.attachments().is_inherited(sandbox);
         if is_inherited || fences.has_silenced(key, sandbox) {
             let lifted = fences.lift(key, sandbox);
@@ -305,7 +340,9 @@ fn prepare(
             format!("cannot set up fencing for the pod's static address: {reason}; if this persists, re-create the pod, or set the \
                 vSwitch's fencing to manual")
         })?;
-    // Whoever ends it takes it off the list first, and then silences what is installed: one of both sees the other.
+    // Check that the allocation was not ended during the install. The code that ends an allocation
+    // first removes its record and then closes any installed fence. So either that code sees our
+    // fence, or we see the missing record here.
     let known = pods.attachments().get(key).map(|known| known.generation);
     if known != Some(allocation.generation) {
         fences.forget(key);
@@ -314,7 +351,9 @@ fn prepare(
     Ok(true)
 }
 
-/// Beside the answer: the main plugin configures the interface only when it has it.
+/// Announces a static address with gratuitous ARP or neighbour advertisements. This runs in the
+/// background, because the main plugin puts the address on the interface only after it has our
+/// reply.
 fn announce(interface: String, allocation: Allocation) {
     let Some(sandbox) = allocation.sandbox else {
         return;

@@ -1,4 +1,5 @@
-//! ADD: the pod gets its addresses, and then the link that the plugin asks for. If the link fails, new addresses go back.
+//! The top level of an ADD. It gets the pod's addresses, and then creates the interface that the
+//! plugin requests. If the interface cannot be created, the new addresses are released.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,13 +22,23 @@ use crate::kernel::neighbour;
 use crate::pods::record::{Key, assigned};
 use crate::refusal::{of_link, refusal};
 
-/// Between two looks for an ENI that the cloud has attached.
+/// How often to check whether an ENI that the cloud has attached has appeared in the kernel.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Left of the deadline, to tell the servers and to answer.
+/// The wait for a missing ENI stops this long before the deadline. That leaves time to report the
+/// ENI, release the addresses and reply.
 const UNDO_WITHIN: Duration = Duration::from_millis(1_500);
-/// With less time for an ENI to appear, its absence says nothing about it.
+/// The minimum time to wait for an ENI before reporting it as missing. After a shorter wait, it may
+/// simply not have appeared yet.
 const APPEARS_WITHIN: Duration = Duration::from_secs(2);
 
+/// Handles an ADD in these steps:
+/// - check that the pod's interface can be created,
+/// - get the addresses, and look up the pod's NetworkPolicy rules in parallel,
+/// - wait for the rules, and create the interface,
+/// - update the announcements and the Service load balancing.
+///
+/// If another plugin creates the interface, only the addresses are needed, except for a pod on a
+/// trunk ENI's VLAN.
 pub(super) async fn run(
     mut call: Call,
     parts: &'static Parts,
@@ -90,12 +101,15 @@ pub(super) async fn run(
     Ok(response)
 }
 
+/// Runs the checks that can refuse the pod's interface before any address is allocated.
 async fn admit(call: &Call, key: &Key) -> Result<(), Box<Refusal>> {
     let (owner, network, netns) = (key.owner(), key.network.clone(), call.sandbox.clone());
     let admit = move |node: &mut Node| node.admit(&owner, &network, &netns);
     call.kernel.links.with(admit).await.map_err(of_link)
 }
 
+/// Creates the pod's interface and routes. If the pod needs an ENI that the kernel does not show
+/// yet, waits for it until shortly before the deadline.
 async fn attach(
     call: &Call,
     cluster: &'static Cluster,
@@ -110,7 +124,8 @@ async fn attach(
     }
     let mac = loop {
         let (request, key) = (request.clone(), key.clone());
-        // A newer sandbox may have got the address while this one waited.
+        // Create the interface only if the allocation still exists. A newer sandbox may have taken
+        // over the address while this call was waiting.
         let attached = call.kernel.links.with(move |node| {
             let is_held = pods.attachments().get(&key).is_some();
             node.set_cluster(cluster.subnets());
@@ -133,7 +148,8 @@ async fn attach(
     };
     if begun.elapsed() >= APPEARS_WITHIN {
         call.kernel.links.miss(&request, mac);
-        // Before the answer, so that the runtime's next try gets another ENI.
+        // Report the missing ENI with a renewal before replying, so that the runtime's next attempt
+        // gets a different ENI.
         call.session
             .renewed_by(call.deadline - UNDO_WITHIN / 2)
             .await;
@@ -146,7 +162,8 @@ async fn attach(
     Err(refusal(RefusalCode::EniMissing, message))
 }
 
-/// Unless a link still has the addresses, as after a failed repeat.
+/// Releases the addresses of a failed ADD. Does nothing if an interface still uses them, as when a
+/// repeated ADD fails after an earlier one succeeded.
 async fn give_back(call: &Call, key: Key) {
     let invoked_at_ms = call
         .pods
@@ -171,7 +188,8 @@ async fn give_back(call: &Call, key: Key) {
     }
 }
 
-/// Beside the answer: the neighbours may remember another node for these addresses.
+/// Announces a routed pod's addresses on the uplink in the background, because neighbours may have
+/// cached another node's MAC for them.
 fn announce(attachment: Attachment) {
     if attachment.request.mode != Mode::Routed || attachment.request.is_standby {
         return;

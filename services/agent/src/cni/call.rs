@@ -1,4 +1,4 @@
-//! The context of one CNI call.
+//! The context that the handlers of one CNI call share.
 
 use berth_client::Client;
 use tokio::time::Instant;
@@ -11,7 +11,8 @@ use crate::pods::Pods;
 use crate::scan::Scanner;
 use crate::session::Session;
 
-/// What every call brings beside its message.
+/// The context of one CNI call: the agent's shared components, and the call's deadline, trace and
+/// network namespace.
 #[derive(Clone)]
 pub struct Call {
     pub session: &'static Session,
@@ -21,14 +22,16 @@ pub struct Call {
     pub cluster: &'static Cluster,
     pub announcer: &'static Announcer,
     pub flows: Option<&'static Flows>,
-    /// The way to the servers, in the caller's trace and time.
+    /// The client for the servers, set up with this call's deadline and trace context.
     pub client: Client,
-    /// The caller's `traceparent`, which a queued DEL keeps; empty = there is none.
+    /// The call's W3C trace context, or empty if it has none. It is stored with a DEL that has to
+    /// be queued.
     pub traceparent: String,
-    /// When the caller stops waiting.
+    /// The time by which the agent must reply, shortly before the plugin stops waiting.
     pub deadline: Instant,
-    /// `CNI_NETNS`; empty = the shim has none, or did not say.
+    /// The path of the pod's network namespace, from `CNI_NETNS`. Empty if the plugin did not send
+    /// one.
     pub sandbox: String,
-    /// Berth makes the pod's interface, and not only its addresses.
+    /// True if Berth creates the pod's interface, and false if it only assigns the addresses.
     pub makes_link: bool,
 }

@@ -1,4 +1,5 @@
-//! CHECK: answered from what the agent knows. Runtimes ask after each ADD and wait for it.
+//! Handles CHECK from the agent's own records where possible, because runtimes may call it after
+//! every ADD and block on it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -25,12 +26,15 @@ pub(super) async fn run(
     };
     match known {
         Some(known) => compare(known, &request),
-        // Just started: only the servers know.
+        // The agent has just started and has not received its allocations yet, so forward the CHECK
+        // to the servers.
         None => call.client.check(request).await.map_err(of_error),
     }
 }
 
-/// A link may have only one family of the attachment's addresses.
+/// Handles a CHECK for an interface that Berth created, and also verifies the interface's setup in
+/// the kernel. The interface's addresses are compared rather than the allocation's, because it may
+/// use only one of the allocated IP families.
 async fn of_main_plugin(
     call: Call,
     key: &Key,
@@ -65,7 +69,8 @@ fn compare(
         .iter()
         .map(|text| parse::address(text).ok());
     let expected: Option<BTreeSet<IpAddr>> = expected.collect();
-    // Plugins behind ours may have added addresses of their own.
+    // The runtime may list more addresses than we allocated, because later plugins in the chain can
+    // add their own.
     let has_all = |expected: &BTreeSet<IpAddr>| known.iter().all(|held| expected.contains(held));
     if !expected.as_ref().is_some_and(has_all) {
         let held: Vec<String> = known.iter().map(ToString::to_string).collect();

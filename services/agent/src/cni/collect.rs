@@ -1,11 +1,13 @@
-//! GC: the servers take back what this node holds in one network beside what is listed.
+//! Handles GC, which releases all of this node's allocations in one network, except those that the
+//! runtime lists as valid.
 
 use berth_proto::v1::{CollectRequest, CollectResponse, Refusal};
 
 use super::call::Call;
 use crate::refusal::{of_error, of_link};
 
-/// It names no deadline of its own; a runtime does not start pods meanwhile.
+/// The time limit for a GC, whose request has no deadline of its own. The runtime does not start
+/// pods while a GC is running.
 pub(super) const DEADLINE_MS: u64 = 30_000;
 
 pub(super) async fn run(
@@ -15,7 +17,8 @@ pub(super) async fn run(
     let identity = &call.session.identity;
     request.node.clone_from(&identity.node);
     request.boot_id.clone_from(&identity.boot_id);
-    // Before the call: what is bound while it is under way stays.
+    // Determine the stale allocations before calling the servers, so that allocations made during
+    // the call are kept.
     let stale = call.pods.attachments().stale(&request);
     let collect = request.clone();
     call.kernel
@@ -24,7 +27,8 @@ pub(super) async fn run(
         .await
         .map_err(of_link)?;
     let response = call.client.collect(request).await.map_err(of_error)?;
-    // A runtime that has lost its state calls a pod stale that lives: its static address has another holder soon.
+    // End the stale allocations locally, which closes their fences. A runtime that has lost its
+    // state may omit a running pod, whose static address can now be given to another pod.
     call.kernel.end(call.pods, stale).await;
     Ok(response)
 }

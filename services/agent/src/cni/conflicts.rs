@@ -1,6 +1,8 @@
-//! Address conflicts: a host that Berth does not know uses an address that a pod is about to get.
+//! Detects address conflicts, where a host that Berth does not manage already uses the address that
+//! a pod is about to get.
 //!
-//! The servers are told of the host. While no leader answers, the agent only skips the address.
+//! The agent reports the host to the servers. If the leader is unreachable, it only skips the
+//! address.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,31 +23,37 @@ use crate::kernel::neighbour::{self, Heard, Probe};
 use crate::pods::record::{assigned, is_on_link};
 use crate::refusal::refusal;
 
-/// Addresses in a row that somebody else on the link has. Each is found in a few hundredths of a second, and the next ADD begins behind them,
-/// because the servers have heard of them.
+/// The maximum number of conflicting addresses that one ADD tries. Each attempt takes a few tens of
+/// milliseconds. The next ADD continues with other addresses, because the conflicts were reported
+/// to the servers.
 pub(super) const CHOICES_MAX: usize = 16;
 
-/// An address that no pod can get.
+/// An address that is already in use on the network, and the host that uses it.
 #[derive(Clone, Debug)]
 pub(super) struct Conflict {
     pub address: IpAddr,
-    /// Zeros for a node or router that has not answered.
+    /// The host's MAC. All zeros if the address belongs to a known node or router that did not
+    /// answer the probe.
     mac: Mac,
-    /// For messages: a node's name, the router, or else the MAC.
+    /// Describes the host for messages: a node's name, "this node's router", or else the MAC.
     pub host: String,
-    /// Only a node has answered. That is a load balancer on it, or a switch that remembers an earlier pod there.
+    /// True if only a cluster node's MAC answered. The cause is either a load balancer on that
+    /// node, or a switch that still remembers an earlier pod there.
     pub may_be_stale: bool,
 }
 
-/// Who on the link has one of these addresses, which are about to be used for the first time.
+/// Probes the network for another host that uses one of the newly allocated addresses. Returns the
+/// conflict, or `None` if there is none or no probe is needed.
 pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Option<Conflict> {
-    // A migrating guest would answer for its own address.
+    // Skip the probe for a repeated ADD and on cloud networks. Also skip it for the target of a
+    // live migration, where the VM itself would answer.
     if !response.created || response.standby || !is_on_link(&response.fencing) {
         return None;
     }
     let (dad, cluster, addresses) = (&call.kernel.dad, call.cluster, assigned(response));
     let seems_free = dad.cache.take(&addresses, boot_time_ms()) || dad.wait.is_none();
-    // Such a subnet may be shared with hosts that come and go, so an earlier probe is not enough.
+    // A subnet with masquerading or announcement settings may be shared with hosts that come and
+    // go. So probe again, even if an earlier probe found the address free.
     let is_shared = outside::has_settings(&cluster.mirror(), &addresses);
     if seems_free && !is_shared {
         return None;
@@ -73,7 +81,7 @@ pub(super) async fn somebody_has(call: &Call, response: &AllocateResponse) -> Op
 }
 
 fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) -> Option<Conflict> {
-    // A missing link is refused later.
+    // Ignore a missing interface here. A later step of the ADD refuses the pod in that case.
     let interface = outside::interface(cluster, address).ok().flatten();
     let interface = interface.as_ref().map(Interface::name);
     let ask = |stale: &[neighbour::Mac]| {
@@ -84,7 +92,7 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
             stale,
         };
         let found = neighbour::who_has(&[address], probe).inspect_err(|reason| {
-            // The probe is only a second check, so its failure is no reason to refuse a pod.
+            // The probe is only an extra safeguard, so a failure to run it does not fail the ADD.
             info!(%address, %reason, "cannot probe the network for an address conflict; using the address without that check");
         });
         let (_, host) = found.ok()?.pop()?;
@@ -110,12 +118,14 @@ fn probe(cluster: &Cluster, address: IpAddr, wait: Duration, is_static: bool) ->
     if !first.may_be_stale {
         return Some(first);
     }
-    // A switch answers sooner than a host that really has the address.
+    // The first answer may have come from a switch's cache, which is faster than a host that really
+    // has the address. Probe again, ignoring that MAC.
     stale.push(first.mac.0);
     ask(&stale).or(Some(first))
 }
 
-/// A probe misses the node itself, nodes that are off, and a router with proxy ARP.
+/// Describes the node or router that has this address, if any. A probe cannot detect this node
+/// itself, nodes that are powered off, or a router that does proxy ARP.
 fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
     if routers().is_ok_and(|routers| routers.contains(&address)) {
         return Some("this node's router".into());
@@ -129,7 +139,8 @@ fn known_host(cluster: &Cluster, address: IpAddr) -> Option<String> {
     Some(format!("node {}", node.name))
 }
 
-/// Unused, with who has it, so that it is given to nobody else for a time. Whether the servers have it back.
+/// Returns a conflicting address to the servers, and reports the host that uses it, so that no pod
+/// gets the address for a while. Returns true if the servers accepted the release.
 pub(super) async fn give_back(
     call: &Call,
     request: &AllocateRequest,
@@ -151,13 +162,15 @@ pub(super) async fn give_back(
     };
     let told = call.client.release(release).await;
     told.inspect_err(|reason| {
-        // The runtime's DEL after the refusal does it.
+        // The ADD now fails, and the runtime's following DEL releases the address.
         info!(%reason, "cannot return the conflicting address to the servers now; the container runtime's DEL will release it");
     })
     .is_ok()
 }
 
-/// Who has what the pod would get, and what to do. A fixed address may be on allowlists, so the advice never gives it up.
+/// Builds the refusal for an ADD that failed because of address conflicts. It names each
+/// conflicting host, and gives advice. For a fixed address the advice is never to give the address
+/// up, because it may be on allowlists.
 pub(super) fn taken(strangers: &[Conflict], is_fixed: bool) -> Box<Refusal> {
     let named = strangers.iter();
     let named: Vec<String> = named

@@ -1,5 +1,6 @@
-//! An ADD while no leader answers: a pod that is certainly an ordinary one gets an address that this node was lent. It is written down, and
-//! told to the servers when they are back, in order with the DELs.
+//! Serves an ADD while the leader is unreachable. A pod that certainly needs no static address gets
+//! one of the warm addresses that the servers lent to this node in advance. The assignment is
+//! queued on disk, and reported to the servers later, in order with the DELs.
 
 use berth_address::parse;
 use berth_proto::v1::{
@@ -16,7 +17,11 @@ use crate::refusal::refusal;
 use crate::session::outbox::{OfflineAdd, Pending};
 use crate::session::warm_pool::{Offer, VSWITCH_ANNOTATION};
 
-/// The answer, or why there is none here. `offer`: what the servers may have bound for it already, so that it gets the same.
+/// Assigns a warm (pre-allocated) address to the pod without the servers, or returns the reason why
+/// that is impossible.
+///
+/// `offer` holds the addresses that this ADD already suggested to the servers. They are tried
+/// first, because the servers may have allocated them before the response was lost.
 pub(super) async fn bind(
     call: &Call,
     key: &Key,
@@ -61,7 +66,9 @@ pub(super) async fn bind(
     Err("other hosts on the network already use the warm addresses that the agent tried for this pod".to_owned())
 }
 
-/// Whether it is of the vSwitch that the pod names, and of the subnet that its bridge is the gateway of already.
+/// Returns true if a set of pre-allocated addresses suits the request. The addresses must be in the
+/// requested vSwitch and in the configured ranges. If the pod's bridge already acts as a gateway,
+/// they must also use that gateway.
 fn fits(request: &AllocateRequest, set: &LentSet) -> bool {
     let vswitch = vswitch(request);
     let bridge = request.main_plugin.as_ref();
@@ -75,7 +82,8 @@ fn fits(request: &AllocateRequest, set: &LentSet) -> bool {
     })
 }
 
-/// Whether the ranges in the network's configuration allow the address; true if it has none.
+/// Returns true if the address is within the ranges of the network's CNI configuration, or if that
+/// configuration has no ranges.
 fn is_in_range(request: &AllocateRequest, address: &str) -> bool {
     let subnets = request.definition.iter().flat_map(|one| &one.subnets);
     let texts = subnets.flat_map(|subnet| &subnet.ranges);
@@ -87,7 +95,8 @@ fn is_in_range(request: &AllocateRequest, address: &str) -> bool {
         || parse::address(address).is_ok_and(|at| ranges.iter().any(|range| range.contains(at)))
 }
 
-/// As the shim's arguments say, or else the pod's annotation; empty = any.
+/// Returns the vSwitch named in the CNI configuration, or else in the pod's annotation. An empty
+/// name means that any vSwitch will do.
 fn vswitch(request: &AllocateRequest) -> &str {
     let own = request.annotations.as_ref().map(|known| &known.own);
     let annotated = own.and_then(|own| own.get(VSWITCH_ANNOTATION));
@@ -112,7 +121,8 @@ fn offline_add(request: &AllocateRequest, response: &AllocateResponse) -> Pendin
     }
 }
 
-/// On disk when this returns.
+/// Appends an ADD that was served without the leader to the queue for the servers. The entry is on
+/// disk when this returns.
 async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
     let session = call.session;
     let written = spawn_blocking(move || {
@@ -120,7 +130,8 @@ async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
             .outbox
             .push(add)
             .map_err(|error| error.to_string())?;
-        // The ADD stands even if this fails: its entry in the outbox marks the addresses as used.
+        // A failure to save the pool of warm addresses does not fail the ADD, because the queued
+        // entry already marks the addresses as used.
         if let Err(reason) = session.warm_pool.write_down() {
             warn!(%reason, "cannot save the list of warm addresses; check the disk that holds --state-dir");
         }
@@ -129,7 +140,8 @@ async fn enqueue(call: &Call, add: Pending) -> Result<(), String> {
     written.await.unwrap_or_else(|panic| Err(panic.to_string()))
 }
 
-/// What the servers said after all; else why the pod waits, here and there.
+/// Returns the forwarded request's outcome after the agent could not serve the ADD itself. If the
+/// leader never responded, the error also gives `why`, the reason that the agent could not.
 pub(super) fn refused<T>(served: Result<T, Box<Refusal>>, why: &str) -> Result<T, Box<Refusal>> {
     served.map_err(|said| match said.code() {
         RefusalCode::Unavailable | RefusalCode::Busy | RefusalCode::OutcomeUnknown => {

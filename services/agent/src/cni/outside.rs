@@ -1,4 +1,5 @@
-//! What an ADD needs if its vSwitch has settings for masquerading or announcing: those settings, and the link that they name.
+//! The ADD steps for a vSwitch that is masqueraded or announced to hosts outside the cluster. The
+//! node must have received those settings, and the interface that they name must be usable.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,19 +17,24 @@ use crate::cluster::mirror::Mirror;
 use crate::pods::record::assigned;
 use crate::refusal::{of_link, refusal};
 
-/// The stream normally takes a few milliseconds. After this, settings that the node has already will do.
+/// How long an ADD waits for the route stream to catch up with its allocation, which normally takes
+/// a few milliseconds. After that, it uses the vSwitch settings that the node already has.
 const CURRENT_WITHIN: Duration = Duration::from_secs(1);
-/// The stream may have to be opened first.
+/// How long an ADD waits if the node has no settings for the vSwitch at all. This is longer,
+/// because the route stream may have to be opened first.
 const KNOWN_WITHIN: Duration = Duration::from_secs(10);
 
-/// Waits for the stream, so that the pod's first packet has the right source.
+/// Waits until the node has received the vSwitch's masquerading and announcement settings, so that
+/// the pod's first packet has the right source address.
 pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) {
     if !response.has_outside || !call.makes_link {
         return;
     }
     let addresses = assigned(response);
     let is_current = |mirror: &Mirror| {
-        // The bind of a warm address or of a migration's target changes nothing in the stream.
+        // The stream may bring no update for this ADD: a pre-allocated address is already on this
+        // node, and a live migration's target is not switched to yet. So check the address's
+        // location instead of waiting for a revision.
         let is_here = |at: &IpAddr| response.standby || mirror.state.is_local(*at) == Some(true);
         mirror.is_current && has_settings(mirror, &addresses) && addresses.iter().all(is_here)
     };
@@ -39,7 +45,9 @@ pub(super) async fn wait_for_settings(call: &Call, response: &AllocateResponse) 
     }
 }
 
-/// Refuses a pod that the outside would see under a wrong address, or could not reach.
+/// Refuses the pod if hosts outside the cluster would see it under a wrong address, or could not
+/// reach it. That is the case if the vSwitch's settings have not arrived, or its interface is
+/// unusable.
 pub(super) async fn admit(
     cluster: &'static Cluster,
     response: &AllocateResponse,
@@ -60,7 +68,8 @@ pub(super) async fn admit(
     checked.map_err(of_link)
 }
 
-/// None = the address is not announced on a link. Blocks.
+/// Returns the host interface on which the address is announced by ARP or ND, or `None` if it is
+/// not announced that way. Blocks the thread.
 pub(super) fn interface(cluster: &Cluster, address: IpAddr) -> Result<Option<Interface>, Error> {
     let (subnet, all) = {
         let mirror = cluster.mirror();
@@ -99,7 +108,8 @@ fn check_link(cluster: &Cluster, address: IpAddr) -> Result<(), Error> {
     Ok(())
 }
 
-/// Another node that has an address in the subnet's network. Without any, the router has a route to the subnet on the nodes' link.
+/// Returns the name of another node that has an address in the subnet's network. If there is none,
+/// the subnet is assumed to be routed to the nodes' link by the router.
 fn attached_node(state: &ClusterState, subnet: IpNet) -> Option<&str> {
     let mut others = state
         .nodes

@@ -1,4 +1,5 @@
-//! DEL: told to the servers now, or written down and told later. Acknowledged only after one of both.
+//! Handles DEL. The release is either sent to the servers immediately, or queued on disk and sent
+//! later. The DEL succeeds only after one of the two has happened.
 
 use berth_proto::v1::{AttachmentKey, Refusal, RefusalCode, ReleaseRequest, ReleaseResponse};
 use tokio::task::spawn_blocking;
@@ -14,17 +15,21 @@ use crate::refusal::{of_link, refusal};
 use crate::session::Session;
 use crate::session::outbox::{Error, Pending};
 
+/// Handles a DEL. Cancels any running ADD for the interface, removes the interface, and then
+/// releases its addresses.
 pub(super) async fn run(
     call: Call,
     key: Key,
     mut request: ReleaseRequest,
 ) -> Result<ReleaseResponse, Box<Refusal>> {
-    // What this DEL overtakes must not be finished after it.
+    // Cancel any ADD that is still running for this interface, so that it cannot finish after this
+    // DEL.
     call.pods.in_flight.end(&key);
     if let Some(flows) = call.flows {
         flows.read_before_del(&call.kernel.links, &key).await;
     }
-    // The link goes before its address is anybody else's.
+    // Remove the interface before releasing its addresses, so that two pods never have the same
+    // address.
     call.kernel
         .links
         .detach(&key, request.invoked_at_ms)
@@ -50,6 +55,8 @@ pub(super) async fn run(
     Ok(all)
 }
 
+/// Releases one attachment's addresses, either directly with the servers or through the queue, and
+/// updates the agent's records.
 pub(super) async fn end(
     call: &Call,
     key: Key,
@@ -57,7 +64,7 @@ pub(super) async fn end(
 ) -> Result<ReleaseResponse, Box<Refusal>> {
     let known = call.pods.attachments().get(&key).cloned();
     if let Some(known) = &known {
-        // Withdrawn before anybody else can get them.
+        // Withdraw the addresses' announcements before another pod can get them.
         call.announcer.refresh(&known.addresses).await;
     }
     let invoked_at_ms = request.invoked_at_ms;
@@ -74,7 +81,8 @@ pub(super) async fn end(
     Ok(response)
 }
 
-/// Applies an accepted DEL that was invoked then. A later ADD of the same attachment stays.
+/// Updates the agent's records after a DEL was sent or queued, and closes the pod's fence. An
+/// allocation from an ADD that started after `invoked_at_ms` is kept.
 pub(super) fn released(
     session: &Session,
     pods: &Pods,
@@ -85,16 +93,19 @@ pub(super) fn released(
     let Some(freed) = pods.update(|all| all.release(key, invoked_at_ms)) else {
         return;
     };
-    // A list of warm addresses that is under way may be older than this DEL.
+    // Mark the addresses as changed, because a list of warm (pre-allocated) addresses that is on
+    // its way from the servers may predate this DEL.
     session
         .warm_pool
         .touch(freed.iter().map(ToString::to_string));
     let key = key.clone();
-    // Nobody needs to wait: the fence would soon close by itself.
+    // Do not wait for the fence to close, because it would soon expire by itself anyway.
     spawn_blocking(move || kernel.close_fence(&key));
 }
 
-/// Only a static address has a next holder who waits for it.
+/// Returns a queue entry with the sandbox and the addresses whose removal the agent must verify.
+/// The entry is empty unless the addresses are static, because only then is another pod waiting to
+/// take them over.
 fn looked_for(known: Option<Allocation>, said: &str) -> Pending {
     let Some(known) = known.filter(|known| !known.claim.is_empty()) else {
         return Pending::default();
@@ -106,8 +117,12 @@ fn looked_for(known: Option<Allocation>, said: &str) -> Pending {
     }
 }
 
-/// None if it has to be written down: the servers are away, earlier ones wait, or the addresses still stand on the pod's interface, as
-/// under plugins that take it away only after this was answered.
+/// Tries to send the release to the servers now. Returns `None` if the caller must queue it in the
+/// outbox instead, because:
+/// - the servers are unavailable,
+/// - earlier requests for this attachment are still queued, or
+/// - the pod's interface still has its static addresses (some plugins remove the interface only
+///   after we reply to the DEL).
 async fn tell(session: &Session, key: &Key, waiting: &Pending) -> Option<ReleaseResponse> {
     let troubled = session.state.borrow().trouble().is_some();
     if troubled || session.outbox.has(key) {
@@ -119,7 +134,8 @@ async fn tell(session: &Session, key: &Key, waiting: &Pending) -> Option<Release
     }
     match delivery::tell(session, waiting, link_gone == Some(true)).await {
         Delivery::Yes(response) => Some(response),
-        // A runtime repeats a DEL until it succeeds.
+        // Report success even though the servers refused, because the runtime would otherwise
+        // repeat the DEL forever.
         Delivery::Refused(refusal) => {
             delivery::say_refused(waiting, &refusal);
             Some(ReleaseResponse::default())

@@ -1,4 +1,5 @@
-//! The fields that a call on the socket must have. The agent may act and answer before a server sees the call, so it checks them itself.
+//! Checks that a call on the agent's socket has its required fields. The agent cannot leave this to
+//! the servers, because it may act and reply before they see the call.
 
 use berth_proto::v1::{AttachmentKey, Refusal, RefusalCode};
 use tonic::Status;
@@ -6,7 +7,7 @@ use tonic::Status;
 use crate::pods::record::Key;
 use crate::refusal;
 
-/// Refuses a field that is empty or 0.
+/// Fails if a required field is empty or zero.
 pub(super) fn field<T: Default + PartialEq>(name: &str, value: &T) -> Result<(), Status> {
     match *value == T::default() {
         true => Err(missing(name)),
@@ -14,14 +15,15 @@ pub(super) fn field<T: Default + PartialEq>(name: &str, value: &T) -> Result<(),
     }
 }
 
-/// The key of a DEL, which needs only the container.
+/// Returns the attachment key of a DEL, for which only the container ID is required.
 pub(super) fn container(attachment: Option<&AttachmentKey>) -> Result<Key, Status> {
     let attachment = attachment.ok_or_else(|| missing("attachment"))?;
     field("attachment.container_id", &attachment.container_id)?;
     Ok(Key::from(attachment))
 }
 
-/// A key with all four parts.
+/// Returns the attachment key, and fails unless the cluster, network, container ID and interface
+/// are all set.
 pub(super) fn key(attachment: Option<&AttachmentKey>) -> Result<Key, Status> {
     let key = container(attachment)?;
     field("attachment.cluster", &key.cluster)?;

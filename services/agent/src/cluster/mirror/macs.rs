@@ -1,4 +1,5 @@
-//! Tells the cluster's nodes from other hosts on a link, and remembers what a switch may still know of them.
+//! Distinguishes the MAC addresses of the cluster's nodes from those of other hosts on a link. Also
+//! remembers former MACs and former locations of addresses, which a switch may still have cached.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,23 +9,26 @@ use berth_proto::v1::{NodeEndpoint, PeerNode};
 
 use super::Mirror;
 
-/// No node has this id.
+/// The ID of the pseudo node under which former MAC addresses are saved. No real node has this ID.
 pub const FORMER_NODES: u64 = 0;
+/// The maximum number of former node MACs to remember. The oldest are dropped first.
 const FORMER_MACS_MAX: usize = 256;
+/// The maximum number of addresses whose previous node is remembered.
 const FORMER_HOLDERS_MAX: usize = 4_096;
-/// Each costs a frame when a host is asked.
+/// The maximum number of node addresses used to test whether an unknown host is really a node. Each
+/// address costs one probe frame.
 const ASKED_MAX: usize = 128;
 
 #[derive(Debug, Default)]
 pub struct Former {
-    /// Of removed nodes and replaced cards, the oldest first.
+    /// The MACs of removed nodes and of replaced network cards, oldest first.
     macs: Vec<Mac>,
-    /// The node that last had each static or announced address.
+    /// Maps each static or announced address that has left a node to the ID of that node.
     holders: BTreeMap<IpAddr, u64>,
 }
 
 impl Former {
-    /// For nodes that were removed or replaced. Call `prune` afterwards.
+    /// Remembers the MACs of nodes that were removed or updated. Call `prune` afterwards.
     pub fn add_nodes(&mut self, nodes: impl IntoIterator<Item = Peer>) {
         self.macs
             .extend(nodes.into_iter().flat_map(|node| node.macs));
@@ -37,7 +41,7 @@ impl Former {
         self.holders.insert(address, node);
     }
 
-    /// Forgets the MACs that a node still has, and the oldest.
+    /// Forgets the MACs that a current node still uses, and then the oldest ones beyond the limit.
     pub fn prune(&mut self, state: &ClusterState) {
         let mut gone = BTreeSet::from_iter(self.macs.iter().copied());
         for mac in state.nodes.values().flat_map(|node| &node.macs) {
@@ -48,7 +52,8 @@ impl Former {
             .drain(..self.macs.len().saturating_sub(FORMER_MACS_MAX));
     }
 
-    /// The file has the MACs as a node that the same snapshot removes, which older agents can read too.
+    /// Encodes the former MACs for the state file, as a pseudo node that the same snapshot also
+    /// removes. This keeps the file readable for older agents.
     pub fn saved(&self) -> PeerNode {
         PeerNode {
             id: FORMER_NODES,
@@ -63,13 +68,14 @@ impl Former {
 }
 
 impl Mirror {
-    /// Whether a node has or had this MAC.
+    /// Returns true if the MAC belongs to a node of the cluster, or did in the past.
     pub fn is_node(&self, mac: Mac) -> bool {
         let mut nodes = self.state.nodes.values();
         nodes.any(|node| node.macs.contains(&mac)) || self.former.macs.contains(&mac)
     }
 
-    /// The MACs that a switch may still have for the address: its last node's, and those of nodes that are gone.
+    /// Returns the MACs that a switch may still have cached for the address: those of its previous
+    /// node, and those of removed nodes.
     pub fn stale_macs(&self, address: IpAddr) -> Vec<Mac> {
         let holder = self.former.holders.get(&address);
         let holder = holder.and_then(|id| self.state.nodes.get(id));
@@ -77,13 +83,15 @@ impl Mirror {
         macs.chain(&self.former.macs).copied().collect()
     }
 
-    /// False while an agent or the servers are too old to pass them on.
+    /// Returns true if the MACs of all nodes with an endpoint are known. This is false while an
+    /// agent or the servers are too old to report MACs.
     pub fn has_all_macs(&self) -> bool {
         let mut nodes = self.state.nodes.values();
         nodes.all(|node| node.addresses.is_empty() || !node.macs.is_empty())
     }
 
-    /// One address of each node, if possible in the family of `like`. Nodes without known MACs come first.
+    /// Returns one address of each node, preferably in the same IP family as `like`. The node that
+    /// previously had `like` comes first, then nodes whose MACs are unknown.
     pub fn node_addresses(&self, like: IpAddr) -> Vec<IpAddr> {
         let mut nodes = Vec::from_iter(self.state.nodes.iter());
         nodes.sort_by_key(|(id, node)| {

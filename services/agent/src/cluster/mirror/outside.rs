@@ -1,4 +1,4 @@
-//! Converts a subnet's settings for masquerading and announcing from and to the stream's format.
+//! Converts a subnet's masquerading and announcement settings to and from their protobuf form.
 
 use berth_address::parse;
 use berth_datapath::{Announce, Outside};
