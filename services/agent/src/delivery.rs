@@ -1,4 +1,6 @@
-//! Telling the servers of DELs, and of what was given to pods without them: one at once, or the queue in its order.
+//! Sends DELs to the servers, as well as the ADDs that the agent served while they were
+//! unreachable. A request is sent either directly, or in order from the outbox, the agent's queue
+//! on disk.
 
 use std::io;
 use std::time::Duration;
@@ -18,24 +20,30 @@ use crate::session::Session;
 use crate::session::outbox::{OfflineAdd, Pending};
 use crate::session::state::State;
 
-/// An election takes about a second; after that the DEL is written down, and the runtime need not wait.
+/// The timeout for one attempt to reach the servers, which covers an election of about a second.
+/// After that a DEL is queued, so that the runtime does not have to wait.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Between two tries while the servers are away.
+/// The pause between delivery attempts while the servers are unreachable.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Plugins that take the interface away have done so by then. One that hangs, or that a runtime never calls, leaves it standing.
+/// How long after a DEL to wait for the main plugin to remove the pod's interface. If the interface
+/// is still there by then, the plugin is hanging or was never called.
 const LINK_WITHIN_MS: u64 = 2_000;
-/// Plugins take the interface away some milliseconds after they are answered.
+/// How often to check whether the pod's interface is gone. Plugins normally remove it a few
+/// milliseconds after our reply to the DEL.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
+/// The outcome of sending one request to the servers.
 pub enum Delivery {
-    /// They know.
+    /// The servers accepted the request.
     Yes(ReleaseResponse),
-    /// They will not hear of it, however often it is said.
+    /// The servers rejected the request for good, so retrying is pointless.
     Refused(Box<Refusal>),
-    /// They are away, or do not let this agent in.
+    /// The servers are unreachable, or do not accept this agent yet. The request should be retried.
     NotNow(Box<Refusal>),
 }
 
+/// Sends the queued requests to the servers in order, forever. A request is retried until the
+/// servers accept it or reject it for good.
 pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<&'static Fences>) {
     let mut waits = false;
     loop {
@@ -47,8 +55,9 @@ pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<
             Some(given) => report_offline_add(session, pods, given).await,
             None => {
                 let link_gone = link_gone(&waiting).await;
-                // After a restart the session comes a moment later. The word of the link counts only with one, and with it the agent knows
-                // what is there again.
+                // Wait briefly for the session, which opens a moment after a restart. The servers
+                // trust our report that the interface is gone only within a session. Opening one
+                // also refreshes the agent's list of allocations.
                 session.epoch_by(Instant::now() + PATIENCE).await;
                 let link_gone = link_gone || silence(session, pods, fences, &waiting, !waits).await;
                 tell(session, &waiting, link_gone).await
@@ -77,7 +86,8 @@ pub async fn run(session: &'static Session, pods: &'static Pods, fences: Option<
     }
 }
 
-/// What no repetition changes is given up: it would hold up all that waits behind it.
+/// Logs a request that the servers rejected for good. Such a request is dropped, because retrying
+/// it would block the rest of the queue.
 pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
     let container = waiting
         .key()
@@ -100,8 +110,9 @@ pub fn say_refused(waiting: &Pending, refusal: &Refusal) {
     }
 }
 
-/// Whether a refusal concerns this one request. To an agent that has a session the servers listen: what they deny it then, or do not
-/// understand, they will never take. Without one it may be the agent itself that is not let in yet.
+/// Returns true if the error is specific to this request, so that a retry cannot succeed. A denial
+/// or a protocol error is final only if the agent has a session. Without one, the servers may just
+/// not accept the agent yet.
 fn is_final(session: &Session, error: &Error) -> bool {
     let is_heard = session.epoch_now() > 0;
     match error {
@@ -115,7 +126,8 @@ fn is_final(session: &Session, error: &Error) -> bool {
     }
 }
 
-/// Says what a pod has. Only the session of the same boot can: nothing lives of another one.
+/// Reports to the servers the addresses that the agent gave to a pod while they were unreachable.
+/// The report is dropped if the node has rebooted since, because the pod's sandbox is then gone.
 async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) -> Delivery {
     let Some(mut request) = given.request.clone() else {
         return Delivery::Yes(ReleaseResponse::default());
@@ -167,7 +179,8 @@ async fn report_offline_add(session: &Session, pods: &Pods, given: &OfflineAdd) 
     told
 }
 
-/// Says it, as the node's own word if the session still is that of the same boot.
+/// Sends a DEL to the servers. If the DEL is from the current boot, it is sent within the node's
+/// session, so that the servers can trust `link_gone`.
 pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Delivery {
     let Some(mut release) = waiting.release.clone() else {
         return Delivery::Yes(ReleaseResponse::default());
@@ -185,7 +198,8 @@ pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Deli
     }
     let mut outcome = client.release(release.clone()).await;
     if release.session_epoch > 0 && matches!(outcome, Err(Error::Refused(_))) {
-        // The session may have ended on the way. A DEL is a DEL without it.
+        // The session may have ended while the request was in flight. Retry without it, because a
+        // DEL is also valid without a session.
         (release.session_epoch, release.link_gone) = (0, false);
         outcome = client.release(release).await;
     }
@@ -196,7 +210,8 @@ pub async fn tell(session: &Session, waiting: &Pending, link_gone: bool) -> Deli
     }
 }
 
-/// Whether the addresses are gone from the pod's network namespace now; none = there is nothing to look for, or it cannot be seen.
+/// Checks whether a deleted pod's static addresses are gone from its network namespace. Returns
+/// `None` if the DEL has no sandbox to check, or if the check fails.
 pub async fn look(waiting: &Pending) -> Option<bool> {
     let sandbox = waiting.sandbox.clone()?;
     let addresses = waiting.held();
@@ -212,13 +227,15 @@ pub async fn look(waiting: &Pending) -> Option<bool> {
     }
 }
 
-/// The same, with some patience for the plugin that is about to take the interface away.
+/// Returns true if a deleted pod's static addresses are gone from its network namespace. Waits
+/// until two seconds after the DEL, because the main plugin may be about to remove the interface.
 async fn link_gone(waiting: &Pending) -> bool {
     let invoked_at_ms = waiting
         .release
         .as_ref()
         .map_or(0, |release| release.invoked_at_ms);
-    // A DEL of an older boot seems to come from the future: there is nothing to wait for.
+    // A DEL from an earlier boot can have a timestamp in the future. It then has no age, and we do
+    // not wait.
     let age_ms = || boot_time_ms().checked_sub(invoked_at_ms);
     loop {
         match look(waiting).await {
@@ -230,8 +247,11 @@ async fn link_gone(waiting: &Pending) -> bool {
     }
 }
 
-/// Nobody takes the interface away: the node silences it, so that the address has one voice when somebody else gets it. Whether it is
-/// silent; if not, the servers wait as for a shim's word, and that is all that can be done. `is_first`: it was not tried before.
+/// Blocks the static addresses of a deleted pod whose interface was not removed, so that they do
+/// not conflict with the next pod that gets them.
+///
+/// Returns true if the addresses are blocked. Otherwise the servers only apply their usual delay
+/// before reusing them. A failure is logged only on the first attempt (`is_first`).
 async fn silence(
     session: &Session,
     pods: &'static Pods,

@@ -1,4 +1,5 @@
-//! The list of the node's features. The agent starts their reconcilers, reports their findings and removes them by this list alone.
+//! Lists the agent's features. This one list determines which reconcilers the agent starts, the
+//! order in which their problems are reported, and what the clean-up removes.
 
 pub mod announce;
 pub mod bgp;
@@ -36,7 +37,8 @@ use crate::scan::Scanner;
 use crate::session::Session;
 use crate::watch::Streams;
 
-/// All features, in the order of their findings. The servers get only the first twenty findings.
+/// All features, in the order in which their problems are reported. The order matters, because the
+/// servers get only the first twenty problems.
 const FEATURES: [Feature; 17] = [
     Feature(preflight::reconcilers, NOTHING),
     Feature(policy::reconcilers, remove_policies),
@@ -44,7 +46,8 @@ const FEATURES: [Feature; 17] = [
     Feature(upkeep::reconcilers, cleanup::remove_pods),
     Feature(enis::reconcilers, NOTHING),
     Feature(firewall::reconcilers, berth_datapath::firewall::remove),
-    // The programs of these two must go as soon as the agent has, so the clean-up begins with them.
+    // The next two features need no removal function here. Their eBPF programs must not outlive the
+    // agent, so the clean-up removes them in its first stage.
     Feature(fast_path::reconcilers, NOTHING),
     Feature(services::reconcilers, NOTHING),
     Feature(bgp::reconcilers, bgp::remove),
@@ -52,28 +55,33 @@ const FEATURES: [Feature; 17] = [
     Feature(egress::reconcilers, berth_datapath::egress::remove),
     Feature(egress_ip::reconcilers, berth_datapath::egress_ip::remove),
     Feature(flows::reconcilers, berth_datapath::flows::remove),
-    // The filters' earlier values are in the state folder, so the clean-up restores them itself.
+    // The clean-up restores the `rp_filter` settings itself, because their earlier values are saved
+    // in the state folder.
     Feature(reverse_path::reconcilers, NOTHING),
-    // The table ends with the agent's process.
+    // This feature's nftables table disappears when the agent's process exits.
     Feature(nat_bypass::reconcilers, NOTHING),
     Feature(health::reconcilers, NOTHING),
     Feature(peers::reconcilers, NOTHING),
 ];
 const NOTHING: Removal = || Ok(());
 
-/// What makes a feature's reconcilers, and what removes it.
+/// A feature of the agent: a function that creates its reconcilers, and a function that removes it
+/// from the node.
 struct Feature(fn(&'static Parts) -> Vec<Reconciler>, Removal);
 
-/// Takes a feature out of a node's kernel, whatever the last agent's settings were. No agent runs meanwhile.
+/// A function that removes a feature from the node's kernel. It runs while no agent is running, and
+/// must work whatever the last agent's settings were.
 type Removal = fn() -> Result<(), Error>;
 
-/// The agent's parts, which the reconcilers, the session and the CNI calls share.
+/// The agent's long-lived components, which the reconcilers, the session task and the CNI handlers
+/// share.
 pub struct Parts {
     pub host: &'static Host,
     pub session: &'static Session,
     pub pods: &'static Pods,
     pub kernel: &'static Kernel,
-    /// The kernel's links, which most features need.
+    /// The pods' network interfaces. This is a shortcut to `kernel.links`, which most features
+    /// need.
     pub links: &'static Links,
     pub scanner: &'static Scanner,
     pub cluster: &'static Cluster,
@@ -83,22 +91,25 @@ pub struct Parts {
     pub egress_ips: &'static egress_ip::EgressIps,
     pub policy: &'static policy::Policy,
     pub services: &'static services::Services,
-    /// The recorder of flows; none = the node records no flows.
+    /// Records the pods' connections. `None` if flow recording is disabled.
     pub flows: Option<&'static flows::Flows>,
-    /// The last problems of each reconciler, by its place in the list.
+    /// Maps each reconciler's index to the problems that its last round found.
     pub findings: watch::Sender<BTreeMap<usize, Vec<Problem>>>,
-    /// The wait of an installer that would displace another plugin; none = it does not wait.
+    /// Set while Berth's installer is waiting for this node to be ready before it replaces another
+    /// network plugin.
     pub install_wait: watch::Sender<Option<preflight::Wait>>,
-    /// The installer's reason why new pods do not reach Berth; empty = they do.
+    /// The installer's explanation of why the runtime does not call Berth for new pods. Empty if
+    /// there is no such problem.
     pub network_problem: watch::Sender<String>,
     pub state_dir: PathBuf,
-    /// `--data-path auto`
+    /// True if the agent runs with `--data-path auto`.
     pub is_auto: bool,
-    /// `--probe-announced`
+    /// True if the agent pings routers to verify that announced addresses are reachable
+    /// (`--probe-announced`).
     pub probes_announced: bool,
 }
 
-/// Runs all reconcilers, for ever.
+/// Runs the reconcilers of all features forever, and collects the problems that they find.
 pub async fn run(
     parts: &'static Parts,
     round_ended: impl Fn(&str, &[Problem]) + Copy + Send + Sync + 'static,
@@ -119,7 +130,7 @@ pub async fn run(
     running.count().await;
 }
 
-/// Removes all features from a node on which no agent runs.
+/// Removes all features from the node's kernel. No agent may be running.
 pub fn remove_all() -> Result<(), Error> {
     FEATURES
         .iter()

@@ -1,4 +1,5 @@
-//! The unix socket for CNI shims: made safely, and answered to few.
+//! Creates the Unix socket for the CNI plugin, and accepts connections only from root and the
+//! agent's own user.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -9,12 +10,13 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio_stream::Stream;
 use tracing::warn;
 
-/// The agent's own user alone opens it, and root, who opens everything.
+/// The socket's file mode, which lets only the agent's own user and root connect.
 const MODE: u32 = 0o600;
 const ROOT: u32 = 0;
 
-/// Listens at `path`. A socket that a dead agent left there is replaced in one step: a shim finds the old one or the new one. Refused if
-/// something else is there, or somebody answers.
+/// Listens on a Unix socket at `path`. A socket left by a dead agent is replaced atomically, so the
+/// plugin never finds the path missing. Fails if the path is not a socket, or if another agent is
+/// listening on it.
 pub async fn listen(path: &Path) -> io::Result<UnixListener> {
     check(path).await?;
     if let Some(folder) = path.parent() {
@@ -27,7 +29,8 @@ pub async fn listen(path: &Path) -> io::Result<UnixListener> {
         fs::remove_file(&fresh)?;
     }
     let listener = UnixListener::bind(&fresh)?;
-    // Nobody knows this name yet, so nobody comes in before the mode is right.
+    // Set the mode while the socket still has its temporary name, so that no client connects before
+    // the permissions are in place.
     fs::set_permissions(&fresh, Permissions::from_mode(MODE))?;
     fs::rename(&fresh, path)?;
     Ok(listener)
@@ -53,7 +56,8 @@ async fn check(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Connections of those who may ask. Others are closed without a word.
+/// Returns the stream of accepted connections from root or the agent's own user. Any other
+/// connection is logged and closed without a reply.
 pub fn callers(listener: UnixListener) -> impl Stream<Item = io::Result<UnixStream>> {
     let own = rustix::process::geteuid().as_raw();
     let accepted = tokio_stream::wrappers::UnixListenerStream::new(listener);

@@ -1,6 +1,8 @@
-//! DELs that the plugin left because no agent answered it. They join those that wait for the servers.
+//! Picks up the DELs that the CNI plugin left on disk while the agent was not responding, and moves
+//! them to the outbox, the agent's queue for the servers.
 //!
-//! One file each, with a `ReleaseRequest`, in a folder that is named beside the socket: the plugin knows nothing else of this agent.
+//! Each DEL is one file with a `ReleaseRequest`. A symlink next to the socket points to their
+//! folder, because the socket is the only path that the plugin knows.
 
 use std::fs;
 use std::io;
@@ -20,15 +22,18 @@ use crate::pods::record::Key;
 use crate::session::outbox::{Error, Pending};
 
 const FOLDER: &str = "dels";
-/// The plugin may have given up on an agent that was only slow, or that has looked a moment before.
+/// How often to check for DELs that the plugin left on disk. Checking only at startup is not
+/// enough: the plugin may give up on an agent that is merely slow, or write its file just after a
+/// check.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Moves those DELs to the outbox.
+/// Moves the DELs that the CNI plugin left on disk into the agent's queue for the servers.
 #[derive(Clone, Copy)]
 pub struct Spool(pub &'static Parts);
 
 impl Spool {
-    /// Takes what is there before anybody is answered: an ADD of the same pod comes after it. Then looks again and again.
+    /// Processes the DELs that are already on disk, and then keeps polling in the background. Call
+    /// this before serving any request, so that a pod's old DEL is handled before its new ADD.
     pub async fn begin(self, state: &Path, socket: &Path) {
         let folder = match prepare(state, socket) {
             Ok(folder) => folder,
@@ -54,7 +59,8 @@ impl Spool {
         }
     }
 
-    /// Each is in the queue, on the disk, before its file goes. After a crash between the two it is told twice, which changes nothing.
+    /// Moves each DEL file into the outbox, the agent's queue for the servers. A file is removed
+    /// only after its entry is on disk. A crash in between sends the DEL twice, which is harmless.
     fn take(self, folder: &Path) -> Result<(), Error> {
         for entry in fs::read_dir(folder)? {
             let path = entry?.path();
@@ -79,7 +85,8 @@ impl Spool {
             return Ok(());
         };
         if release.boot_id != self.0.session.identity.boot_id {
-            // The session says that nothing of another boot lives. A container that was started again since has the same name.
+            // Drop a DEL from an earlier boot. Opening the new session already ends all sandboxes
+            // of that boot, and a restarted container may have the same ID.
             return Ok(());
         }
         self.0

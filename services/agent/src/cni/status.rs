@@ -1,5 +1,6 @@
-//! STATUS: whether an ADD would be served now (CNI spec 1.1). Without a leader that is so while the agent has warm addresses.
-//! An installer that would displace another plugin gets the stricter answer of [`preflight`].
+//! Handles STATUS, which reports whether an ADD could be served now (CNI spec 1.1). Without a
+//! leader, the node is ready as long as it has warm (pre-allocated) addresses. An installer that is
+//! about to replace another network plugin gets the stricter checks of [`preflight`].
 
 use berth_proto::v1::{Refusal, StatusRequest, StatusResponse};
 use tokio::task::spawn_blocking;
@@ -23,7 +24,8 @@ pub(super) async fn run(
     }
     let is_opening = call.session.state.borrow().trouble().is_none();
     if is_opening {
-        // Just started: it is a matter of milliseconds.
+        // If no attempt has failed yet, the agent may have only just started. Wait for its session,
+        // which normally opens within milliseconds.
         call.session.epoch_by(call.deadline).await;
     }
     let warm = call.session.warm_pool.len();

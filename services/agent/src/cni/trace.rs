@@ -1,4 +1,5 @@
-//! Puts the plugin's calls into its trace, and says there which pod they are about.
+//! Creates trace spans for the CNI plugin's calls, as children of the plugin's trace, and labels
+//! them with the pod.
 
 use berth_proto::v1::PodIdentity;
 use berth_telemetry::attributes::{self, Pod};
@@ -8,7 +9,8 @@ use tracing::{Span, debug_span};
 
 pub const HEADER: &str = "traceparent";
 
-/// The span of one gRPC call. Without a collector it is not made.
+/// Creates the server span of one gRPC call. The span is at debug level, so it is normally disabled
+/// unless traces are exported.
 pub fn call<Q>(path: &'static str, request: &Request<Q>, node: &str) -> Span {
     let span = debug_span!(
         "call",
@@ -35,7 +37,7 @@ pub fn describe_pod(span: &Span, pod: Option<&PodIdentity>) {
     }
 }
 
-/// Records how the call has ended.
+/// Records the call's outcome on the span, and returns that outcome unchanged.
 pub fn ended<T>(span: &Span, answer: Result<T, Status>) -> Result<T, Status> {
     attributes::rpc_ended(span, answer.as_ref().err());
     answer

@@ -1,4 +1,5 @@
-//! Tells hosts outside the cluster which addresses are on this node. `plan` decides; `link` and the BGP speaker carry it out.
+//! Announces this node's pod addresses to hosts outside the cluster. The module `plan` decides what
+//! to announce. The module `link` does so by ARP and ND, and the BGP speaker by BGP.
 
 mod defence;
 mod defender;
@@ -33,7 +34,7 @@ use crate::watch::Streams;
 use defender::Defender;
 use round::Rounds;
 
-/// The parts that a round reads and changes.
+/// The agent's components that the announcer reads and updates.
 #[derive(Clone, Copy)]
 pub struct Parts {
     pub session: &'static Session,
@@ -45,20 +46,22 @@ pub struct Parts {
     pub egress_ips: &'static EgressIps,
 }
 
+/// Keeps the node's ARP, ND and BGP announcements in line with its pods, and reports them to the
+/// servers.
 pub struct Announcer {
     parts: Parts,
     rounds: Mutex<Rounds>,
     defender: Defender,
     status: watch::Sender<Status>,
     probes: watch::Sender<Vec<AddressProbe>>,
-    /// What the last renewal carried.
+    /// The announcement report that was sent with the last session renewal.
     reported: Mutex<OutsideReport>,
 }
 
-/// The result of the last round.
+/// What the node announces as of the last update, and any problems with that.
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Status {
-    /// The running pods' addresses in announced subnets.
+    /// The addresses of running pods that are in announced subnets.
     announced: BTreeSet<IpAddr>,
     on_link: Vec<IpAddr>,
     bgp_prefixes: Vec<IpNet>,
@@ -66,7 +69,8 @@ struct Status {
 }
 
 impl Announcer {
-    /// A new announcer changes nothing yet, so what an earlier run announced stands.
+    /// Creates the announcer without changing the kernel, so the announcements of an earlier run
+    /// stay in effect.
     pub fn new(parts: Parts) -> Self {
         let defender = Defender::new(parts);
         Self {
@@ -79,19 +83,21 @@ impl Announcer {
         }
     }
 
-    /// Returns when the announcements reflect an ADD or a DEL of these addresses.
+    /// Updates the announcements after an ADD or DEL of these addresses, and waits for the update
+    /// to finish.
     pub async fn refresh(&'static self, addresses: &[IpAddr]) {
         let cluster = self.parts.cluster;
         if addresses
             .iter()
             .any(|at| cluster.mirror().outside_of(*at).is_some())
         {
-            // After a panic the next regular round tries again.
+            // Ignore a panic in the update, because the next periodic round tries again.
             drop(spawn_blocking(|| self.round(&Cause::Pods)).await);
         }
     }
 
-    /// Whether outside hosts would hear this node announce the address. Blocks.
+    /// Returns true if this node is able to announce the address to outside hosts, by BGP or on a
+    /// working link. Blocks the thread.
     pub fn can_announce(&self, address: IpAddr) -> bool {
         let cluster = self.parts.cluster;
         let subnets = cluster.mirror().state.outside.clone();
@@ -106,7 +112,9 @@ impl Announcer {
                     || !probe::established_peers(self.parts, &outside.vswitch).is_empty()
             }
             Announce::Link => {
-                // If no node is in the subnet's network, the router has a route to it on the nodes' link.
+                // The node must be on the subnet's link. If no node has an address in the subnet's
+                // network, assume that the router routes the subnet to the link that all nodes
+                // share.
                 let is_on_link = outside.interface.is_some() || {
                     let state = &cluster.mirror().state;
                     let is_in = |peer: &Peer| is_in_networks(subnet, &peer.networks);
@@ -119,12 +127,14 @@ impl Announcer {
         }
     }
 
-    /// The node may be shutting down, so routers should prefer other nodes for the subnets. Nothing is withdrawn.
+    /// Makes routers prefer other nodes for whole-subnet routes, because this node may be shutting
+    /// down. No route is withdrawn.
     pub async fn stop(&self) {
         self.parts.bgp.stop(plan::STALE_SUBNET_MED).await;
     }
 
-    /// Returns when the next one is due. Blocks.
+    /// Updates the announcements once, and returns the time (in ms since boot) at which the next
+    /// update is due. Blocks the thread.
     fn round(&self, cause: &Cause) -> Option<u64> {
         let mut rounds = self.rounds.lock();
         let before = self.status.borrow().clone();
@@ -135,14 +145,16 @@ impl Announcer {
     }
 }
 
-/// The announcements follow the ledger, the pods, the session and the node's links.
+/// Creates the reconcilers that update the announcements and probe them. The announcements are
+/// updated when the cluster's state, the pods, the session or the node's links change.
 pub(super) fn reconcilers(parts: &'static super::Parts) -> Vec<Reconciler> {
     let announcer = parts.announcer;
     let announcements = Reconciler::new("update the announced addresses", |round| {
         let is_needed = match &round.cause {
             Cause::Timer | Cause::Cluster => true,
             Cause::Host(changes) if changes.links.is_empty() => false,
-            // A node without announced subnets waits only for the stream.
+            // Other events matter only while periodic updates are running. A node without announced
+            // subnets reacts only to updates from the servers.
             _ => round.interval.is_some(),
         };
         let due_ms = if is_needed {

@@ -1,29 +1,40 @@
-//! Ongoing address conflict detection and defence, as in RFC 5227 §2.4 (c): no address is ever given up. Pure.
+//! A state machine for ongoing address conflict detection and defence, as in RFC 5227 §2.4 (c): an
+//! address is defended and never given up. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use berth_datapath::Mac;
 
-/// The RFC's DEFEND_INTERVAL. Without it, two hosts that both defend would flood the link.
+/// The minimum time between two defensive announcements of an address (DEFEND_INTERVAL in RFC
+/// 5227). Without it, two hosts that both defend an address would flood the link.
 const DEFEND_INTERVAL_MS: u64 = 10_000;
-/// By then the ADD is over, and the switches have heard the first announcement.
+/// The delay before a new address is first probed for conflicts. By then the ADD has finished, and
+/// the switches have received the first announcement.
 const FIRST_PROBE_AFTER_MS: u64 = 1_000;
+/// The shortest interval between regular conflict probes of one address.
 const PROBE_EVERY_MS: u64 = 20_000;
-/// A node with many addresses asks about each less often.
+/// The probe interval is at least this long times the number of addresses, so a node with many
+/// addresses probes each one less often.
 const PROBE_EVERY_PER_ADDRESS_MS: u64 = 3_000;
+/// How long to wait for an answer to a conflict probe.
 const ANSWERED_WITHIN_MS: u64 = 2_000;
-/// The RFC's PROBE_NUM. A host that leaves so many unanswered has gone.
+/// The number of unanswered probes after which a conflicting host counts as gone (PROBE_NUM in RFC
+/// 5227).
 const PROBE_COUNT: u32 = 3;
-/// Of several hosts one stays named for as long as it is heard, so that the finding does not change with each frame.
+/// If several hosts claim an address, the reported one is replaced only after it has been silent
+/// this long. This keeps the reported problem from changing with every frame.
 const NAMED_FOR_MS: u64 = 3 * DEFEND_INTERVAL_MS;
 
+/// Tracks conflicts on the node's announced addresses, and decides when to probe and defend each
+/// address.
 #[derive(Debug, Default)]
 pub struct Defence {
-    /// False = it probes only to see a conflict's end.
+    /// If false, an address is probed only during a conflict, to detect when the conflict ends.
     probes_regularly: bool,
     addresses: BTreeMap<IpAddr, Watch>,
-    /// After this the addresses may have moved without the node's knowledge.
+    /// The time (in ms since boot) until which the addresses are known to belong to this node.
+    /// After it, they may have moved without the agent noticing.
     confirmed_until_ms: u64,
 }
 
@@ -57,7 +68,7 @@ impl Defence {
         }
     }
 
-    /// Watches exactly these addresses.
+    /// Replaces the set of watched addresses. An address that was already watched keeps its state.
     pub fn set(&mut self, addresses: impl IntoIterator<Item = IpAddr>, now_ms: u64) {
         let mut before = std::mem::take(&mut self.addresses);
         for address in addresses {
@@ -71,7 +82,8 @@ impl Defence {
         }
     }
 
-    /// From that time on it sends nothing, and believes no new claim.
+    /// Sets the time until which the addresses are known to belong to this node. After it, nothing
+    /// is sent and new claims by other hosts are ignored.
     pub fn confirm_until(&mut self, until_ms: u64) {
         self.confirmed_until_ms = until_ms;
     }
@@ -80,19 +92,22 @@ impl Defence {
         now_ms < self.confirmed_until_ms && self.addresses.contains_key(&address)
     }
 
-    /// Whether a claim may be the answer to a probe.
+    /// Returns true if the address was probed recently, so that another host's claim to it may be
+    /// an answer to that probe.
     pub fn has_asked(&self, address: IpAddr, now_ms: u64) -> bool {
         let watch = self.addresses.get(&address);
         watch.is_some_and(|watch| now_ms < watch.answered_by_ms)
     }
 
-    /// A host that is neither a node nor a proxy says that it has the address.
+    /// Records that a foreign host, neither a node nor an ARP proxy, has claimed the address, and
+    /// schedules a defensive announcement.
     pub fn hear_claim(&mut self, address: IpAddr, host: Mac, now_ms: u64) {
         let is_held = self.holds(address, now_ms);
         let Some(watch) = self.addresses.get_mut(&address).filter(|_| is_held) else {
             return;
         };
-        // A claim within the interval is answered at its end, so that the node has the last word.
+        // If the address was defended recently, defend it again when the quiet interval ends. Our
+        // announcement is then the last one that neighbours receive.
         let defend_at_ms = now_ms.max(watch.quiet_until_ms);
         watch.defend_at_ms = Some(defend_at_ms);
         watch.probe_at_ms = Some(defend_at_ms + DEFEND_INTERVAL_MS);
@@ -110,7 +125,7 @@ impl Defence {
         }
     }
 
-    /// What is due. It counts as sent.
+    /// Returns the probes and defensive announcements that are due, and records them as sent.
     pub fn advance(&mut self, now_ms: u64) -> Vec<(IpAddr, Action)> {
         let mut due = Vec::new();
         if now_ms >= self.confirmed_until_ms {
@@ -140,7 +155,8 @@ impl Defence {
         due
     }
 
-    /// How long until `advance` has something to send. None = not without news.
+    /// Returns the time until `advance` next has something to send, or `None` if nothing is
+    /// scheduled.
     pub fn pause_ms(&self, now_ms: u64) -> Option<u64> {
         let watches = self.addresses.values();
         let times = watches.flat_map(|watch| [watch.defend_at_ms, watch.probe_at_ms]);
@@ -148,7 +164,7 @@ impl Defence {
         (now_ms < self.confirmed_until_ms).then_some(due_ms.saturating_sub(now_ms))
     }
 
-    /// Each contested address, with the other host.
+    /// Returns each address that has a conflict, with the MAC of the other host.
     pub fn conflicts(&self) -> Vec<(IpAddr, Mac)> {
         let all = self.addresses.iter();
         all.filter_map(|(address, watch)| Some((*address, watch.conflict.as_ref()?.host)))

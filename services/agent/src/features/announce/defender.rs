@@ -1,4 +1,5 @@
-//! Watches the announced addresses on their links, and reports conflicts. Its thread and sockets exist only while there are such addresses.
+//! Watches the network for other hosts that use this node's announced addresses, and reports such
+//! conflicts. The thread and its sockets exist only while the node announces an address.
 
 mod worker;
 
@@ -22,16 +23,18 @@ use super::round::EVERY_MS;
 use crate::mutex::Mutex;
 use worker::Worker;
 
-/// An agent that was frozen must not act on what it knew before.
+/// How long the node keeps defending its addresses after a round that confirmed them with the
+/// servers. The limit stops an agent that was frozen from defending an address that has moved.
 const CONFIRMED_FOR_MS: u64 = 2 * EVERY_MS;
-/// A node reports few problems, and more of these have one cause.
+/// The maximum number of address conflicts to report. A node can report only a few problems in
+/// total, and a larger number of conflicts usually has one common cause.
 const CONFLICTS_NAMED_MAX: usize = 8;
 
 #[derive(Clone)]
 pub struct Defender {
     parts: Parts,
     shared: Arc<Mutex<Shared>>,
-    /// Signals that a conflict has begun or ended.
+    /// Signals that an address conflict has begun or ended.
     pub conflicts: watch::Sender<()>,
 }
 
@@ -39,14 +42,15 @@ pub struct Defender {
 struct Shared {
     defence: Defence,
     watched: BTreeMap<IpAddr, Watched>,
-    /// The thread's eventfd, while it runs.
+    /// The eventfd that wakes the worker thread. `None` while the thread is not running.
     wake: Option<Arc<OwnedFd>>,
     error: Option<String>,
 }
 
 struct Watched {
     link: Interface,
-    /// False = BGP announces it. The node does not answer for it, so it must not enter the neighbours' caches.
+    /// True if the address is announced by ARP or ND, and false if by BGP. The node does not answer
+    /// ARP for a BGP address, so it must not put that address into neighbours' caches.
     is_on_link: bool,
 }
 
@@ -63,7 +67,8 @@ impl Defender {
         }
     }
 
-    /// Takes what a round found at `seen_ms`. Once this returns, nothing is sent for any other address. Blocks.
+    /// Sets the addresses to watch, from the state that was observed at `seen_ms`. Once this
+    /// returns, no frame is sent for any other address. Blocks the thread.
     pub fn set(
         &self,
         on_link: &BTreeMap<IpAddr, Interface>,
@@ -93,7 +98,8 @@ impl Defender {
         }
     }
 
-    /// For the health check.
+    /// Returns the current address conflicts, and any failure to watch for them, as problems for
+    /// the node's health report.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let conflicts = self.shared.lock().defence.conflicts();
@@ -111,7 +117,8 @@ impl Defender {
         problems
     }
 
-    /// The addresses that BGP announces out of a network of the node, where another host may take them.
+    /// Returns the BGP-announced addresses that lie in one of the node's own networks, each with
+    /// its interface. Another host on that network could take such an address.
     fn bgp_links(&self, assigned: &Assigned, observed: &Observed) -> BTreeMap<IpAddr, Interface> {
         let mut links = BTreeMap::new();
         for (&subnet, outside) in &assigned.subnets {

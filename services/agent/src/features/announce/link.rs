@@ -1,5 +1,6 @@
-//! Announces addresses on the node's links: the kernel answers ARP and ND, and this sends gratuitous ARP and unsolicited
-//! advertisements. It knows nothing of pods.
+//! Announces addresses on the node's links. It makes the kernel answer ARP and ND requests for
+//! them, and itself sends gratuitous ARP and unsolicited neighbour advertisements. It deals only
+//! with addresses, not with pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,15 +11,19 @@ use tracing::info;
 
 use crate::kernel::neighbour;
 
-/// A neighbour may ignore changes for a second after it has learned an address.
+/// The interval between the initial announcements of an address. It is just over a second, because
+/// a neighbour may ignore updates for a second after it has learned an address.
 const BURST_EVERY_MS: u64 = 1_100;
+/// The number of announcements in the initial burst for an address.
 const BURST_COUNT: u32 = 6;
-/// For neighbours that were cut off without the node's knowledge.
+/// The interval of announcements after the initial burst. They update neighbours that missed the
+/// burst because of an outage that the node did not notice.
 const REFRESH_EVERY_MS: u64 = 60_000;
 
 #[derive(Debug, Default)]
 pub struct LinkAnnouncer {
-    /// By the link's index and the address. An address without a schedule begins with a burst.
+    /// The announcement schedule for each interface index and address. An address without an entry
+    /// starts with a burst of announcements.
     schedules: BTreeMap<(u32, IpAddr), Schedule>,
 }
 
@@ -29,7 +34,8 @@ struct Schedule {
 }
 
 impl LinkAnnouncer {
-    /// Answers for exactly these addresses, and sends what is due, except for the `passive` ones. Blocks.
+    /// Makes the kernel answer ARP and ND for exactly the `wanted` addresses. Also sends the
+    /// announcements that are due, except for `passive` addresses. Blocks the thread.
     pub fn apply(
         &mut self,
         wanted: &BTreeMap<IpAddr, Interface>,
@@ -60,19 +66,20 @@ impl LinkAnnouncer {
         added.map(drop)
     }
 
-    /// The next `apply` begins a new burst on the links with these indexes.
+    /// Makes the next `apply` start a new burst of announcements on the interfaces whose index
+    /// matches the predicate.
     pub fn repeat(&mut self, is_meant: impl Fn(u32) -> bool) {
         self.schedules.retain(|(link, _), _| !is_meant(*link));
     }
 
-    /// When `apply` has something to send.
+    /// Returns the time (in ms since boot) at which `apply` next has an announcement to send.
     pub fn due_ms(&self) -> Option<u64> {
         self.schedules.values().map(|one| one.due_ms).min()
     }
 }
 
 impl Schedule {
-    /// Whether an announcement is due. If so, it counts as sent.
+    /// Returns true if an announcement is due, and then records it as sent.
     fn advance(&mut self, now_ms: u64) -> bool {
         if now_ms < self.due_ms {
             return false;
@@ -80,7 +87,7 @@ impl Schedule {
         self.sent = self.sent.saturating_add(1);
         self.due_ms = match self.sent < BURST_COUNT {
             true => now_ms + BURST_EVERY_MS,
-            // On the full minute, so that all addresses share one round.
+            // Align to a full minute, so that all addresses are refreshed in the same round.
             false => (now_ms + 1).next_multiple_of(REFRESH_EVERY_MS),
         };
         true

@@ -1,4 +1,5 @@
-//! Decides what the node announces, on the link and by BGP. Pure.
+//! Decides which addresses and prefixes the node announces, by ARP and ND on the link or by BGP.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,23 +11,30 @@ use ipnet::IpNet;
 use crate::cluster::mirror::Mirror;
 use crate::pods::record::Allocation;
 
-/// Each hand-over takes one off, so routers prefer an address' newest holder.
+/// The BGP MED of an address that has never moved. Each move to a new pod lowers the MED by one, so
+/// routers prefer the address's newest location.
 const FIRST_HOLDER_MED: u32 = u32::MAX - 1;
+/// The BGP MED of a route to a whole subnet.
 const SUBNET_MED: u32 = 100;
-/// A node that hears nothing from the servers cannot forward to new pods, so routers should prefer the others.
+/// The BGP MED of a subnet route while the node's cluster state is outdated. Such a node cannot
+/// forward to new pods, so the higher value makes routers prefer other nodes.
 pub const STALE_SUBNET_MED: u32 = 200;
 
-/// What the ledger gives the node, as far as the node has heard.
+/// The subnets and addresses that this node should announce, according to its latest copy of the
+/// ledger's state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Assigned {
-    /// Only those that are announced.
+    /// The subnets that are configured to be announced, with their settings.
     pub subnets: BTreeMap<IpNet, Outside>,
     pub addresses: BTreeMap<IpAddr, Holding>,
-    /// The egress claims' addresses that the node announces now, each with its hand-over number.
+    /// The egress addresses that this node currently announces. Each maps to its handover number,
+    /// which grows whenever the address moves.
     pub egress: BTreeMap<IpAddr, u32>,
-    /// The node can forward packets to all pods of these subnets.
+    /// The subnets in which this node can forward packets to every pod, including pods on other
+    /// nodes.
     pub carried: Vec<IpNet>,
-    /// False = the subnets come from the file of an earlier run.
+    /// False if the subnets were loaded from the file of an earlier run, and the servers have not
+    /// confirmed them yet.
     pub is_confirmed: bool,
 }
 
@@ -38,26 +46,29 @@ pub struct Holding {
     handover: u32,
 }
 
-/// What the node finds now.
+/// The current state of the node's kernel and of its connection to the servers, as far as
+/// announcements depend on it.
 #[derive(Debug, Default)]
 pub struct Observed {
-    /// The addresses that the kernel routes to live sandboxes.
+    /// The addresses that the kernel routes to running sandboxes.
     pub routed: BTreeSet<IpAddr>,
-    /// The fenced addresses, and whether the lease of each still runs.
+    /// Maps each fenced static address to whether its lease is still valid.
     pub leases: BTreeMap<IpAddr, bool>,
     pub networks: Vec<IpNet>,
-    /// The servers have confirmed the last renewal.
+    /// True if the servers confirmed the last session renewal.
     pub is_connected: bool,
     pub is_stream_current: bool,
 }
 
 #[derive(Debug, Default, PartialEq)]
 pub struct Plan {
-    /// Each with its subnet.
+    /// The addresses to announce by ARP or ND, each mapped to its subnet.
     pub on_link: BTreeMap<IpAddr, IpNet>,
-    /// These may have moved without the node's knowledge. It answers for them, but must not overwrite the neighbours' caches.
+    /// The addresses that may have moved to another node while the servers are unreachable. The
+    /// node still answers requests for them, but sends no gratuitous ARP, which would overwrite
+    /// neighbours' caches.
     pub passive: BTreeSet<IpAddr>,
-    /// Each with its MED.
+    /// The prefixes to announce by BGP, each mapped to its MED.
     pub bgp: BTreeMap<IpNet, u32>,
 }
 
@@ -75,7 +86,8 @@ impl Assigned {
                 if let Some(&subnet) = subnets.keys().find(|subnet| subnet.contains(&address))
                     && let Some(handover) = handover(mirror, allocation, address)
                 {
-                    // The record lacks a claim that was made for the running pod.
+                    // Also check the cluster's state for whether the address is static. The local
+                    // record does not show a claim that was created after the pod started.
                     let location = mirror.state.location(address);
                     let holding = Holding {
                         subnet,
@@ -98,7 +110,9 @@ impl Assigned {
     }
 }
 
-/// None if the ledger has taken the address away since the bind, or has not yet switched it to a migration's target.
+/// Returns the address's handover number, which grows whenever a static address moves. Returns
+/// `None` if the ledger has taken the address from this node since its allocation, or has not yet
+/// switched it to this node in a live migration.
 fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option<u32> {
     match mirror.state.is_local(address) {
         Some(true) => Some(
@@ -108,7 +122,8 @@ fn handover(mirror: &Mirror, allocation: &Allocation, address: IpAddr) -> Option
                 .handover
                 .max(allocation.handover),
         ),
-        // The stream lags behind the bind, whose number is above that of the last known holder.
+        // The route stream has not caught up with this allocation yet. The new handover number must
+        // be higher than that of the previous location.
         _ if mirror.revision < allocation.generation => {
             let former = mirror.state.location(address).filter(|at| at.is_static);
             let lowest = former.map_or(0, |at| at.handover.saturating_add(1));
@@ -162,7 +177,8 @@ impl Plan {
         assigned: &Assigned,
         observed: &Observed,
     ) {
-        // A route to a range of the LAN would also draw the packets of its other hosts.
+        // Never announce a whole subnet that is part of the node's own LAN, because that route
+        // would also attract the packets of other hosts on the LAN.
         let is_whole =
             assigned.carried.contains(&subnet) && !is_in_networks(subnet, &observed.networks);
         if is_whole && (assigned.is_confirmed || !live.is_empty()) {
@@ -181,7 +197,8 @@ impl Plan {
 
 impl Observed {
     pub fn is_live(&self, address: IpAddr, holding: &Holding) -> bool {
-        // A lease that the kernel lacks comes with the next renewal.
+        // If the kernel has no lease for the address yet, assume that the next renewal provides it,
+        // as long as the node is connected.
         let has_lease = *self.leases.get(&address).unwrap_or(&self.is_connected);
         self.routed.contains(&address) && (has_lease || !holding.needs_lease)
     }

@@ -1,4 +1,6 @@
-//! Tries each announced address against its routers, with the node's own address as the control. `schedule` and `verdict` decide.
+//! Verifies that routers can reach each announced address, by pinging them from that address. A
+//! ping from the node's own address serves as the control. The module `schedule` decides when to
+//! ping, and `verdict` interprets the results.
 
 mod pinger;
 mod schedule;
@@ -22,25 +24,27 @@ use pinger::Pinger;
 use schedule::Schedule;
 use verdict::{Announced, Setup, Target};
 
-/// Also the time that an answer may take.
+/// The interval between batches of pings. It is also the timeout for a ping's reply.
 const TICK: Duration = Duration::from_secs(1);
-/// For one address.
+/// The maximum number of routers that are pinged for one address.
 const TARGETS_MAX: usize = 4;
 const SWITCHED_OFF: &str = "the probe is switched off (Helm value network.probeAnnounced, or berth-agent --probe-announced)";
 
 #[derive(Default)]
 struct Prober {
     schedule: Schedule,
-    /// None = the node announces no address.
+    /// Sends the pings. `None` while the node announces no address.
     pinger: Option<Pinger>,
 }
 
-/// Keeps the results current. A node that announces no address does not wake up.
+/// Creates the reconciler that pings routers from the announced addresses and publishes the
+/// results. It runs periodically only while there are addresses to probe.
 pub fn reconciler(announcer: &'static Announcer, is_on: bool) -> Reconciler {
     let mut prober = None;
     let reconciler = Reconciler::new("probe the announced addresses", move |round| {
         round.interval = Some(TICK);
-        // A change waits for a tick too, so that writing the table delays no ADD.
+        // Do the work only on timer ticks, even after a change, so that writing the probe's
+        // nftables table never delays an ADD.
         if !matches!(round.cause, Cause::Timer) {
             return Ok(());
         }
@@ -85,7 +89,8 @@ impl Prober {
         let now_ms = boot_time_ms();
         self.schedule.record(pinger.outcomes()?, now_ms);
         let due = self.schedule.due(now_ms);
-        // Without servers the node cannot know that the addresses are still its own.
+        // Send no pings while the servers are unreachable, because the addresses may have moved to
+        // another node.
         if due.is_empty() || parts.session.state.borrow().trouble().is_some() {
             return Ok(());
         }
@@ -98,7 +103,8 @@ impl Prober {
     }
 }
 
-/// None = the vSwitch has just lost its settings.
+/// Determines how an address is announced, and which routers to ping for it. Returns `None` if its
+/// vSwitch has just lost its announcement settings.
 fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
     let subnets = parts.cluster.mirror().state.outside.clone();
     let (&subnet, outside) = subnets
@@ -141,7 +147,8 @@ fn setup(parts: Parts, hops: &mut Hops, address: IpAddr) -> Option<Setup> {
     })
 }
 
-/// Those that get the vSwitch's routes from this node.
+/// Returns the addresses of the BGP peers that have an established session with this node and
+/// receive this vSwitch's routes.
 pub(super) fn established_peers(parts: Parts, vswitch: &String) -> Vec<IpAddr> {
     let mut sessions = parts.bgp.sessions().borrow().clone();
     sessions.retain(is_established);
@@ -161,7 +168,8 @@ fn unverified(addresses: &BTreeSet<IpAddr>, cause: &str) -> Vec<AddressProbe> {
         .collect()
 }
 
-/// A table that stays matches no packet.
+/// Removes the probe's nftables table. A failure is only logged, because a leftover table matches
+/// no packet.
 fn remove_table() {
     if let Err(reason) = Echoes::remove() {
         debug!(%reason, "cannot remove the probe's nftables table");

@@ -1,4 +1,4 @@
-//! Tells the servers what the node does for hosts outside the cluster.
+//! Reports to the servers what the node announces and masquerades for hosts outside the cluster.
 
 use std::time::Duration;
 
@@ -7,18 +7,22 @@ use tokio::time::timeout;
 
 use super::Announcer;
 
-/// The pods that start or end within this time share one renewal.
+/// How long to collect changes before reporting them, so that pods that start or end together share
+/// one session renewal.
 const BATCH_FOR: Duration = Duration::from_secs(1);
 
 impl Announcer {
-    /// For a renewal that is about to be sent.
+    /// Returns the announcement report for the session renewal that is about to be sent, and
+    /// remembers it as reported.
     pub fn for_renewal(&self) -> OutsideReport {
         let report = self.report();
         self.reported.lock().clone_from(&report);
         report
     }
 
-    /// Asks for a renewal when the report has changed, for ever. A BGP session's new state does not wait.
+    /// Runs forever, and triggers a session renewal whenever the announcement report changes.
+    /// Changes are batched for a second, except that a BGP session's new state is reported
+    /// immediately.
     pub async fn keep_reported(&'static self) {
         let mut status = self.status.subscribe();
         let mut probes = self.probes.subscribe();

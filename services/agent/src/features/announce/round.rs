@@ -1,4 +1,5 @@
-//! One round: reads the node's state, makes the plan, and hands it to the link announcer and the BGP speaker. Blocks.
+//! Runs one round of announcement updates. A round reads the node's state, plans the announcements,
+//! and passes them to the link announcer and the BGP speaker. It blocks the thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,11 +18,14 @@ use crate::runner::Cause;
 use crate::session::state::Right;
 use crate::watch::CURRENT_FOR_MS;
 
-/// No event tells of an expired lease, or of an entry that another program has removed.
+/// The interval of periodic announcement updates. They are needed because no event signals an
+/// expired lease, or a kernel entry that another program removed.
 pub const EVERY_MS: u64 = 5_000;
-/// A router drops what the first routes after a restart lack. So they wait this long for servers that seem to be down,
+/// How long the first BGP routes are held back after a restart if the servers seem to be down. They
+/// are held back because a router drops every route that is missing from the first set.
 const OFFLINE_START_MS: u64 = 5_000;
-/// and this long for servers that answer.
+/// The maximum time that the first BGP routes are held back after a restart if the servers are
+/// responding.
 const SLOW_START_MS: u64 = 30_000;
 
 pub struct Rounds {
@@ -30,7 +34,7 @@ pub struct Rounds {
     defender: Defender,
     started_ms: u64,
     last_ms: u64,
-    /// Of the last round, if it had no problem.
+    /// The input of the last round, or `None` if that round had a problem.
     last: Option<Input>,
     was_connected: bool,
     has_started_bgp: bool,
@@ -40,7 +44,8 @@ pub struct Rounds {
 struct Input {
     assigned: Assigned,
     peers: Vec<BgpPeer>,
-    /// The servers have sent both the stream and the node's allocations in this run, and the carried subnets are known.
+    /// True once the servers have sent both the cluster's state and the node's allocations since
+    /// the agent started, and the subnets that this node can forward to are known.
     is_synced: bool,
 }
 
@@ -58,10 +63,12 @@ impl Rounds {
         }
     }
 
-    /// None = there was nothing to do.
+    /// Runs one round, and returns what the node now announces. Returns `None` if there was nothing
+    /// to do.
     pub fn run(&mut self, cause: &Cause, before: &Status) -> Option<Status> {
         let input = self.input();
-        // Most updates concern other nodes, and need no look at the kernel.
+        // Skip a cluster update that does not change our input. Most updates concern other nodes,
+        // and need no reading of the kernel's state.
         if matches!(cause, Cause::Cluster) && input == self.last {
             return None;
         }
@@ -73,7 +80,8 @@ impl Rounds {
         let status = match self.observe(&input.assigned) {
             Ok(observed) => self.apply(&input, &observed),
             Err(error) => {
-                // Drops the schedules, which would stay overdue.
+                // Clear the announcement schedules. They would otherwise stay overdue, and trigger
+                // new rounds without a pause.
                 self.link.repeat(|_| true);
                 Status {
                     problems: [failure(&error)].into(),
@@ -85,7 +93,8 @@ impl Rounds {
         Some(status)
     }
 
-    /// None = only the stream can bring work.
+    /// Returns the time (in ms since boot) at which the next round is due. Returns `None` if no
+    /// round is needed until the servers send an update.
     pub fn due_ms(&self) -> Option<u64> {
         let is_idle = match &self.last {
             Some(last) => self.has_started_bgp && last.assigned.subnets.is_empty(),
@@ -95,12 +104,16 @@ impl Rounds {
         (!is_idle).then(|| regular_ms.min(self.link.due_ms().unwrap_or(u64::MAX)))
     }
 
-    /// None after a lost state folder, until the servers have spoken. What the kernel and the routers have then stays.
+    /// Collects the input for a round. Returns `None` if the agent has no saved state and the
+    /// servers have not sent it yet, as after losing the state folder. The existing announcements
+    /// are then left unchanged.
     fn input(&self) -> Option<Input> {
         let Parts { cluster, pods, .. } = self.parts;
-        // Under this lock no update is half applied, so the first routes lack no carried subnet.
+        // Before the first BGP routes are sent, take the routes lock so that no update is half
+        // applied. Otherwise those routes could miss a subnet.
         let _routes = (!self.has_started_bgp).then(|| cluster.routes());
-        // Only the first check of the peers says which routed subnets are behind a router.
+        // Without an overlay, the subnets to announce are known only after the first connectivity
+        // check, which finds those that are behind a router.
         let is_checked = cluster.settings.overlay.is_some() || cluster.report.borrow().is_some();
         let carried = cluster.carried_subnets();
         let attachments = pods.attachments();
@@ -134,12 +147,14 @@ impl Rounds {
                     source,
                 })?;
             } else {
-                // On a node that cannot fence, addresses move as with fencing "manual".
+                // This node cannot fence, so its addresses move as with fencing "manual" and need
+                // no lease. Treat all leases as valid.
                 observed.leases = observed.routed.iter().map(|at| (*at, true)).collect();
             }
         }
         observed.is_connected = session.right() != Right::None && !self.has_trouble();
-        // The first update is confirmed only after it has been applied.
+        // The stream is marked as confirmed only after its first update has been applied. Until
+        // then, treat it as confirmed just now.
         let confirmed_ms = streams.routes.confirmed_at_ms().unwrap_or(self.last_ms);
         observed.is_stream_current =
             assigned.is_confirmed && self.last_ms < confirmed_ms + CURRENT_FOR_MS;
@@ -152,7 +167,8 @@ impl Rounds {
             true => OFFLINE_START_MS,
             false => SLOW_START_MS,
         };
-        // A lease that ended while the agent was down returns with the first renewal.
+        // Hold the first BGP routes back until all leases are valid too. A lease that expired while
+        // the agent was down becomes valid again with the first renewal.
         let is_renewed = observed.is_connected && observed.leases.values().all(|runs| *runs);
         self.has_started_bgp |=
             input.is_synced && is_renewed || self.last_ms >= self.started_ms + limit_ms;
@@ -177,7 +193,8 @@ impl Rounds {
             }
             Err(error) => status.problems.extend([failure(&error)]),
         }
-        // Two nodes may announce an egress claim's address, and neither must contest it.
+        // Do not defend egress addresses. Two nodes may announce such an address at the same time,
+        // and must not treat each other as a conflict.
         wanted.retain(|address, _| !input.assigned.egress.contains_key(address));
         self.defender
             .set(&wanted, &input.assigned, observed, self.last_ms);

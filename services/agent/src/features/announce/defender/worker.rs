@@ -1,4 +1,5 @@
-//! The defender's thread: it keeps the sockets, finds out who sent a frame, and sends what is due.
+//! The thread that detects address conflicts. It owns the packet sockets, classifies the sender of
+//! each frame, and sends the probes and announcements that are due.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,17 +20,21 @@ use crate::features::announce::defence::Action;
 use crate::kernel::neighbour::{self, Heard, Listener};
 use crate::mutex::Mutex;
 
-/// After each batch of frames, which bounds what a flood costs.
+/// The pause after each batch of frames, which limits the CPU time that a flood can consume.
 const REST: Duration = Duration::from_millis(20);
-/// A host has this long to show that it is a node,
+/// How long to wait for an unknown host to answer for a node's address, which would show that it is
+/// a node.
 const NODE_ANSWERS_WITHIN: Duration = Duration::from_millis(100);
-/// or a proxy, which may delay its answers.
+/// How long to wait for an unknown host to answer for a node's address if it may be an ARP proxy.
+/// Proxies may delay their answers.
 const PROXY_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// How long a host's classification as node, proxy or foreign host is cached.
 const VERDICT_GOOD_FOR_MS: u64 = 60_000;
-/// Further hosts are not asked, and count as strangers.
+/// The maximum number of cached host classifications. Further hosts are not tested, and count as
+/// foreign.
 const VERDICTS_MAX: usize = 8;
 
-/// A link's index, and whether it is for IPv6.
+/// Identifies a packet socket by its interface index, and by whether it is for IPv6.
 type SocketKey = (u32, bool);
 
 pub struct Worker {
@@ -63,7 +68,7 @@ impl Worker {
         }
     }
 
-    /// Until no address is watched.
+    /// Receives frames and sends probes and announcements, until no address is watched any more.
     pub fn run(mut self) {
         let mut reported = Vec::new();
         while self.follow_addresses() {
@@ -82,7 +87,8 @@ impl Worker {
         }
     }
 
-    /// Opens and closes sockets. That is slow, so it holds no lock meanwhile. False = the thread ends.
+    /// Opens and closes sockets to match the watched addresses. That is slow, so the lock is not
+    /// held meanwhile. Returns false if no address is left and the thread should exit.
     fn follow_addresses(&mut self) -> bool {
         let mut wanted = BTreeMap::new();
         let mut shared = self.shared.lock();
@@ -105,7 +111,8 @@ impl Worker {
             };
             match opened {
                 Ok(listener) => drop(self.sockets.insert(key, Socket { link, listener })),
-                // The link has gone, which the next round reports, or it is no Ethernet.
+                // Ignore an interface that is not Ethernet, or that has disappeared. The next
+                // announcement round reports a missing interface.
                 Err(reason) if reason.kind() == io::ErrorKind::NotFound => {}
                 Err(reason) => error = Some(format!("{}: {reason}", link.name())),
             }
@@ -144,14 +151,17 @@ impl Worker {
         }
     }
 
-    /// Whether the sender is neither a node nor a proxy. It may have to be asked.
+    /// Returns true if the frame's sender is neither a cluster node nor an ARP proxy. An unknown
+    /// sender is tested by asking it for the nodes' addresses, and the result is cached.
     fn is_from_stranger(&mut self, heard: Heard, link: &Interface, wait: Duration) -> bool {
         let now_ms = boot_time_ms();
         let mirror = self.cluster.mirror();
         if mirror.is_node(Mac(heard.host)) {
             return false;
         }
-        // No proxy probes, and a client may wait only briefly for the answer.
+        // If all nodes' MACs are known, the sender of an ARP probe must be foreign, because proxies
+        // do not probe. Skip the slow test, since a probing client may wait only briefly for our
+        // answer.
         if heard.is_probe && mirror.has_all_macs() {
             return true;
         }
@@ -178,7 +188,8 @@ impl Worker {
         is_stranger
     }
 
-    /// Under the lock, so that no frame follows a withdrawal. The sockets do not block.
+    /// Sends the probes and announcements that are due. The lock is held throughout, so that no
+    /// frame is sent for an address after it was withdrawn. The sockets are non-blocking.
     fn send_due(&self) {
         let mut shared = self.shared.lock();
         for (address, action) in shared.defence.advance(boot_time_ms()) {
@@ -197,7 +208,8 @@ impl Worker {
         }
     }
 
-    /// None if the node may not speak for the address now.
+    /// Returns the socket for an address, or `None` if the address is not watched or is no longer
+    /// confirmed to be on this node.
     fn socket_of(&self, shared: &Shared, address: IpAddr) -> Option<&Socket> {
         let key = socket_key(&shared.watched.get(&address)?.link, address);
         self.sockets
@@ -205,7 +217,8 @@ impl Worker {
             .filter(|_| shared.defence.holds(address, boot_time_ms()))
     }
 
-    /// For a frame, a round, or the next action.
+    /// Sleeps until a frame arrives, the watched addresses are updated, or the next probe or
+    /// announcement is due.
     fn wait(&self) {
         let pause_ms = self.shared.lock().defence.pause_ms(boot_time_ms());
         let pause = pause_ms.and_then(|ms| Timespec::try_from(Duration::from_millis(ms)).ok());
@@ -215,7 +228,8 @@ impl Worker {
                 .values()
                 .map(|socket| PollFd::new(&socket.listener, PollFlags::IN)),
         );
-        // A signal only begins the next turn early, and the eventfd may be empty.
+        // Ignore errors: an interrupted poll only starts the next iteration early, and the eventfd
+        // may have nothing to read.
         let _ = poll(&mut sources, pause.as_ref());
         let _ = rustix::io::read(&self.wake, &mut [0_u8; 8]);
     }

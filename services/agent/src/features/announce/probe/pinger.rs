@@ -1,4 +1,5 @@
-//! Sends one tick's pings, and reads at the next what became of them. Blocks.
+//! Sends a batch of pings to routers, and collects their outcomes on the next tick. The calls block
+//! the thread.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,12 +14,13 @@ use crate::features::ping;
 pub struct Pinger {
     echoes: Echoes,
     sequence: u16,
-    /// With the ping for each target.
+    /// The attempts that are waiting for replies, each with the ping that was sent to each of its
+    /// routers.
     pending: Vec<(Attempt, Vec<Sent>)>,
     controls: BTreeMap<Hop, Sent>,
 }
 
-/// A ping's sequence number; none = the node has refused to send it.
+/// The sequence number of a ping, or `None` if the kernel refused to send it.
 type Sent = Option<u16>;
 
 impl Pinger {
@@ -42,7 +44,8 @@ impl Pinger {
             }
             self.pending.push((attempt, pings));
         }
-        // Last, so that a rate limit that drops a pod's ping drops the control too.
+        // Send the control pings from the node's own address last. A rate limit that drops a pod's
+        // ping then drops the control too, and is not mistaken for a routing failure.
         for (hop, sent) in &mut controls {
             *sent = self.ping(hop.own, hop, 1);
         }
@@ -50,7 +53,7 @@ impl Pinger {
         Ok(())
     }
 
-    /// For each target of the last attempts.
+    /// Returns the attempts of the previous tick, each with the outcome for each of its routers.
     pub fn outcomes(&mut self) -> Result<Vec<(Attempt, Vec<Outcome>)>, Error> {
         let pending = std::mem::take(&mut self.pending);
         if pending.is_empty() {

@@ -1,4 +1,5 @@
-//! Decides which addresses are tried when, and when lost pings are more than chance. Pure.
+//! Decides when each announced address is pinged, and when lost pings indicate a real failure
+//! rather than random loss. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,29 +9,38 @@ use berth_proto::v1::AddressProbe;
 
 use super::verdict::{Setup, verdict};
 
-/// Addresses in one tick.
+/// The maximum number of addresses that are probed in one tick.
 pub const BATCH_MAX: usize = 8;
-/// The pauses between an outcome and the next attempt.
+/// The pause before an address is probed again when its result is stable and not a failure.
 const SETTLED_PAUSE_MS: u64 = 9_000;
+/// The pause before probing again after a confirmed failure, or after a router has just stopped
+/// answering.
 const RETRY_PAUSE_MS: u64 = 2_000;
-/// A failure takes this many misses without an answer between them, which random loss hardly ever gives,
+/// The number of missed pings, with no answer in between, that is needed to report a failure.
+/// Random loss almost never causes this many.
 const MISSES_MIN: u32 = 10;
-/// and this long, so that routes can converge.
+/// How long pings must keep missing before a failure is reported, which gives routes time to
+/// converge.
 const CONVERGED_AFTER_MS: u64 = 15_000;
+/// The number of consecutive attempts in which even the control ping fails, after which the address
+/// counts as unverifiable.
 const SILENCES_MIN: u32 = 8;
-/// From then on a router without answers no longer slows the others down.
+/// After a router has answered no ping for this long, it no longer counts as rate-limited, and so
+/// stops slowing down the other probes.
 const SILENT_AFTER_MS: u64 = 30_000;
-/// On a full node an address may wait long for its retries. An answer of this age no longer outweighs a lost ping.
+/// How long an answered ping outweighs later lost ones. The limit is needed because on a node with
+/// many addresses, the retries that confirm a failure can take long.
 const ANSWER_COUNTS_FOR_MS: u64 = 120_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Outcome {
     Answered,
-    /// Only the control was answered.
+    /// The router answered the control ping from the node's address, but not the ping from the
+    /// pod's address.
     Missed,
-    /// The same, but the answer got as far as this node.
+    /// The router's reply to the pod's address reached this node, but the node did not forward it.
     DroppedHere,
-    /// The control was not answered either.
+    /// The router answered neither the pod's address nor the control ping from the node's address.
     Silent,
     NotSent,
 }
@@ -38,16 +48,17 @@ pub enum Outcome {
 pub struct Attempt {
     pub address: IpAddr,
     pub setup: Setup,
-    /// Of each ping.
+    /// How many copies of each ping to send.
     pub copies: u32,
 }
 
 #[derive(Default)]
 pub struct Schedule {
     addresses: BTreeMap<IpAddr, Tracked>,
-    /// When each router last answered any ping.
+    /// Maps each router to the time (in ms since boot) at which it last answered any ping.
     heard_ms: BTreeMap<IpAddr, u64>,
-    /// Batches grow by one, and begin anew after a rest.
+    /// The size of the next batch, minus one. It grows by one after each batch, and is reset when a
+    /// router seems to be rate-limiting.
     extra_places: usize,
     rests_until_ms: u64,
 }
@@ -60,15 +71,16 @@ struct Tracked {
     result: Option<AddressProbe>,
 }
 
-/// Of one address with one router.
+/// The history of the pings from one address to one router.
 #[derive(Default)]
 struct History {
     settled: Option<Outcome>,
     answered_ms: u64,
-    /// Since the last answer.
+    /// The number of missed pings since the last answered one.
     misses: u32,
     first_miss_ms: u64,
-    /// In a row.
+    /// The number of consecutive attempts in which the router answered nothing, or the ping could
+    /// not be sent.
     silences: u32,
 }
 
@@ -79,7 +91,8 @@ impl Outcome {
 }
 
 impl Schedule {
-    /// From now on it tracks exactly these.
+    /// Replaces the set of tracked addresses. An address that was already tracked keeps its
+    /// history.
     pub fn keep(&mut self, addresses: &BTreeSet<IpAddr>) {
         self.addresses
             .retain(|address, _| addresses.contains(address));
@@ -88,7 +101,9 @@ impl Schedule {
         }
     }
 
-    /// The longest overdue. Half of the places go to the first suspects, so that a full node finds a fault as soon as an empty one.
+    /// Returns the addresses to probe now, the most overdue first. Up to half of the batch is
+    /// reserved for the addresses that began missing pings earliest, so that a node with many
+    /// addresses confirms a failure as quickly as one with few.
     pub fn due(&self, now_ms: u64) -> Vec<IpAddr> {
         if now_ms < self.rests_until_ms {
             return Vec::new();
@@ -116,7 +131,8 @@ impl Schedule {
         let unsure = tracked.filter(|one| {
             one.suspected_ms().is_some() || one.histories.values().any(History::is_newly_silent)
         });
-        // Else a router that drops every second ping could always drop the pod's, or always the control.
+        // While the result is uncertain, alternate between one and two copies. Otherwise a router
+        // that drops every second ping could always drop the pod's ping, or always the control.
         let copies = 1 + unsure.map_or(0, |one| one.attempts % 2);
         Attempt {
             address,
@@ -141,7 +157,8 @@ impl Schedule {
                 cured.insert(attempt.setup.subnet);
             }
         }
-        // One cure usually serves the whole subnet, so its failed addresses come first.
+        // When one address recovers, retry the failed addresses of its subnet first, because one
+        // fix usually applies to the whole subnet.
         for (address, tracked) in &mut self.addresses {
             if tracked.histories.values().any(History::has_failed)
                 && cured.iter().any(|subnet| subnet.contains(address))
@@ -151,7 +168,9 @@ impl Schedule {
         }
     }
 
-    /// A router that answers only at times may have a rate limit, which a whole batch would use up before the control.
+    /// Adjusts the batch size. If a router that answered recently is now silent, pauses and
+    /// restarts with a batch of one. The router may have a rate limit that a large batch exhausts
+    /// before the control ping.
     fn pace(&mut self, all: &[(Attempt, Vec<Outcome>)], now_ms: u64) {
         self.extra_places = (self.extra_places + 1).min(BATCH_MAX - 1);
         self.heard_ms
@@ -184,7 +203,8 @@ impl Tracked {
         for (target, outcome) in attempt.setup.targets.iter().zip(outcomes) {
             let mut history = before.remove(&target.hop).unwrap_or_default();
             history.record(*outcome, now_ms);
-            // Silence proves nothing, so it can be told at once.
+            // Without any missed ping, use the latest outcome immediately. A silent router only
+            // yields "not verified", which needs no confirmation.
             settled.push(
                 history
                     .settled
@@ -202,7 +222,8 @@ impl Tracked {
         self.histories.values().any(|one| one.misses > 0)
     }
 
-    /// Since when it has misses that are no failure yet.
+    /// Returns the time of the earliest missed ping that has not yet been confirmed as a failure,
+    /// or `None` if there is no such ping.
     fn suspected_ms(&self) -> Option<u64> {
         let open = self
             .histories

@@ -1,4 +1,5 @@
-//! Turns what an address' routers have answered into one result, with its likely cause. Pure.
+//! Combines the ping outcomes of an address's routers into one result, with the likely cause of a
+//! failure. This module does no I/O.
 
 use std::net::IpAddr;
 
@@ -8,12 +9,12 @@ use ipnet::IpNet;
 
 use super::schedule::Outcome;
 
-/// See network.proto.
+/// The result for an address that a router reached. network.proto lists the three possible results.
 pub const REACHED: &str = "reached";
 pub const NOT_REACHED: &str = "not reached";
 pub const NOT_VERIFIED: &str = "not verified";
 
-/// How an address is announced, and whom the node asks about it.
+/// Describes how an address is announced, and which routers are pinged to verify that.
 #[derive(Clone)]
 pub struct Setup {
     pub subnet: IpNet,
@@ -24,7 +25,8 @@ pub struct Setup {
 
 #[derive(Clone)]
 pub enum Announced {
-    /// None = the interface cannot be used.
+    /// The address is announced by ARP or ND on the named interface. `None` if that interface is
+    /// unusable.
     OnLink(Option<String>),
     ToPeers,
     InTable(u32),
@@ -35,7 +37,7 @@ pub enum Announced {
 pub struct Target {
     pub hop: Hop,
     pub is_next_hop: bool,
-    /// It has a session with this node, and gets the vSwitch's routes.
+    /// True if the router has a BGP session with this node, and receives the vSwitch's routes.
     pub is_peer: bool,
 }
 
@@ -48,7 +50,8 @@ pub fn unverified(address: IpAddr, cause: &str) -> AddressProbe {
     }
 }
 
-/// `settled`: for each target; none = it is too early to say.
+/// Decides whether routers reach the address. `settled` has one outcome per router in
+/// `setup.targets`, which is `None` if it is too early to tell.
 pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> AddressProbe {
     let result = |result: &str, target: &Target, cause: String| AddressProbe {
         address: address.to_string(),
@@ -67,7 +70,8 @@ pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> A
         outcome.is_none() && target.is_next_hop && setup.must_answer(target)
     });
     match (failed, answered.filter(|_| open.is_none())) {
-        // A route reflector or a collector need not forward packets.
+        // A failure of a BGP peer that is not the next hop is only noted, because a route reflector
+        // or collector need not forward packets.
         (Some((peer, outcome)), Some((router, _))) if !peer.is_next_hop => {
             result(REACHED, router, setup.cause(peer, outcome))
         }
@@ -84,14 +88,17 @@ pub fn verdict(address: IpAddr, setup: &Setup, settled: &[Option<Outcome>]) -> A
 }
 
 impl Setup {
-    /// Whether this router answers the pod on every healthy site on which it answers the node.
+    /// Returns true if, in any correctly configured network, this router answers the pod whenever
+    /// it answers the node. Only then does a missing answer indicate a failure.
     fn must_answer(&self, target: &Target) -> bool {
         let is_on_link =
             matches!(&self.announced, Announced::OnLink(Some(link)) if *link == target.hop.link);
-        // An answer from a link-local address cannot return through another node or router.
+        // A reply from a link-local address cannot be forwarded back through another node or
+        // router.
         let is_link_local =
             matches!(target.hop.router, IpAddr::V6(at) if at.is_unicast_link_local());
-        // A masqueraded pod's own calls need no route back.
+        // If the pod is masqueraded, its own connections need no route back to it, so a router that
+        // is not a BGP peer need not have one.
         is_on_link || !is_link_local && (target.is_peer || !self.is_masqueraded)
     }
 
