@@ -1,4 +1,5 @@
-//! Takes addresses out of the status of pods that have lost them. kube-proxy keeps one endpoint for an address, which may be the dead pod's.
+//! Removes an address from an old pod's status after Berth has moved the address to another pod.
+//! kube-proxy keeps only one endpoint per address, and could otherwise choose the dead pod's.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,9 +16,12 @@ use crate::failure::{CONFLICT, Failure, NOT_FOUND, within};
 use crate::objects::MIRRORED_UID;
 use crate::runner::{Runner, TaskError};
 
-/// About the time that the new pod needs to become ready.
+/// How often the servers are asked for pods whose address has moved. It is about the time that the
+/// new pod needs to become ready.
 const PERIOD: Duration = Duration::from_secs(2);
 
+/// Runs forever, asking the servers for pods whose address has moved, and removing the address from
+/// their status.
 pub async fn clear_addresses(
     kubernetes: &kube::Client,
     cluster: &str,
@@ -30,7 +34,8 @@ pub async fn clear_addresses(
         let answer = berth.list_former_holders(request).await?;
         let mut outcome = Ok(());
         for former in answer.pods {
-            // A pod that has changed is judged again in the next round. One that is refused must not hold up the others.
+            // Ignore a pod that was changed or deleted meanwhile; the next round checks it again.
+            // After any other error, continue with the remaining pods.
             if let Err(failure) = clear(kubernetes, &former).await
                 && !failure.is(NOT_FOUND)
                 && !failure.is(CONFLICT)
@@ -64,7 +69,8 @@ async fn clear(kubernetes: &kube::Client, former: &FormerHolder) -> Result<(), F
     Ok(())
 }
 
-/// Whether this is the pod that the servers mean, and it still shows the address.
+/// Returns true if `pod` has the uid that the servers named, and its status still lists the moved
+/// address.
 fn is_as_judged(pod: &Pod, former: &FormerHolder) -> bool {
     let mirrored = pod.annotations().get(MIRRORED_UID);
     let shown = pod.status.iter().flat_map(|status| &status.pod_ips);

@@ -1,4 +1,4 @@
-//! What a scrape of /metrics shows, and a probe of /healthz.
+//! Serves the operator's `/metrics` and `/healthz` endpoints.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use berth_telemetry::{CONTENT_TYPE, Counter, CounterFamily, Gauge, GaugeFamily, 
 
 use crate::Error;
 
-/// All metrics of the operator. Clones are the same metrics.
+/// The operator's Prometheus metrics. Clones share the same metrics.
 #[derive(Clone)]
 pub struct Health {
     registry: Registry,
@@ -21,7 +21,7 @@ pub struct Health {
     failing: GaugeFamily,
 }
 
-/// Those of one kind of object.
+/// The metrics for one kind of watched Kubernetes object.
 pub struct Seen {
     objects: Gauge,
     lists: Counter,
@@ -30,7 +30,7 @@ pub struct Seen {
 // === impl Health ===
 
 impl Health {
-    /// All at zero.
+    /// Registers the metrics, each with the value zero.
     pub fn new() -> Self {
         let registry = Registry::new();
         let gauge = |name, help| registry.gauge(name, Unit::None, help);
@@ -64,7 +64,8 @@ impl Health {
         }
     }
 
-    /// Answers on this address until the process ends; on which port, if 0 was given.
+    /// Serves `/metrics` and `/healthz` on `address` in a background task. Returns the bound
+    /// address, which shows the chosen port if port 0 was given.
     pub async fn serve(&self, address: SocketAddr) -> Result<SocketAddr, Error> {
         let refused = |source| Error::Listen { address, source };
         let listener = Listener::bind(address, Port::Http).await.map_err(refused)?;
@@ -73,18 +74,18 @@ impl Health {
         let scrape = async move || ([(header::CONTENT_TYPE, CONTENT_TYPE)], registry.encode());
         let router = Router::new()
             .route("/metrics", get(scrape))
-            // That it answers is all: whatever else fails ends the process.
+            // The health check always succeeds, because any fatal error makes the process exit.
             .route("/healthz", get(|| async { "ok\n" }));
         tokio::spawn(serve_http(listener, None, router, std::future::pending()));
         Ok(bound)
     }
 
-    /// It holds the lease.
+    /// Records that this operator holds the Lease.
     pub fn leads(&self) {
         self.leads.set(1.0);
     }
 
-    /// Whether Berth has taken what it was told.
+    /// Records whether the servers have acknowledged everything that this operator has reported.
     pub fn settled(&self, settled: bool) {
         self.settled.set(f64::from(settled));
     }
@@ -93,7 +94,7 @@ impl Health {
         self.failing.with(&[task]).set(f64::from(is_failing));
     }
 
-    /// For one kind's follower.
+    /// Returns the metrics for the given kind of object.
     pub fn seen(&self, kind: &'static str) -> Seen {
         Seen {
             objects: self.objects.with(&[kind]),
@@ -105,12 +106,12 @@ impl Health {
 // === impl Seen ===
 
 impl Seen {
-    /// There are so many now.
+    /// Sets the current number of objects of this kind.
     pub fn count(&self, objects: usize) {
         self.objects.set(objects as f64);
     }
 
-    /// A full list is complete.
+    /// Counts one completed list of all objects of this kind.
     pub fn listed(&self) {
         self.lists.increase();
     }

@@ -1,4 +1,5 @@
-//! Which objects of one kind there are, so that a new list tells which ones went while nobody looked.
+//! Tracks which objects of one kind exist. After a new list, this reveals the objects that were
+//! deleted while no watch was running.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,17 +8,18 @@ use berth_proto::v1::facts_report::Report;
 
 use crate::objects::{Name, Node, Object, Quantities};
 
-/// Names, uids and capacities only; the facts themselves are kept by the source of facts.
+/// The objects of one kind that are known to exist. It stores only names, uids and node capacities;
+/// the full reports are kept by the client's `FactsSource`.
 #[derive(Debug, Default)]
 pub struct Known {
     objects: Shared,
-    /// Lists that were begun.
+    /// The number of lists started so far, which identifies the current list.
     lists: u64,
 }
 
 type Shared = Arc<Mutex<HashMap<Name, Seen>>>;
 
-/// The objects of several kinds, by what Kubernetes calls these: "Pod".
+/// An index of the watched objects of all kinds, keyed by the Kubernetes kind name, such as "Pod".
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
     kinds: HashMap<&'static str, (&'static str, Shared)>,
@@ -27,28 +29,31 @@ pub struct Directory {
 struct Seen {
     uid: String,
     capacity: Quantities,
-    /// The last list that was under way or complete when it was seen.
+    /// The number of the most recent list at the time when this object was last seen.
     list: u64,
 }
 
 // === impl Directory ===
 
 impl Directory {
-    /// Of another kind.
+    /// Adds the objects of the kind `K` to the index. The index shares the map of `known`, so it
+    /// stays current.
     pub fn add<K: Object>(&mut self, known: &Known) {
         let (version, kind) = K::TYPE;
         let objects = Arc::clone(&known.objects);
         self.kinds.insert(kind, (version, objects));
     }
 
-    /// The version of its kind ("apps/v1"), and its uid; none = there is none.
+    /// Returns the object's API version (such as "apps/v1") and uid, or `None` if the object is not
+    /// known.
     pub fn find(&self, kind: &str, name: &Name) -> Option<(&'static str, String)> {
         let (version, objects) = self.kinds.get(kind)?;
         let seen = lock(objects).get(name).map(|seen| seen.uid.clone());
         Some((version, seen?))
     }
 
-    /// Berth's extended resources on a Node; none = there is no such Node.
+    /// Returns the capacity of Berth's extended resources on a Node, or `None` if there is no such
+    /// Node.
     pub fn capacity(&self, node: &str) -> Option<Quantities> {
         let (_, objects) = self.kinds.get(Node::TYPE.1)?;
         let name = Name {
@@ -59,7 +64,8 @@ impl Directory {
     }
 }
 
-/// Nothing that runs under it can leave it half changed.
+/// Locks the map and ignores poisoning. That is safe because no code that holds the lock can leave
+/// the map half updated.
 fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Name, Seen>> {
     objects.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -67,12 +73,13 @@ fn lock(objects: &Shared) -> MutexGuard<'_, HashMap<Name, Seen>> {
 // === impl Known ===
 
 impl Known {
-    /// A list begins, perhaps anew after half of one.
+    /// Marks the start of a new list. The previous list does not have to be complete.
     pub fn begin_list(&mut self) {
         self.lists += 1;
     }
 
-    /// The list has named everything: what to tell of those that it did not name.
+    /// Finishes a list. Removes the objects that the list did not contain, and returns a deletion
+    /// report for each.
     pub fn complete_list<K: Object>(&mut self) -> Vec<Report> {
         let lists = self.lists;
         let mut objects = lock(&self.objects);
@@ -80,7 +87,8 @@ impl Known {
         went.map(|(name, seen)| K::gone(name, seen.uid)).collect()
     }
 
-    /// It is there: what to tell. Another one of the same name is gone then, which is told first.
+    /// Records that the object exists, and returns the reports to send. If it replaces an object
+    /// with the same name but another uid, that object's deletion is reported first.
     pub fn there<K: Object>(&mut self, object: K) -> Vec<Report> {
         let (name, uid) = (object.metadata().key(), object.metadata().uid.clone());
         let list = self.lists;
@@ -95,7 +103,8 @@ impl Known {
         gone.into_iter().chain([object.fact()]).collect()
     }
 
-    /// It was deleted: what to tell. Nothing if that is old news, and another one has its name.
+    /// Removes a deleted object, and returns its deletion report. Returns `None` if the object is
+    /// unknown, or if its name now belongs to an object with another uid.
     pub fn deleted<K: Object>(&mut self, object: &K) -> Option<Report> {
         let (name, uid) = (object.metadata().key(), &object.metadata().uid);
         let mut objects = lock(&self.objects);

@@ -1,4 +1,5 @@
-//! The Lease in Kubernetes, read and written as the election wants it.
+//! Reads and writes the Kubernetes Lease for leader election. The `election` module decides what to
+//! write.
 
 use std::time::Duration;
 
@@ -15,20 +16,19 @@ use crate::election::{Election, Now, Record};
 use crate::failure::{CONFLICT, Failure, within};
 use crate::{Error, chain};
 
-/// Which Lease, and how it is held.
+/// Identifies the leader election Lease, and configures how this operator holds it.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The Lease's namespace.
     pub namespace: String,
-    /// The Lease's name.
     pub name: String,
-    /// Nobody else's.
+    /// The holder name that this process writes into the Lease. It must be unique.
     pub identity: String,
-    /// How long others wait after a renewal, in whole seconds.
+    /// How long other operators wait after a renewal before they take over. The Lease stores it in
+    /// whole seconds.
     pub duration: Duration,
 }
 
-/// A candidate for the Lease.
+/// Acquires, renews and releases the leader election Lease for this operator.
 pub struct Candidate {
     leases: Api<Lease>,
     options: Options,
@@ -40,7 +40,7 @@ pub struct Candidate {
 // === impl Candidate ===
 
 impl Candidate {
-    /// Asks nobody yet.
+    /// Creates a candidate. It makes no requests until [`Self::win`] is called.
     pub fn new(kubernetes: &kube::Client, options: Options) -> Self {
         let duration_ms = options.duration.as_millis() as u64;
         Self {
@@ -52,12 +52,13 @@ impl Candidate {
         }
     }
 
-    /// Changes when the Lease shows that etcd was restored under this holder.
+    /// Returns a receiver that is notified when the Lease reveals that etcd was restored while this
+    /// operator held it.
     pub fn restores(&self) -> watch::Receiver<()> {
         self.restores.subscribe()
     }
 
-    /// Waits until this one leads; the fencing token of its time.
+    /// Waits until this operator holds the Lease, and returns its fencing token.
     pub async fn win(&mut self) -> u32 {
         loop {
             if let Err(error) = self.turn().await {
@@ -74,7 +75,8 @@ impl Candidate {
         }
     }
 
-    /// Renews the lease for as long as that goes well; what came between.
+    /// Keeps renewing the Lease. Returns only when the Lease is lost, with an error that explains
+    /// why.
     pub async fn hold(&mut self, token: u32) -> Error {
         let mut reason = "another operator holds it".to_owned();
         while let Some((_, until_ms)) = self
@@ -105,7 +107,8 @@ impl Candidate {
         Error::LeaseLost { lease, reason }
     }
 
-    /// Gives the lease back, so that nobody waits until it runs out. What cannot be done now they wait for.
+    /// Releases the Lease, so that another operator can take over at once. If that fails, the other
+    /// operators wait until it expires.
     pub async fn release(&mut self) {
         if let Err(error) = self.give_back().await {
             debug!(
@@ -116,7 +119,8 @@ impl Candidate {
         }
     }
 
-    /// Releases the lease, and lets a standby look twice, so that this pod's next process is not faster.
+    /// Releases the Lease, then waits two polling intervals. This lets a standby operator acquire
+    /// it before this pod's restarted process can.
     pub async fn give_way(&mut self) {
         self.release().await;
         sleep(self.pause() * 2).await;
@@ -133,7 +137,7 @@ impl Candidate {
         }
     }
 
-    /// Reads, and writes if the election says so.
+    /// Reads the Lease, and acquires or renews it if the election allows that.
     async fn turn(&mut self) -> Result<(), Failure> {
         let found = within(self.leases.get_opt(&self.options.name)).await?;
         let now = self.now();
@@ -151,21 +155,22 @@ impl Candidate {
         };
         match self.write(found, &record).await {
             Ok(()) => self.election.written(record, now.ms),
-            // Another one was faster. The next look shows who.
+            // Another operator wrote the Lease first. The next read shows which one holds it.
             Err(failure) if failure.is(CONFLICT) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    /// In place of exactly what was found, or not at all.
+    /// Creates or replaces the Lease. The write fails with a conflict if the Lease has changed
+    /// since `found` was read.
     async fn write(&self, found: Option<Lease>, record: &Record) -> Result<(), Failure> {
         let parameters = PostParams::default();
         let name = &self.options.name;
         let is_new = found.is_none();
         let mut lease = found.unwrap_or_default();
         lease.metadata.name = Some(name.clone());
-        // It is of no use here, and every writer adds to it.
+        // Drop the managed fields. They are not needed here, and every writer adds to them.
         lease.metadata.managed_fields = None;
         fill(lease.spec.get_or_insert_default(), record);
         if is_new {
@@ -176,7 +181,8 @@ impl Candidate {
         Ok(())
     }
 
-    /// Five looks in the time that a holder has without a renewal.
+    /// Returns the interval between reads of the Lease. A holder may lead for two thirds of the
+    /// duration without a renewal, and gets five attempts in that time.
     fn pause(&self) -> Duration {
         self.options.duration * 2 / 15
     }
@@ -217,6 +223,6 @@ fn fill(spec: &mut LeaseSpec, record: &Record) {
     spec.renew_time = renewed;
     spec.holder_identity = Some(record.holder.clone());
     spec.lease_duration_seconds = i32::try_from(record.duration_ms / 1_000).ok();
-    // Above 31 bits in 2093; the API server would refuse it, and say so.
+    // The field is a signed 32-bit integer, which is large enough for fencing tokens until 2093.
     spec.lease_transitions = record.token.and_then(|token| i32::try_from(token).ok());
 }

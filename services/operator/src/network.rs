@@ -1,7 +1,8 @@
-//! The cluster's kind of network, and the nodes' configuration that follows from it.
+//! Chooses the cluster's network mode, and generates the nodes' configuration from it.
 //!
-//! The chart's ConfigMap says what the values want. The operator's own ConfigMap, the record, keeps the last choice, so that an
-//! upgrade whose values choose nothing changes nothing. Agents' pods take their conflist and their flags from the record.
+//! The chart's ConfigMap holds the Helm values. The operator's own ConfigMap `berth-node`, called
+//! the record, stores the last choice, so that an upgrade that sets no value changes nothing. The
+//! agents' pods read their CNI configuration and flags from the record.
 
 mod beside;
 pub mod failed_sandboxes;
@@ -33,32 +34,39 @@ use plan::{Choice, Data, Values};
 pub use plan::{recorded_scheduling, recorded_subnets};
 pub use policy_mode::PolicyMode;
 
+/// The name of the ConfigMap in which the operator records the chosen network settings and the
+/// nodes' configuration.
 pub const RECORD: &str = "berth-node";
-/// Every release makes these, and this one only after the record. So without a record they show an older release.
+/// ConfigMaps that show that Berth has run in this cluster. This release creates them only after
+/// `berth-node`, so if they exist without it, an older release was installed.
 const MADE_LATER: [&str; 2] = [certificates::PUBLIC, subnets::NOTE];
-/// The first pod waits for the record.
+/// The longest pause between attempts to write the network configuration at startup. It is short
+/// because the first pods wait for that configuration.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
 const TASK: &str = "write the network configuration for nodes";
 const SUBJECT: &str = "install";
+/// How often the cluster's Service CIDRs are looked up again.
 const SERVICE_CIDRS_EVERY: Duration = Duration::from_secs(60);
 
-/// Keeps the record.
+/// Keeps the ConfigMap `berth-node`, which holds the nodes' network configuration, in line with the
+/// Helm values.
 pub struct Network {
     kubernetes: kube::Client,
     namespace: String,
-    /// The name of the chart's ConfigMap.
+    /// The name of the ConfigMap in which the chart passes its network values.
     source: String,
-    /// The record as it was last seen, to put it back if somebody deletes it.
+    /// The last known contents of `berth-node`, which are used to restore it if it is deleted.
     last: Option<Data>,
-    /// Whether the cluster has a kind of network, recorded or of an older release.
+    /// True if the cluster's network mode is already fixed, either by `berth-node` or by an older
+    /// release that has run here.
     is_decided: bool,
     service_cidrs_asked: Option<Instant>,
     first_install: FirstInstall,
-    /// What the record says, for the servers.
+    /// Publishes the configured NetworkPolicy mode, which the operator reports to the servers.
     policy_mode: watch::Sender<NetworkPolicyMode>,
 }
 
-/// What is in the way.
+/// The reason why the nodes' network configuration cannot be written.
 #[derive(Debug, thiserror::Error)]
 enum Trouble {
     #[error("the ConfigMap {0} is invalid: {1}; run `helm upgrade` to restore it")]
@@ -94,18 +102,21 @@ impl Network {
         }
     }
 
-    /// Returns when the kind of network is decided. Needs no lease: in an upgrade, an older operator may still hold it.
+    /// Writes the network configuration at startup, and returns once the network mode is fixed. It
+    /// does not wait for the Lease, because during an upgrade an older operator may still hold it.
     pub async fn begin(&mut self, runner: &Runner) {
         let task = runner.task(TASK).every(BEGIN_EVERY);
         task.until(async || match self.update(None).await {
             Err(trouble) if !self.is_decided => Err(trouble),
-            // The leader reports values that cannot be used.
+            // The mode is already fixed, so continue despite any error. The leading operator
+            // reports invalid values later.
             _ => Ok(true),
         })
         .await;
     }
 
-    /// Follows the chart's values and the Service CIDRs.
+    /// Runs forever, updating the network configuration when the Helm values or the Service CIDRs
+    /// change.
     pub async fn keep(&mut self, runner: &Runner) -> Infallible {
         runner
             .task(TASK)
@@ -113,20 +124,25 @@ impl Network {
             .await
     }
 
-    /// Only the leader passes its runner, and decides an install without subnets.
+    /// Recomputes the nodes' network configuration, and writes it to `berth-node` if it changed.
+    /// `leader` is set only on the leading operator, which also chooses the subnets if the Helm
+    /// values have none.
     async fn update(&mut self, leader: Option<&Runner>) -> Result<(), Trouble> {
         let maps = Api::<ConfigMap>::namespaced(self.kubernetes.clone(), &self.namespace);
-        // In this order: another operator may make the record and then the others between the two questions.
+        // Check for signs of an earlier run before reading `berth-node`. In the other order, a
+        // second operator could create all the ConfigMaps between the two reads, and a new cluster
+        // would look like an old one.
         let has_run = self.is_decided || has_run(&maps).await?;
         let record = within(maps.get_opt(RECORD)).await?;
         self.is_decided = has_run || record.is_some();
         let stored = record.as_ref().and_then(|record| record.data.clone());
         let before = stored.clone().or_else(|| self.last.clone());
         let mut before = before.unwrap_or_default();
-        // Also if the chart's values cannot be used below: the agents go by the record then.
+        // Publish the recorded policy mode now, in case the Helm values turn out to be invalid. The
+        // agents then keep using the recorded mode.
         self.publish(plan::recorded_policy(&before));
 
-        // Read from the API server, because a mounted copy may be a minute old.
+        // Read the values from the API server, because a mounted ConfigMap may be a minute old.
         let source = within(maps.get(&self.source)).await?;
         let wanted = source.data.clone().unwrap_or_default();
         let mut values =
@@ -145,12 +161,15 @@ impl Network {
             match known.as_ref().or(decided.as_ref()) {
                 Some(decision) => {
                     values.complete(decision);
-                    // A new decision replaces an earlier install's record, and an old one stands in for a lost record.
+                    // Copy the chosen subnets and settings into the previous configuration. A new
+                    // decision overrides what an earlier install recorded, and a stored decision
+                    // replaces a lost `berth-node`.
                     if decided.is_some() || before.is_empty() {
                         before.extend(decision.clone());
                     }
                 }
-                // Agents may be running with an earlier install's record.
+                // Nothing is decided yet, so a standby leaves `berth-node` alone. Agents may still
+                // be running with an earlier install's version of it.
                 None if stored.is_some() && leader.is_none() => return Ok(()),
                 None => {}
             }
@@ -163,7 +182,8 @@ impl Network {
             .map_err(Trouble::Beside)?;
         let service_cidrs = self.service_cidrs(&choice, &before).await;
         let policy = match choice.is_secondary_only() {
-            // NetworkPolicies are the main plugin's job.
+            // Berth serves only secondary networks, so the cluster's main CNI plugin is responsible
+            // for NetworkPolicies.
             true => Some(PolicyMode::Off),
             false => values.choose_policy(&before, self.is_decided),
         };
@@ -189,7 +209,9 @@ impl Network {
         Ok(())
     }
 
-    /// Returns a decision under the record's keys. Otherwise a finding says why there is none.
+    /// Tries to choose the subnets and network settings for an install without subnets, and returns
+    /// them as `berth-node` entries. If that is not possible yet, it reports the reason as a
+    /// cluster problem and returns `None`.
     async fn decide(
         &mut self,
         values: &Values,
@@ -213,7 +235,8 @@ impl Network {
         self.policy_mode.send_replace(PolicyMode::reported(policy));
     }
 
-    /// Those of the record while Kubernetes names none: an overlay works without.
+    /// Returns the cluster's Service CIDRs, which are looked up at most once a minute. If the
+    /// lookup finds none, the recorded ones are used, because the overlay also works without them.
     async fn service_cidrs(&mut self, choice: &Choice, record: &Data) -> Vec<String> {
         let is_fresh = |asked: Instant| asked.elapsed() < SERVICE_CIDRS_EVERY;
         if choice.needs_service_cidrs() && !self.service_cidrs_asked.is_some_and(is_fresh) {
@@ -222,7 +245,8 @@ impl Network {
             if !found.is_empty() {
                 return found;
             }
-            // The values may have them already, so once is enough then.
+            // Warn only once if the Helm values list `node_cidrs`, because those may already
+            // include the Service CIDRs.
             if is_first || choice.node_cidrs().is_empty() {
                 warn!(
                     "cannot discover the cluster's Service CIDRs; list them in the Helm value network.plugin.node_cidrs, \
@@ -243,7 +267,8 @@ async fn has_run(maps: &Api<ConfigMap>) -> Result<bool, Failure> {
     Ok(false)
 }
 
-/// Kubernetes refuses it if another operator has written since `record` was read.
+/// Creates or replaces the ConfigMap `berth-node`. Kubernetes rejects the write if another operator
+/// has changed it since `record` was read.
 async fn write(
     maps: &Api<ConfigMap>,
     record: Option<ConfigMap>,

@@ -1,4 +1,4 @@
-//! The two questions: what is there, and what has changed since.
+//! Sends the list and watch requests for one kind of Kubernetes object, and decodes the responses.
 
 use std::time::Duration;
 
@@ -15,19 +15,24 @@ use crate::failure::Failure;
 use crate::known::Known;
 use crate::objects::Object;
 
-/// As client-go has it: larger pages hurt the API server, smaller ones take longer.
+/// The number of objects per page of a list, the same as in client-go. Larger pages strain the API
+/// server, and smaller ones make the list slower.
 const PAGE_SIZE: u32 = 500;
-/// The server ends a watch after so long. Where nothing changes, only that shows that the watch is alive, and nodes need to know it
-/// several times before their Services expire.
+/// The server-side timeout of each watch. If no object changes, the end of a watch is the only sign
+/// that it still works. The timeout is short because the agents need several such signs within the
+/// time after which their Service data expires.
 const WATCH_FOR: Duration = Duration::from_secs(5);
-/// A page of large pods from a busy server takes seconds.
+/// The timeout for one page of a list. A page of large pods from a busy API server can take several
+/// seconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(20);
-/// A watch that has not ended by then is given up.
+/// How long to wait for the API server to end a watch. A watch that is still open after this time
+/// is treated as hanging.
 const ENDED_WITHIN: Duration = Duration::from_secs(8);
 
 type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
-/// All that depends on a kind's type. Behind this, the follower is compiled once and not for each kind.
+/// The operations on one Kubernetes kind, as function pointers. Erasing the type here means that
+/// the follower is compiled once instead of once per kind.
 pub struct Kind {
     pub name: &'static str,
     pub is_optional: bool,
@@ -37,40 +42,43 @@ pub struct Kind {
     pub changes: fn(&kube::Client, String) -> Response<'_, Changes>,
 }
 
+/// A Kubernetes object of any watched kind, with its concrete type erased.
 pub trait AnyObject: Send {
     fn version(&self) -> &String;
     fn add_to(self: Box<Self>, known: &mut Known) -> Vec<Report>;
     fn remove_from(&self, known: &mut Known) -> Option<Report>;
 }
 
-/// Some of all objects.
+/// One page of a list response.
 pub struct Page {
     pub objects: Vec<Box<dyn AnyObject>>,
-    /// Of the whole list.
+    /// The resource version of the whole list.
     pub version: String,
-    /// Asks for the next page; none = this is the last.
+    /// The continue token for the next page, or `None` on the last page.
     pub rest: Option<String>,
 }
 
-/// Since a version.
+/// An open watch, which yields the changes since a resource version.
 pub struct Changes {
     events: BoxStream<'static, Result<Change, Failure>>,
     opened_at: Instant,
 }
 
 pub enum Change {
-    /// New or changed.
+    /// The object was added or modified.
     There(Box<dyn AnyObject>),
     Deleted(Box<dyn AnyObject>),
-    /// Of this kind, up to this version.
+    /// A bookmark: nothing else of this kind has changed up to the given resource version.
     Nothing(String),
 }
 
-/// kube's own list type keeps the whole text once more while it reads it.
+/// The body of a list response. It replaces kube's list type, which keeps a second copy of the
+/// whole JSON text while parsing.
 #[derive(Deserialize)]
 struct List<K> {
     metadata: ListMetadata,
-    /// Go writes an empty list as null.
+    /// The listed objects. This is optional because the API server may encode an empty list as
+    /// null.
     items: Option<Vec<K>>,
 }
 
@@ -109,7 +117,7 @@ impl Kind {
     }
 }
 
-/// A page of what is there; the first one for none.
+/// Fetches one page of objects. `rest` is the continue token, or `None` for the first page.
 async fn page<K: Object>(client: &kube::Client, rest: Option<String>) -> Result<Page, Failure> {
     let parameters = ListParams {
         limit: Some(PAGE_SIZE),
@@ -127,7 +135,7 @@ async fn page<K: Object>(client: &kube::Client, rest: Option<String>) -> Result<
     })
 }
 
-/// What has changed since a version, and changes from now on.
+/// Opens a watch for all changes after the resource version `since`.
 async fn changes<K: Object>(client: &kube::Client, since: String) -> Result<Changes, Failure> {
     let parameters = WatchParams {
         timeout: Some(WATCH_FOR.as_secs() as u32),
@@ -151,12 +159,13 @@ async fn changes<K: Object>(client: &kube::Client, since: String) -> Result<Chan
 // === impl Changes ===
 
 impl Changes {
-    /// The latest time at which the server can have sent what was just read.
+    /// Returns the latest time at which the API server could have sent the event that was just
+    /// read.
     pub fn sent_at(&self) -> Instant {
         Instant::now().min(self.opened_at + WATCH_FOR)
     }
 
-    /// None when the server has ended the watch.
+    /// Returns the next change, or `None` once the API server has ended the watch.
     pub async fn next(&mut self) -> Result<Option<Change>, Failure> {
         let event = timeout_at(self.opened_at + ENDED_WITHIN, self.events.next()).await?;
         event.transpose()

@@ -1,13 +1,16 @@
-//! The Helm value `network.beside`, on its way into the record and the conflist. Pure.
+//! Parses the Helm value `network.beside`, which runs Berth alongside another pod network, and adds
+//! it to the CNI configuration. This module does no I/O.
 
 use berth_address::parse;
 use berth_conventions::beside::Beside;
 use berth_conventions::conf_dir::CONF_DIR;
 use serde_json::{Map, Value, json};
 
-/// The key in the chart's ConfigMap and in the record.
+/// The key under which `network.beside` is stored, both in the chart's ConfigMap and in
+/// `berth-node`.
 pub const KEY: &str = "beside.json";
-/// A runtime passes only the capabilities that the conflist declares, and the other network's plugins may need any of these.
+/// The CNI capabilities that Berth declares when it runs beside another network. A runtime passes
+/// only declared capabilities, and the other network's plugins may need any of these.
 const CAPABILITIES: [&str; 8] = [
     "aliases",
     "bandwidth",
@@ -19,7 +22,8 @@ const CAPABILITIES: [&str; 8] = [
     "portMappings",
 ];
 
-/// Reads the text of [`KEY`]. The text `null` ends the setting, because a missing key keeps the recorded one.
+/// Parses and validates the JSON stored under [`KEY`]. Returns `None` for `null`, which is how the
+/// chart turns the setting off. Omitting the key would keep the recorded setting instead.
 pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
     let setting: Value = serde_json::from_str(text.map_or("null", String::as_str))
         .map_err(|error| format!("{KEY} is not JSON ({error}); set the value again"))?;
@@ -37,7 +41,8 @@ pub fn read(text: Option<&String>) -> Result<Option<Beside>, String> {
     Ok(Some(beside))
 }
 
-/// Reads values that leave the rest to the install's decision. Without another network there is nothing for them to choose.
+/// Parses `given`, and fills its empty lists from `chosen`, the setting that the operator chose
+/// during the install. Returns `None` if neither names the ranges of another network.
 pub fn complete(given: &str, chosen: Option<&String>) -> Result<Option<Beside>, String> {
     let Ok(mut beside) = Beside::parse(&serde_json::from_str(given).unwrap_or_default()) else {
         return read(Some(&given.to_owned()));
@@ -65,7 +70,9 @@ pub fn to_json(beside: &Beside) -> Value {
     })
 }
 
-/// Adds the setting to berth-cni's entry. The capabilities overrule `network.plugin`, which must not change the other network's pods.
+/// Adds the `beside` setting and the needed capabilities to berth-cni's entry in the CNI
+/// configuration. The capabilities override the Helm value `network.plugin`, which must not affect
+/// the other network's pods.
 pub fn configure(plugin: &mut Map<String, Value>, beside: &Beside) {
     plugin.insert("beside".to_owned(), to_json(beside));
     if let Some(Value::Object(declared)) = plugin.get_mut("capabilities") {

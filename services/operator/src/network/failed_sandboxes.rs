@@ -1,7 +1,8 @@
-//! Passes on the kubelets' events about sandboxes that got no network. Only they show the failures of all plugins of a conflist.
+//! Forwards the kubelets' events about sandboxes whose network setup failed to Berth's servers.
+//! These events are the only place that shows failures of every plugin in a CNI configuration.
 //!
-//! The API server has no cache of events, so this keeps one long watch, where a `Follower` would open one every few seconds.
-//! A `Cache` would need the right to list all events.
+//! The API server does not cache events, so this module keeps one long watch, whereas a `Follower`
+//! would open a new one every few seconds. A `Cache` would need permission to list all events.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -20,11 +21,13 @@ use crate::failure::Failure;
 use crate::follower::Told;
 use crate::runner::Runner;
 
-/// The API server ends a watch a little earlier.
+/// The client-side time limit of one watch. The API server normally ends the watch slightly
+/// earlier.
 const ENDED_WITHIN: Duration = Duration::from_secs(300);
+/// The pause between two watches. A watch that lasts this long also counts as working.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Reports the last failure of each pod, for ever.
+/// Runs forever, reporting each pod's latest sandbox failure to the servers.
 pub async fn report(
     kubernetes: &kube::Client,
     runner: &Runner,
@@ -35,7 +38,8 @@ pub async fn report(
     let mut task = runner.task("watch events for pods that get no network");
     loop {
         let mut seen = BTreeSet::new();
-        // A refusal comes at once, so a watch that outlasts the pause works.
+        // Record success once the watch has lasted for `PAUSE`, because the API server would have
+        // rejected it immediately.
         let time_limit = async {
             sleep(PAUSE).await;
             task.record(Ok::<_, Failure>(()));
@@ -55,7 +59,8 @@ pub async fn report(
     }
 }
 
-/// Begins with the events that exist. `seen` gets their pods' namespaces and uids.
+/// Watches the sandbox failure events, starting with the existing ones, and reports those about the
+/// network. The namespace and uid of each affected pod are added to `seen`.
 async fn watch(
     events: &Api<Event>,
     tell: &mpsc::Sender<Told>,

@@ -1,7 +1,9 @@
-//! An install without subnets: looks at the cluster, and stores what [`decide`] makes of it.
+//! Handles an install whose Helm values have no subnets. It inspects the cluster, lets [`decide`]
+//! choose the subnets and network settings, and stores the result.
 //!
-//! The agents' pods wait for the ConfigMap [`DECISION`], so no node changes before it exists. It belongs to the chart's ConfigMap.
-//! Upgrades therefore keep it, and an install after an uninstall decides anew.
+//! The agents' pods wait for the ConfigMap [`DECISION`], so no node is changed before it exists.
+//! The chart's ConfigMap owns it, so it survives upgrades, but an install after an uninstall
+//! decides again.
 
 mod cluster;
 mod decide;
@@ -27,12 +29,14 @@ use decide::Doubt;
 
 pub const DECISION: &str = "berth-decision";
 const AGENTS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=agent";
-/// A look reads all nodes and pods, so its pauses grow to this.
+/// The longest pause between two inspections of the cluster. The pause grows to this value because
+/// each inspection reads all nodes and pods.
 const LOOK_EVERY: Duration = Duration::from_secs(20);
-/// A new survey replaces every agent's pod, so its pauses grow to this.
+/// The longest pause between two surveys of the nodes' networks. The pause grows to this value
+/// because a new survey deletes and recreates every pending agent pod.
 const SURVEY_EVERY: Duration = Duration::from_secs(300);
 
-/// The keys of a subnet that Berth chooses.
+/// A subnet that Berth has chosen automatically, with the same keys as in the Helm values.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Subnet {
@@ -44,7 +48,8 @@ pub struct Subnet {
     pub ipv6_cidr: Option<String>,
 }
 
-/// The attempts to decide.
+/// Tracks the attempts to choose the subnets for an install that has none, so that retries can back
+/// off.
 #[derive(Default)]
 pub struct FirstInstall {
     undecided: Option<Undecided>,
@@ -58,7 +63,8 @@ struct Undecided {
 }
 
 impl FirstInstall {
-    /// Returns the decision, or else the message for the user.
+    /// Inspects the cluster, and returns the chosen subnets and network settings. If it cannot
+    /// choose yet, the inner `Err` holds an explanation for the user.
     pub async fn look(
         &mut self,
         kubernetes: &kube::Client,
@@ -102,14 +108,16 @@ impl FirstInstall {
     }
 }
 
-/// The decision, under the record's keys; none = there is none.
+/// Reads the automatically chosen settings from the ConfigMap `berth-decision`, or returns `None`
+/// if it does not exist. The keys are the same as in `berth-node`.
 pub async fn read(maps: &Api<ConfigMap>) -> Result<Option<Data>, Failure> {
     Ok(within(maps.get_opt(DECISION))
         .await?
         .and_then(|map| map.data))
 }
 
-/// Lets the agents start. Call it once the record follows the decision.
+/// Creates the ConfigMap `berth-decision`, which lets the agents start. Call this only after the
+/// decision has been written to `berth-node`.
 pub async fn store(
     maps: &Api<ConfigMap>,
     source: &ConfigMap,
@@ -126,7 +134,8 @@ pub async fn store(
         .map(drop)
 }
 
-/// The Helm values that give the same install, as `--set` takes them.
+/// Returns the automatically chosen settings as arguments for Helm's `--set`, with which the user
+/// can reproduce the install.
 pub fn chosen_values(record: &Data) -> Vec<String> {
     let Some(subnets) = plan::recorded_subnets(record) else {
         return Vec::new();

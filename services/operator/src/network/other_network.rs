@@ -1,4 +1,5 @@
-//! Looks for the other pod network's policies, encryption and node addresses, so that the servers can warn of them.
+//! Detects another pod network's policies, encryption and node addresses, so that the servers can
+//! warn about conflicts with them.
 
 use berth_conventions::beside::Beside;
 use berth_proto::v1::BesideFact;
@@ -10,7 +11,8 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
 use crate::failure::{Failure, NOT_FOUND, within};
 
-/// The group, version and resource of each policy kind that Calico or Cilium enforces, and Berth does not.
+/// The API group, version and resource name of each policy kind that Calico or Cilium enforces but
+/// Berth does not.
 const POLICY_KINDS: [[&str; 3]; 6] = [
     ["crd.projectcalico.org", "v1", "networkpolicies"],
     ["crd.projectcalico.org", "v1", "globalnetworkpolicies"],
@@ -20,10 +22,13 @@ const POLICY_KINDS: [[&str; 3]; 6] = [
     [ADMIN_GROUP, "v1alpha1", "baselineadminnetworkpolicies"],
 ];
 const ADMIN_GROUP: &str = "policy.networking.k8s.io";
-/// A network has the same settings on most nodes, so a sample keeps the look cheap in a large cluster.
+/// The number of Nodes to inspect. A network has the same settings on most nodes, so a sample is
+/// enough and stays cheap in a large cluster.
 const NODES_MAX: u32 = 50;
 
-/// A failed request leaves its part out, because the servers need the setting in any case.
+/// Builds the report about the other pod network, from the `beside` setting and from what the
+/// cluster shows. If a request fails, only that part is omitted, because the servers need the
+/// setting regardless.
 pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     let nodes = Api::<Node>::all(kubernetes.clone());
     let sample = ListParams::default().limit(NODES_MAX);
@@ -45,7 +50,8 @@ pub async fn look(kubernetes: &kube::Client, beside: Beside) -> BesideFact {
     fact
 }
 
-/// For each policy kind, its name for kubectl if it has an object.
+/// Checks each kind in `POLICY_KINDS`. The result for a kind is its kubectl name if at least one
+/// such object exists, and otherwise `None`.
 pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String>, Failure>> {
     let kinds = POLICY_KINDS.map(async |[group, version, plural]| {
         let kind =
@@ -59,7 +65,7 @@ pub async fn policy_kinds(kubernetes: &kube::Client) -> Vec<Result<Option<String
     join_all(kinds).await
 }
 
-/// Whether the Node's annotations show the other network's encryption.
+/// Returns true if the Node's annotations show that Flannel or Calico encrypts pod traffic.
 pub fn encrypts(node: ObjectMeta) -> bool {
     let mut fact = BesideFact::default();
     add_node(&mut fact, node);

@@ -1,4 +1,5 @@
-//! From the chart's values and the last choice to the record. Pure.
+//! Computes the contents of the ConfigMap `berth-node` (the record) from the Helm values and the
+//! previously recorded settings. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,44 +13,57 @@ use serde_json::{Map, Value, json};
 use super::first_install::{Decision, Subnet};
 use super::{PolicyMode, beside};
 
-/// Of a ConfigMap.
+/// The `data` field of a ConfigMap.
 pub type Data = BTreeMap<String, String>;
 type Object = Map<String, Value>;
 
 const CHOICE: &str = "choice";
 const SERVICE_CIDRS: &str = "serviceCidrs";
-/// Absent while nobody has chosen. The agents' default is off.
+/// The `berth-node` key for the NetworkPolicy mode. It is absent until a mode is chosen, and the
+/// agents then default to off.
 const POLICY: &str = "BERTH_AGENT_NETWORK_POLICY";
-/// In the record "true" or "false", and absent while nobody has chosen. The chart's ConfigMap has it only with a cloud, and empty
-/// if the values choose nothing. It is not in `network.json`, where an older operator would refuse it.
+/// The key for whether Berth reports the nodes' address limits to the scheduler. In `berth-node` it
+/// is "true", "false", or absent until chosen. The chart's ConfigMap has it only with a cloud, and
+/// leaves it empty if the Helm values do not choose. It is kept out of `network.json`, where an
+/// older operator would reject it.
 const SCHEDULING: &str = "scheduling";
-/// Absent in a cluster that an older release installed, until somebody chooses. The agents' default is v1.
+/// The `berth-node` key for the data path. In a cluster installed by an older release, it is absent
+/// until the user chooses, and the agents then default to v1.
 const DATA_PATH: &str = "BERTH_AGENT_DATA_PATH";
-/// "true" or "false". Absent in a cluster that an older release installed, until somebody chooses. The agents' default is false.
+/// The `berth-node` key for whether the agents record network flows, either "true" or "false". In a
+/// cluster installed by an older release, it is absent until the user chooses, and the agents then
+/// default to false.
 const FLOWS: &str = "BERTH_AGENT_FLOWS";
-/// Present under another main plugin.
+/// The `berth-node` key that is set if the main CNI plugin is not berth-cni, so that Berth only
+/// assigns addresses.
 const IPAM_ONLY: &str = "BERTH_AGENT_IPAM_ONLY";
-/// Present since an install without subnets has chosen the port. The agents' default is 4789.
+/// The `berth-node` key for the VXLAN port. It is present only if an install without subnets has
+/// chosen the port. The agents default to 4789.
 const VXLAN_PORT: &str = "BERTH_AGENT_VXLAN_PORT";
-/// In the chart's ConfigMap, the values' subnets. In the decision, and in the record while the values have none, the chosen ones.
+/// The key for a JSON list of subnets. In the chart's ConfigMap it holds the subnets from the Helm
+/// values. In `berth-decision` it holds the automatically chosen ones, and so does `berth-node`
+/// while the Helm values have none.
 const SUBNETS: &str = "subnets.json";
 const OUR_PLUGIN: &str = "berth-cni";
-/// The plugin's type for `network.mode=secondary`: the main plugin is somebody else's.
+/// The plugin type that stands for `network.mode=secondary`, in which another project provides the
+/// main CNI plugin.
 const NO_PLUGIN: &str = "none";
 
-/// A kind of network. The chart's `_network.tpl` makes the same of `network.mode` and `network.plugin`.
+/// The cluster's network mode: the overlay setting and the main CNI plugin. The chart's
+/// `_network.tpl` builds the same structure from `network.mode` and `network.plugin`.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Choice {
     overlay: Overlay,
-    /// The main plugin, without what [`Values`] adds.
+    /// The main plugin's CNI configuration, without the keys that [`Values`] adds.
     plugin: Object,
-    /// The values name keys of the plugin, but not its type.
+    /// True if the Helm values set keys of the plugin but not its type. Such a choice does not
+    /// replace a recorded one unless that uses the bridge plugin.
     #[serde(default, skip_serializing)]
     only_if_bridge: bool,
 }
 
-/// The agent's `--overlay`.
+/// The value of the agent's `--overlay` flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Overlay {
@@ -58,7 +72,8 @@ enum Overlay {
     Direct,
 }
 
-/// The chart's `network.json`.
+/// The network settings from the Helm values, mostly parsed from `network.json` in the chart's
+/// ConfigMap.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Values {
@@ -70,32 +85,34 @@ pub struct Values {
     mtu: Option<u32>,
     vxlan_port: Option<u16>,
     policy: Option<PolicyMode>,
-    /// From `subnets.json`.
+    /// The CIDRs of all pod subnets, read from `subnets.json`.
     #[serde(skip)]
     pod_cidrs: Vec<String>,
     #[serde(skip)]
     scheduling: Option<String>,
-    /// A key of its own, for the same reason as [`SCHEDULING`].
+    /// The data path from the Helm values. It has its own key in the chart's ConfigMap, because an
+    /// older operator would reject an unknown field in `network.json`.
     #[serde(skip)]
     data_path: Option<String>,
     #[serde(skip)]
     flows: Option<String>,
     #[serde(skip)]
     beside: Option<Beside>,
-    /// The values have no subnets, and leave them to the operator.
+    /// True if the Helm values have no subnets, so the operator must choose them.
     #[serde(skip)]
     pub is_automatic: bool,
-    /// The subnets that were chosen for such values; none = not yet.
+    /// The subnets that the operator chose automatically, or `None` if it has not chosen any.
     #[serde(skip)]
     chosen: Option<Vec<Subnet>>,
     #[serde(skip)]
     given_cidrs: Vec<String>,
-    /// The `beside.json` that was chosen, for the keys that the values leave out.
+    /// The `beside.json` that the operator chose automatically. It supplies the keys that the Helm
+    /// values omit.
     #[serde(skip)]
     chosen_beside: Option<String>,
 }
 
-/// The subnets that an install without any has chosen.
+/// Returns the automatically chosen subnets that are stored in `record`, if there are any.
 pub fn recorded_subnets(record: &Data) -> Option<Vec<Subnet>> {
     read_key(record, SUBNETS).ok()
 }
@@ -104,7 +121,7 @@ pub fn recorded_port(record: &Data) -> Option<u16> {
     record.get(VXLAN_PORT)?.parse().ok()
 }
 
-/// A decision under the record's keys.
+/// Converts the automatically chosen settings into entries for the ConfigMap `berth-node`.
 pub fn entries(decision: &Decision) -> Data {
     let mut entries = Data::from([(SUBNETS.to_owned(), json!(decision.subnets).to_string())]);
     if let Some(network) = &decision.network {
@@ -115,18 +132,19 @@ pub fn entries(decision: &Decision) -> Data {
     entries
 }
 
-/// The Service CIDRs that were found last.
+/// Returns the Service CIDRs that were last discovered and stored in `record`.
 pub fn recorded_service_cidrs(record: &Data) -> Vec<String> {
     let cidrs = record.get(SERVICE_CIDRS).map_or("", String::as_str);
     cidrs.split_terminator(',').map(str::to_owned).collect()
 }
 
-/// None = nobody has chosen.
+/// Returns the NetworkPolicy mode stored in `record`, or `None` if no mode has been chosen.
 pub fn recorded_policy(record: &Data) -> Option<PolicyMode> {
     record.get(POLICY)?.clone().try_into().ok()
 }
 
-/// Whether the scheduler is told the nodes' limits; none = nobody has chosen.
+/// Returns whether `record` turns on reporting the nodes' address limits to the scheduler, or
+/// `None` if that has not been chosen.
 pub fn recorded_scheduling(record: &Data) -> Option<bool> {
     record.get(SCHEDULING)?.parse().ok()
 }
@@ -136,7 +154,7 @@ fn read_key<T: DeserializeOwned>(data: &Data, key: &str) -> Result<T, String> {
     serde_json::from_str(text).map_err(|error| format!("{key}: {error}"))
 }
 
-/// Adds the keys that the object `name` of the plugin does not have yet.
+/// Adds each key of `defaults` that is missing from the JSON object `plugin[name]`.
 fn complete(plugin: &mut Object, name: &str, defaults: &Object) {
     let mut all = defaults.clone();
     let own = plugin.get(name).and_then(Value::as_object);
@@ -154,42 +172,46 @@ fn overlaps(one: &str, other: &str) -> bool {
 // === impl Choice ===
 
 impl Choice {
-    /// None = the record has none.
+    /// Parses the network mode stored in the ConfigMap `berth-node`. Returns `None` if it has none.
     pub fn recorded(record: &Data) -> serde_json::Result<Option<Self>> {
         let text = record.get(CHOICE);
         text.map(|text| serde_json::from_str(text)).transpose()
     }
 
-    /// Whether the plugin takes `node_cidrs`, and the values have not emptied that key.
+    /// Returns true if the Service CIDRs should be added to the plugin's `node_cidrs`. That is the
+    /// case for berth-cni, unless the Helm values explicitly set the list to be empty.
     pub fn needs_service_cidrs(&self) -> bool {
         let is_emptied = self.plugin.contains_key("node_cidrs") && self.node_cidrs().is_empty();
         self.plugin_type() == OUR_PLUGIN && !is_emptied
     }
 
-    /// Those that the values name.
+    /// Returns the `node_cidrs` that the Helm values list for the plugin.
     pub fn node_cidrs(&self) -> &[Value] {
         let listed = self.plugin.get("node_cidrs").and_then(Value::as_array);
         listed.map_or(&[], Vec::as_slice)
     }
 
-    /// Whether Berth serves only secondary networks.
+    /// Returns true if Berth serves only secondary networks, and another project provides the main
+    /// CNI plugin.
     pub fn is_secondary_only(&self) -> bool {
         self.plugin_type() == NO_PLUGIN
     }
 
-    /// Whether the main plugin may put pods on the nodes' link, although their subnet is not announced.
+    /// Returns true if the main plugin may put pods directly on the nodes' link, even though Berth
+    /// does not announce their subnet there.
     pub fn shares_link(&self) -> bool {
         self.plugin_type() != OUR_PLUGIN
             || self.overlay == Overlay::Off && self.text("uplink").is_some()
     }
 
-    /// For a new cluster.
+    /// Returns the default for a new cluster: berth-cni with a VXLAN overlay.
     fn overlay() -> Self {
         let plugin = json!({"type": OUR_PLUGIN, "mode": "overlay", "ipMasq": true, "capabilities": {"portMappings": true}});
         Self::new(Overlay::Vxlan, &plugin)
     }
 
-    /// The default of the releases that kept no record.
+    /// Returns the bridge network, which was the default of the releases that did not record their
+    /// network mode.
     fn bridge() -> Self {
         let plugin = json!({"type": "bridge", "bridge": "berth0", "isGateway": true, "forceAddress": true, "ipMasq": false});
         Self::new(Overlay::Off, &plugin)
@@ -226,7 +248,7 @@ impl fmt::Display for Choice {
 // === impl Values ===
 
 impl Values {
-    /// From the chart's ConfigMap.
+    /// Parses the values from the data of the chart's ConfigMap.
     pub fn read(data: &Data) -> Result<Self, String> {
         let subnets: Vec<Value> = read_key(data, SUBNETS)?;
         let setting: Value = read_key(data, beside::KEY).unwrap_or_default();
@@ -244,12 +266,14 @@ impl Values {
         })
     }
 
-    /// The values' own `network.beside.cidrs`.
+    /// Returns the Helm value `network.beside.cidrs` as the user set it, without any automatically
+    /// chosen ranges.
     pub fn given_cidrs(&self) -> &[String] {
         &self.given_cidrs
     }
 
-    /// Completes the values with what was chosen for them, and with a default route in each family of the subnets.
+    /// Adds the automatically chosen subnets and `beside` setting to the values. Unless the values
+    /// list routes, it also adds a default route for each IP family of the subnets.
     pub fn complete(&mut self, decision: &Data) {
         let subnets = recorded_subnets(decision).unwrap_or_default();
         self.chosen_beside = decision.get(beside::KEY).cloned();
@@ -264,12 +288,15 @@ impl Values {
         self.chosen = Some(subnets);
     }
 
-    /// Whether the nodes must wait for a decision.
+    /// Returns true if the subnets must be chosen automatically and that has not happened yet, so
+    /// the nodes must wait.
     pub fn is_undecided(&self) -> bool {
         self.is_automatic && self.chosen.is_none()
     }
 
-    /// The record's entry. A port that was chosen stays when the values get subnets, and follows the values' own.
+    /// Returns the `berth-node` entry for the VXLAN port, if an install without subnets has
+    /// recorded one. The entry stays when the user later sets subnets, and takes the Helm value
+    /// `network.vxlanPort` if that is set.
     pub fn choose_port(&self, record: &Data) -> Option<(String, String)> {
         let recorded = recorded_port(record)?;
         Some((
@@ -278,12 +305,14 @@ impl Values {
         ))
     }
 
-    /// Whether they name a kind of network.
+    /// Returns true if the Helm values select a network mode or plugin.
     pub fn has_choice(&self) -> bool {
         self.choice.is_some()
     }
 
-    /// The values win, then the record. Without either, a cluster that has run Berth has the bridge, and a new one gets the overlay.
+    /// Chooses the network mode. The Helm values take precedence over the `recorded` mode. Without
+    /// either, a cluster that has already run Berth keeps the bridge, and a new cluster gets the
+    /// overlay.
     pub fn choose(&self, recorded: Option<Choice>, has_run: bool) -> Choice {
         match (self.choice.clone(), recorded) {
             (Some(own), Some(kept)) if own.only_if_bridge && kept.plugin_type() != "bridge" => kept,
@@ -293,13 +322,17 @@ impl Values {
         }
     }
 
-    /// The values win, then the record. Only a new cluster enforces by default: in any other, old policies may be lying unused.
+    /// Chooses the NetworkPolicy mode. The Helm values take precedence over the recorded mode. Only
+    /// a new cluster enforces policies by default, because an existing one may have policies that
+    /// have never taken effect.
     pub fn choose_policy(&self, record: &Data, has_run: bool) -> Option<PolicyMode> {
         let default = (!has_run).then_some(PolicyMode::Enforce);
         self.policy.or(recorded_policy(record)).or(default)
     }
 
-    /// The record's entry. The values win, then the record. Only a new cluster has it by default, because it changes every new pod.
+    /// Returns the `berth-node` entry for the scheduler integration. The Helm values take
+    /// precedence over the recorded setting. It is on by default only in a new cluster, because it
+    /// modifies every new pod.
     pub fn choose_scheduling(&self, record: &Data, has_run: bool) -> Option<(String, String)> {
         let chosen: Option<bool> = self.scheduling.as_ref()?.parse().ok();
         let is_on = chosen
@@ -308,7 +341,9 @@ impl Values {
         Some((SCHEDULING.to_owned(), is_on.to_string()))
     }
 
-    /// The record's entry. The values win, then the record. Only a new cluster gets `auto`, so an upgrade never switches.
+    /// Returns the `berth-node` entry for the data path. The Helm values take precedence over the
+    /// recorded setting. Only a new cluster defaults to `auto`, so an upgrade never switches the
+    /// data path by itself.
     pub fn choose_data_path(&self, record: &Data, has_run: bool) -> Option<(String, String)> {
         let chosen = self.data_path.as_ref().or(record.get(DATA_PATH));
         let path = chosen
@@ -317,7 +352,9 @@ impl Values {
         Some((DATA_PATH.to_owned(), path.to_owned()))
     }
 
-    /// The record's entry. The values win, then the record. Only a new cluster whose pods' packets Berth carries records by default.
+    /// Returns the `berth-node` entry for recording network flows. The Helm values take precedence
+    /// over the recorded setting. It is on by default only in a new cluster whose main plugin is
+    /// berth-cni.
     pub fn choose_flows(
         &self,
         record: &Data,
@@ -333,8 +370,10 @@ impl Values {
         Some((FLOWS.to_owned(), chosen.or(default)?.to_owned()))
     }
 
-    /// The values win, then the record, so an upgrade that forgets the setting takes no pods over.
-    /// The refusals repeat the chart's, because `helm template` cannot see the record.
+    /// Chooses the setting for running beside another pod network. The Helm values take precedence,
+    /// but the recorded setting stays if they omit it, so that such an upgrade does not take over
+    /// the other network's pods. The chart's validation is repeated here, because `helm template`
+    /// cannot see the recorded settings.
     pub fn choose_beside(
         &mut self,
         source: &Data,
@@ -361,7 +400,8 @@ impl Values {
         }
     }
 
-    /// What to tell the user about values that do nothing. `helm upgrade` refuses them, but `helm template` cannot know.
+    /// Returns a warning if a Helm value has no effect with the chosen network mode. `helm upgrade`
+    /// rejects such values, but `helm template` cannot detect them.
     pub fn unused(&self, choice: &Choice) -> Option<String> {
         let value = if self.choice.as_ref().is_some_and(|own| own != choice) {
             "network.plugin"
@@ -376,7 +416,8 @@ impl Values {
         ))
     }
 
-    /// All keys of the record. Those in capitals are the agents' environment.
+    /// Builds the network entries of the ConfigMap `berth-node`. The upper-case keys become
+    /// environment variables of the agents.
     pub fn record(
         &self,
         choice: &Choice,
@@ -429,11 +470,13 @@ impl Values {
     fn conflist(&self, choice: &Choice, service_cidrs: &[String]) -> Value {
         let chained = self.chained.as_deref().unwrap_or_default();
         let mut main = choice.plugin.clone();
-        // In Helm's values, null removes a default.
+        // Drop null entries, because null in Helm values removes a default.
         main.retain(|_, value| !value.is_null());
         main.extend(self.masquerade.map(|on| ("ipMasq".to_owned(), on.into())));
         main.extend(self.mtu.map(|mtu| ("mtu".to_owned(), mtu.into())));
-        // berth-cni refuses pods whose subnet overlaps node_cidrs. What nobody asked for must not stop a cluster.
+        // Skip discovered Service CIDRs that overlap a pod subnet. berth-cni refuses pods whose
+        // subnet overlaps `node_cidrs`, and an entry that the user did not ask for must not stop
+        // the cluster.
         let is_apart = |cidr: &&String| !self.pod_cidrs.iter().any(|pods| overlaps(pods, cidr));
         let named = choice.node_cidrs();
         let found = service_cidrs

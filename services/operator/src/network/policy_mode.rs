@@ -1,9 +1,10 @@
-//! Whether the nodes enforce NetworkPolicies: the chart's `network.policy`.
+//! Defines the Helm value `network.policy`, which selects whether the nodes enforce
+//! NetworkPolicies.
 
 use berth_proto::v1::NetworkPolicyMode;
 use clap::ValueEnum;
 
-/// A choice that somebody has made.
+/// How the nodes treat NetworkPolicies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, serde::Deserialize)]
 #[serde(try_from = "String")]
 pub enum PolicyMode {
@@ -18,7 +19,7 @@ pub enum PolicyMode {
 // === impl PolicyMode ===
 
 impl PolicyMode {
-    /// As the agents' flag takes it.
+    /// Returns the mode as a value for the agent's `--network-policy` flag.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Enforce => "enforce",
@@ -27,7 +28,8 @@ impl PolicyMode {
         }
     }
 
-    /// As the servers take it.
+    /// Converts the mode into the protobuf enum that is reported to the servers. `None` becomes
+    /// `Unspecified`.
     pub fn reported(choice: Option<Self>) -> NetworkPolicyMode {
         match choice {
             Some(Self::Enforce) => NetworkPolicyMode::Enforce,

@@ -1,4 +1,4 @@
-//! The cluster's Service CIDRs, as the API server tells them.
+//! Discovers the cluster's Service CIDRs through the API server.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use kube::Api;
@@ -7,12 +7,14 @@ use kube::core::{ApiResource, DynamicObject, GroupVersionKind};
 
 use crate::failure::{Failure, within};
 
-/// An address of each family that no Service CIDR has.
+/// For each IP family, an address that is outside every Service CIDR. Requesting it as a cluster IP
+/// makes the API server name the valid range.
 const UNUSABLE: [(&str, &str); 2] = [("IPv4", "0.0.0.1"), ("IPv6", "::2")];
-/// In the API server's refusal of such an address; the CIDR follows.
+/// The text that precedes the Service CIDR in the API server's error about an invalid cluster IP.
 const RANGE_IS: &str = "The range of valid IPs is ";
 
-/// Sorted; empty if Kubernetes does not tell.
+/// Returns the cluster's Service CIDRs in sorted order, or an empty list if they cannot be
+/// discovered.
 pub async fn find(kubernetes: &kube::Client, namespace: &str) -> Vec<String> {
     let mut cidrs = Vec::new();
     for version in ["v1", "v1beta1"] {
@@ -30,7 +32,7 @@ pub async fn find(kubernetes: &kube::Client, namespace: &str) -> Vec<String> {
     cidrs
 }
 
-/// Kubernetes serves ServiceCIDR objects by default since 1.33.
+/// Reads the CIDRs from ServiceCIDR objects, which Kubernetes serves by default since 1.33.
 async fn listed(kubernetes: &kube::Client, version: &str) -> Result<Vec<String>, Failure> {
     let kind = GroupVersionKind::gvk("networking.k8s.io", version, "ServiceCIDR");
     let resource = ApiResource::from_gvk_with_plural(&kind, "servicecidrs");
@@ -43,7 +45,8 @@ async fn listed(kubernetes: &kube::Client, version: &str) -> Result<Vec<String>,
     Ok(cidrs.map(str::to_owned).collect())
 }
 
-/// Older releases name the CIDR only when they refuse a Service outside of it. A dry run is enough for that.
+/// Finds a Service CIDR by creating a Service with an invalid cluster IP in a dry run, and parsing
+/// the error. Older Kubernetes releases expose the CIDR only in that error.
 async fn from_refusal(
     kubernetes: &kube::Client,
     namespace: &str,

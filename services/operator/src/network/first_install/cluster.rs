@@ -1,4 +1,5 @@
-//! Reads everything that an install without subnets decides by.
+//! Reads the cluster state that is needed to choose subnets and network settings for an install
+//! without subnets.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -19,40 +20,48 @@ use crate::node::survey::Survey;
 use crate::resources::{Kind, Resources};
 use crate::subnets::is_managed;
 
+/// The name of the agents' init container that reports on its node's existing network.
 const SURVEY: &str = "survey";
+/// The number of objects to request per page of a list.
 const PAGE_SIZE: u32 = 500;
 
+/// The cluster's existing networks and addresses, from which free subnets and the network settings
+/// are chosen.
 #[derive(Debug, Default)]
 pub struct Cluster {
-    /// Some agent has started without a decision, so this is no first install.
+    /// True if an agent has already started without waiting for this decision, so this is not a
+    /// first install.
     pub has_agents: bool,
-    /// The answers, by node; none = the node's pod has not answered yet. Dead nodes are left out.
+    /// Maps each node to its report about its existing network, or to `None` if its agent pod has
+    /// not reported yet. Unreachable nodes are omitted.
     pub surveys: BTreeMap<String, Option<Survey>>,
-    /// Whether the agents' DaemonSet has made all its pods.
+    /// True if the agents' DaemonSet has created all its pods.
     pub has_all_pods: bool,
-    /// The subnets of an earlier install's values.
+    /// The subnets that an earlier install created from its Helm values.
     pub own_subnets: Vec<Subnet>,
-    /// The ranges of all VSwitch objects.
+    /// The CIDRs of all existing VSwitch objects.
     pub vswitches: Vec<IpNet>,
-    /// The DaemonSets that are not Berth's.
+    /// All DaemonSets in the cluster, except Berth's own.
     pub daemon_sets: Vec<DaemonSet>,
     pub has_cilium_config: bool,
-    /// The ranges of Calico's IPPools.
+    /// The CIDRs of Calico's IPPool objects.
     pub ip_pools: Vec<IpNet>,
-    /// The controller manager's `--cluster-cidr`, if its pod can be seen.
+    /// The `--cluster-cidr` of kube-controller-manager. Empty if its pod is not visible.
     pub cluster_cidrs: Vec<IpNet>,
-    /// The Nodes' `podCIDRs`.
+    /// The `podCIDRs` of all Nodes.
     pub node_blocks: Vec<IpNet>,
     pub service_cidrs: Vec<IpNet>,
-    /// The addresses of the nodes and the API servers.
+    /// The IP addresses of the nodes and the API servers.
     pub hosts: Vec<IpNet>,
-    /// The addresses of the running pods that have their own, each with its pod.
+    /// Maps the address of each running pod that does not use the host network to the pod's
+    /// namespace and name.
     pub pods: BTreeMap<IpNet, String>,
-    /// The other network has policies of its own kinds, or encrypts.
+    /// True if the existing pod network uses its own kinds of policy objects, or encrypts its
+    /// traffic.
     pub is_protected: bool,
 }
 
-/// The texts that are networks or addresses.
+/// Parses each text as a CIDR or an IP address, and skips those that are neither.
 pub fn networks(texts: impl IntoIterator<Item: AsRef<str>>) -> Vec<IpNet> {
     let parsed = |text: &str| {
         parse::address(text)
@@ -66,7 +75,8 @@ pub fn networks(texts: impl IntoIterator<Item: AsRef<str>>) -> Vec<IpNet> {
 }
 
 impl Cluster {
-    /// A failed request fails the look, because a missing fact could lead to a harmful decision.
+    /// Reads the cluster's state. A failed request fails the whole read, because incomplete
+    /// information could lead to a harmful choice.
     pub async fn read(kubernetes: &kube::Client, namespace: &str) -> Result<Self, Failure> {
         let mut cluster = Self::default();
         let all = ListParams::default;
@@ -133,7 +143,8 @@ impl Cluster {
             .surveys
             .entry(spec.node_name.unwrap_or(name))
             .or_default();
-        // Its successor has yet to answer.
+        // Ignore a pod that is being deleted. Its node counts as not having reported until the
+        // replacement pod does.
         if pod.metadata.deletion_timestamp.is_some() {
             return;
         }
@@ -186,7 +197,8 @@ impl Cluster {
             self.cluster_cidrs
                 .extend(networks(lists.flat_map(|list| list.split(','))));
         }
-        // A virtual node's pods have another network.
+        // Count only pods on nodes that have an agent pod, because the pods of a virtual node use a
+        // different network.
         if spec.host_network != Some(true)
             && spec
                 .node_name
@@ -218,7 +230,8 @@ impl Cluster {
     }
 }
 
-/// Goes page by page, because a large cluster's pods would not fit the memory.
+/// Calls `visitor` for each listed object. It fetches one page at a time, because all pods of a
+/// large cluster would not fit in memory.
 async fn visit<K: Clone + Debug + DeserializeOwned>(
     objects: Api<K>,
     parameters: ListParams,

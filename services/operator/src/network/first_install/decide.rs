@@ -1,4 +1,5 @@
-//! Decides an install without subnets: beside another network or alone, the ranges, and the tunnel's port. Pure.
+//! Chooses the settings for an install without subnets: whether Berth runs beside another pod
+//! network, which address ranges it uses, and its VXLAN port. This module does no I/O.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -10,32 +11,36 @@ use super::cluster::{Cluster, networks};
 use super::{Subnet, neighbours};
 use crate::node::survey::{PORTS, Survey};
 
-/// The chart's defaults for a subnet.
+/// The default name and zone of a subnet, the same as in the Helm chart.
 pub const NAME: &str = "pods";
 pub const ZONE: &str = "default";
-/// The main plugins beside which Berth is known to work.
+/// The main CNI plugins of the other pod networks that Berth is known to work beside.
 const KNOWN_PLUGINS: [&str; 4] = ["bridge", "calico", "flannel", "ptp"];
 
+/// The subnets and network settings that were chosen for an install without subnets.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Decision {
     pub subnets: Vec<Subnet>,
-    /// None = running agents keep theirs.
+    /// The chosen network settings, or `None` if agents are already running and keep their current
+    /// settings.
     pub network: Option<Network>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Network {
-    /// None = Berth is the cluster's network.
+    /// The settings for running beside the existing pod network, or `None` if Berth is the only pod
+    /// network.
     pub beside: Option<Beside>,
     pub vxlan_port: u16,
 }
 
-/// The reason against a decision.
+/// The reason why the subnets and network settings cannot be chosen automatically yet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// Not all nodes have answered.
+    /// Some nodes have not yet reported which network they have.
     Waiting(String),
-    /// Calico needs a setting, which the text names. Values of Berth's would not help.
+    /// Calico must be reconfigured first, as the text explains. Setting Berth's Helm values would
+    /// not help.
     Calico(String),
     Unsure(String),
 }
@@ -52,7 +57,8 @@ impl Doubt {
     }
 }
 
-/// `given` are the values' `network.beside.cidrs`, and `last_port` is an earlier install's.
+/// Chooses the subnets and network settings, or explains why that is not safe yet. `given` is the
+/// Helm value `network.beside.cidrs`, and `last_port` is the VXLAN port of an earlier install.
 pub fn decide(
     cluster: &Cluster,
     given: &[String],
@@ -97,7 +103,8 @@ pub fn decide(
     })
 }
 
-/// Refuses the networks that Berth would harm.
+/// Returns an error if the cluster has a network that Berth could disrupt: Cilium, or a Calico that
+/// could take its node addresses from Berth's tunnel.
 fn check_neighbours(cluster: &Cluster) -> Result<(), Doubt> {
     let mut surveys = cluster.surveys.values().flatten();
     let mut sets = cluster.daemon_sets.iter();
@@ -126,7 +133,8 @@ fn surveys(cluster: &Cluster) -> Result<Vec<&Survey>, Doubt> {
     )))
 }
 
-/// Either every node has a working network, or nothing in the cluster is about to bring one.
+/// Returns an error if another pod network is only partly set up. Either every node must have a
+/// working network, or nothing in the cluster may be about to install one.
 fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
     let advice = "Berth goes on by itself once that network runs, or is removed";
     if has_network {
@@ -159,7 +167,8 @@ fn check_started(cluster: &Cluster, has_network: bool) -> Result<(), Doubt> {
     Ok(())
 }
 
-/// A running pod with an address, although no node has a configuration.
+/// Returns a running pod that has an address outside Berth's subnets although no node has a CNI
+/// configuration.
 fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
     let is_explained = cluster
         .surveys
@@ -172,7 +181,9 @@ fn unexplained_pod(cluster: &Cluster) -> Option<&String> {
     Some(pod)
 }
 
-/// The network's own word comes first, then Kubernetes'. Every running pod must bear the answer out.
+/// Determines the pod ranges of the existing network. It prefers that network's own configuration,
+/// and falls back to the ranges in Kubernetes. It fails if a running pod has an address outside
+/// both the result and Berth's subnets.
 fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Doubt> {
     if let Some(survey) = surveys
         .iter()
@@ -212,8 +223,9 @@ fn other_ranges(cluster: &Cluster, surveys: &[&Survey]) -> Result<Vec<IpNet>, Do
     }
 }
 
-/// The range from which later nodes will get their blocks. Unless Kubernetes names it, it is the block's largest surrounding range,
-/// up to the usual size, that nothing else uses.
+/// Returns the cluster-wide pod range that contains one node's `block`, and from which future nodes
+/// get theirs. If Kubernetes does not name the range, this widens the block as far as possible
+/// without overlapping anything else, up to /16 for IPv4 or /48 for IPv6.
 fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
     if let Some(range) = cluster
         .cluster_cidrs
@@ -239,7 +251,7 @@ fn whole_range(cluster: &Cluster, block: IpNet) -> IpNet {
         .unwrap_or(block)
 }
 
-/// A range in each family of the Services.
+/// Chooses a subnet with an unused CIDR in each IP family that the cluster's Services use.
 fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Result<Subnet, Doubt> {
     if cluster.service_cidrs.is_empty() {
         return Err(Doubt::Unsure(
@@ -280,7 +292,8 @@ fn free_subnet(cluster: &Cluster, surveys: &[&Survey], theirs: &[IpNet]) -> Resu
     })
 }
 
-/// Private ranges that distributions, Docker and clouds do not use by default.
+/// Returns the ranges to try for a new subnet. They are private ranges that Kubernetes
+/// distributions, Docker and clouds do not use by default.
 fn candidates() -> impl Iterator<Item = IpNet> {
     let ipv4 =
         |first: u8, second: u8| IpNet::new_assert(Ipv4Addr::new(first, second, 0, 0).into(), 16);
@@ -294,7 +307,9 @@ fn candidates() -> impl Iterator<Item = IpNet> {
         .chain((0x144..=0x199).map(ipv6))
 }
 
-/// Calico drops the first port from unknown hosts, also where it has no device. An earlier install's tunnel may still carry pods.
+/// Chooses a VXLAN port that is free on all nodes. It prefers the port of an earlier install, whose
+/// tunnel may still carry pod traffic. With Calico it avoids 4789, because Calico drops such
+/// packets from unknown hosts even if it has no VXLAN device.
 fn free_port(cluster: &Cluster, surveys: &[&Survey], last_port: Option<u16>) -> Result<u16, Doubt> {
     let has_calico =
         !cluster.ip_pools.is_empty() || surveys.iter().any(|survey| survey.plugin == "calico");

@@ -1,4 +1,5 @@
-//! What other programs' DaemonSets say about the cluster's network. Pure.
+//! Inspects other projects' DaemonSets to learn about the cluster's existing pod network. This
+//! module does no I/O.
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
@@ -16,7 +17,8 @@ pub fn container<'a>(set: &'a DaemonSet, name: &str) -> Option<&'a Container> {
         .find(|container| container.name == name)
 }
 
-/// Whether the DaemonSet is a network's: it mounts a folder of CNI configurations, or is Calico's or Flannel's.
+/// Returns true if the DaemonSet appears to install a pod network: it mounts a CNI configuration
+/// folder, or it is named like Calico's or Flannel's.
 pub fn installs_network(set: &DaemonSet) -> bool {
     let volumes = pod(set)
         .into_iter()
@@ -28,7 +30,9 @@ pub fn installs_network(set: &DaemonSet) -> bool {
             .any(|name| set.name_any().starts_with(name))
 }
 
-/// The reason why this Calico would take its node's address from Berth's tunnel, with the remedy.
+/// Checks whether this DaemonSet is a Calico that could detect Berth's tunnel address as its node
+/// address. Returns an explanation with the command that fixes it, or `None` if there is no such
+/// risk.
 pub fn calico_harm(set: &DaemonSet) -> Option<String> {
     let name = set.name_any();
     let first = || {
@@ -48,7 +52,8 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
             .and_then(|variable| variable.value.as_deref())
             .unwrap_or_default()
     };
-    // In Canal, Calico only enforces policies.
+    // Calico has no networking backend, as in Canal. It only enforces policies, so its node address
+    // does not matter.
     if variable("CALICO_NETWORKING_BACKEND") == "none" {
         return None;
     }
@@ -76,7 +81,9 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
         } else {
             method
         };
-        // Any other method was chosen for nodes with several links, where skipping the tunnel could give Calico another address.
+        // Choose the setting to recommend. For `first-found` and `skip-interface`, skipping the
+        // tunnel is enough. Any other method suggests nodes with several links, where that change
+        // could give Calico a different address, so ask the user to name the link.
         let (flag, field, value, note) = match method.strip_prefix("skip-interface=") {
             Some(list) => (
                 "skip-interface",
@@ -121,7 +128,7 @@ pub fn calico_harm(set: &DaemonSet) -> Option<String> {
     })
 }
 
-/// A list of patterns as one word of a shell.
+/// Quotes a list of patterns for a shell, unless it contains only letters, digits and commas.
 fn quoted(list: &str) -> String {
     if list
         .chars()
