@@ -1,7 +1,9 @@
-//! `berth-operator node`, `install` and `survey`: the work beside an agent on its node.
+//! Implements `berth-operator node`, `install` and `survey`, which run in the agent's pod on each
+//! node.
 //!
-//! `node` has a token: it gets and renews the node's certificate, and looks pods up for the agent. The other two have the node's
-//! root and its runtime, and no token.
+//! `node` has a Kubernetes token. It requests and renews the node's certificate, and looks up pods
+//! for the agent. The other two have no token, but can access the node's root file system and its
+//! container runtime.
 
 mod clock;
 mod conflist;
@@ -43,29 +45,35 @@ pub struct Node {
     /// The CNI configuration to install, under its own file name [default: none is installed]
     #[arg(long, env = "BERTH_CONFLIST", value_name = "FILE")]
     pub conflist: Option<PathBuf>,
-    /// The --overlay value that the agent runs with. While it is off, a CNI configuration with the mode overlay is not installed
+    /// The --overlay value that the agent runs with. While it is off, a CNI configuration with the
+    /// mode overlay is not installed
     #[arg(long, env = "BERTH_AGENT_OVERLAY", default_value = "off", value_parser = ["off", "vxlan", "direct"])]
     pub overlay: String,
-    /// The --beside-cidrs value that the agent runs with. While it is set, a CNI configuration without the key beside is not installed
+    /// The --beside-cidrs value that the agent runs with. While it is set, a CNI configuration
+    /// without the key beside is not installed
     #[arg(long, env = "BERTH_AGENT_BESIDE_CIDRS", value_name = "CIDRS")]
     pub beside_cidrs: Option<String>,
-    /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary networks
+    /// Install the plugin but no CNI configuration, for clusters where Berth serves only secondary
+    /// networks
     #[arg(long, env = "BERTH_AGENT_SECONDARY_ONLY")]
     pub secondary_only: bool,
-    /// A directory of CNI configurations to install in [default: the runtime's, or /etc/cni/net.d if it is not asked]
+    /// A directory of CNI configurations to install in [default: the runtime's, or /etc/cni/net.d
+    /// if it is not asked]
     #[arg(
         long = "cni-conf-dir",
         env = "BERTH_CNI_CONF_DIR",
         value_name = "FOLDER"
     )]
     pub conf_dir: Option<PathBuf>,
-    /// A directory of CNI plugins to install in. berth-cni is copied there from this program's directory, and also installed as
-    /// loopback if that plugin is missing [default: the runtime's, or /opt/cni/bin if it is not asked]
+    /// A directory of CNI plugins to install in. berth-cni is copied there from this program's
+    /// directory, and also installed as loopback if that plugin is missing [default: the runtime's,
+    /// or /opt/cni/bin if it is not asked]
     #[arg(long = "cni-bin-dir", env = "BERTH_CNI_BIN_DIR", value_name = "FOLDER")]
     pub bin_dir: Option<PathBuf>,
 }
 
-/// Runs until it is stopped by a signal, which is no error. What was installed stays: pods live with it.
+/// Runs `berth-operator node` until a signal stops it, which counts as success. Installed files are
+/// left in place, because running pods depend on them.
 pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> Result<(), Error> {
     let files = arguments.berth.own_files("node")?;
     let name = format!("node/{}", node.name);
@@ -78,7 +86,8 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
         };
     }
     let mut installation = installation(arguments, node);
-    // This command asks no runtime, so its default folder counts as the user's.
+    // This command does not query the container runtime, so treat the default plugin folder as if
+    // the user had set it.
     installation.node.bin_dir = Folders::choose(node, None).bin_dirs.pop();
     let hosts = tokio::sync::watch::Sender::default();
     tokio::select! {
@@ -93,7 +102,8 @@ pub async fn run(arguments: &Arguments, node: &Node, certificate_only: bool) -> 
     }
 }
 
-/// Keeps the plugin and its configuration in the runtime's folders, until it is stopped by a signal.
+/// Runs `berth-operator install`, which keeps the CNI plugin and its configuration in the container
+/// runtime's folders until a signal stops it.
 pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     let stopped = stopped()?;
     let mut installation = installation(arguments, node);
@@ -108,7 +118,8 @@ pub async fn install(arguments: &Arguments, node: &Node) -> Result<(), Error> {
     }
 }
 
-/// Only relative paths lead into the container after [`runtime::enter_node`].
+/// Converts an absolute path in the container into a relative one. After [`runtime::enter_node`],
+/// absolute paths refer to the node, and only relative paths reach the container's files.
 fn in_container(path: &Path) -> PathBuf {
     path.strip_prefix("/").unwrap_or(path).to_owned()
 }
@@ -123,13 +134,13 @@ fn installation(arguments: &Arguments, node: &Node) -> Installation {
     }
 }
 
-/// As events name a node.
+/// Returns the object reference for an event about the given Node.
 fn reference(node: &str) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Node".to_owned()),
         name: Some(node.to_owned()),
-        // As the kubelet has it, which does not know the other one either.
+        // Use the node's name as its uid, as the kubelet does in its events.
         uid: Some(node.to_owned()),
         ..ObjectReference::default()
     }

@@ -1,4 +1,6 @@
-//! Kubernetes' objects, as little of them as Berth is told: the rest is not even kept for a moment.
+//! Defines minimal versions of the Kubernetes objects that the operator watches, and converts them
+//! into reports for the servers. Fields that Berth does not need are skipped during
+//! deserialization.
 
 mod container;
 mod endpoint_slice;
@@ -31,43 +33,47 @@ use berth_proto::v1::IpProtocol;
 use berth_proto::v1::facts_report::Report;
 use serde::de::DeserializeOwned;
 
-/// One kind that is followed.
+/// A kind of Kubernetes object that the operator watches and reports to the servers.
 pub trait Object: Clone + DeserializeOwned + Send + 'static {
-    /// "pods": for people, and the last part of the path.
+    /// The plural resource name, such as "pods". It is used in messages, and is the last segment of
+    /// the API path.
     const KIND: &str;
-    /// Its API's version, and what Kubernetes calls one: as others refer to it.
+    /// The `apiVersion` and `kind` of the objects, as they appear in object references.
     const TYPE: (&str, &str);
-    /// Where the API server has all of them.
+    /// The API path that lists these objects across all namespaces.
     const PATH: &str;
-    /// Roles of older releases do not allow listing it. The operator then goes on without it.
+    /// True if the operator continues without this kind when RBAC forbids listing it. The roles of
+    /// older releases lack that permission for some kinds.
     const IS_OPTIONAL: bool = false;
 
-    /// The path to list and watch, for kinds that share one `PATH`.
+    /// Returns the API path to list and watch. Kinds that share one `PATH` override this.
     fn path() -> String {
         Self::PATH.to_owned()
     }
 
-    /// Its name and what every object has.
+    /// Returns the object's name, uid and other metadata.
     fn metadata(&self) -> &Metadata;
 
-    /// Of a Node: what it offers the scheduler.
+    /// For a Node, returns the capacity of Berth's extended resources. Empty for other kinds.
     fn capacity(&self) -> Quantities {
         Quantities::default()
     }
 
-    /// What Berth is told of it.
+    /// Converts the object into the report that is sent to the servers.
     fn fact(self) -> Report;
 
-    /// What Berth is told when it is no more.
+    /// Returns the report that the object with this name and uid was deleted.
     fn gone(name: Name, uid: String) -> Report;
 
-    /// Of a kind that another project defines, and that a cluster may lack: the fact that says whether all its objects are reported.
+    /// Returns a report that states whether all objects of this kind have been sent. Only kinds
+    /// from other projects' CRDs, which a cluster may lack, have such a report. The others return
+    /// `None`.
     fn is_complete(_: bool) -> Option<Report> {
         None
     }
 }
 
-/// A port's protocol, which is TCP by default.
+/// Converts a Kubernetes protocol name into the protobuf enum. A missing name means TCP.
 fn protocol(name: Option<&str>) -> IpProtocol {
     match name {
         None | Some("TCP") => IpProtocol::Tcp,

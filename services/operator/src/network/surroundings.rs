@@ -1,4 +1,5 @@
-//! Tells the servers what the cluster uses beside its pods' subnets, so that they can refuse a subnet that overlaps it.
+//! Reports the addresses and networks that the cluster already uses, so that the servers can reject
+//! a pod subnet that overlaps them.
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -19,12 +20,16 @@ use crate::failure::within;
 use crate::follower::Told;
 
 const NAME: &str = "ClusterNetwork/";
+/// How often the cluster's networks are inspected and reported again.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
-/// The servers must know of a new `network.beside` before the nodes act on it.
+/// How often the ConfigMap `berth-node` is polled for changes. The interval is short because the
+/// servers must learn of a new `network.beside` setting before the nodes act on it.
 const READ_RECORD_EVERY: Duration = Duration::from_secs(3);
+/// The timeout for resolving the API server's host name.
 const RESOLVE_WITHIN: Duration = Duration::from_secs(1);
 
-/// Reports for ever. A failed look holds no other facts up.
+/// Runs forever, reporting the networks that the cluster uses. A failed inspection still counts as
+/// a completed list, so that it does not delay the operator's other reports.
 pub async fn report(
     kubernetes: &kube::Client,
     namespace: &str,
@@ -69,7 +74,8 @@ async fn look(
         Some(setting) => Some(other_network::look(kubernetes, setting).await),
         None => None,
     };
-    // The chart runs the operator in its node's network namespace.
+    // Read the node's routes from /proc. This works because the chart runs the operator in the
+    // host's network namespace.
     let read = |file| std::fs::read_to_string(file).unwrap_or_default();
     let mut link_networks = Vec::from_iter(read("/proc/net/route").lines().filter_map(ipv4_link));
     link_networks.extend(read("/proc/net/ipv6_route").lines().filter_map(ipv6_link));
@@ -84,7 +90,8 @@ async fn look(
     })
 }
 
-/// The endpoints of the Service `kubernetes`, and the address that this pod calls, which may be a load balancer's.
+/// Returns the API servers' addresses: the endpoints of the Service `kubernetes`, and the address
+/// that this pod connects to, which may belong to a load balancer.
 pub async fn api_servers(kubernetes: &kube::Client) -> Vec<String> {
     let slices = Api::<EndpointSlice>::namespaced(kubernetes.clone(), "default");
     let slice = within(slices.get("kubernetes")).await.unwrap_or_default();
@@ -97,17 +104,20 @@ pub async fn api_servers(kubernetes: &kube::Client) -> Vec<String> {
     addresses
 }
 
-/// The destination of a route without a gateway, unless it is a host route, a default route or a VPN's half of one.
+/// Parses a line of /proc/net/route, and returns its destination if the network is directly
+/// connected (has no gateway). Skips host routes, default routes, and the /1 routes with which VPNs
+/// override the default.
 fn ipv4_link(route: &str) -> Option<String> {
     let column = |at| u32::from_str_radix(route.split_whitespace().nth(at)?, 16).ok();
     let network = Ipv4Addr::from(column(1)?.to_ne_bytes());
     let prefix = column(7)?.count_ones();
-    // An unreachable route has no link.
+    // Skip routes whose interface is `*`. They are of the type unreachable, and have no link.
     (column(2)? == 0 && (8..32).contains(&prefix) && !route.starts_with('*'))
         .then(|| format!("{network}/{prefix}"))
 }
 
-/// See [`ipv4_link`].
+/// Parses a line of /proc/net/ipv6_route, and returns its destination if the network is directly
+/// connected. Skips host routes, very wide routes and routes on the loopback interface.
 fn ipv6_link(route: &str) -> Option<String> {
     let column = |at| u128::from_str_radix(route.split_whitespace().nth(at)?, 16).ok();
     let network = Ipv6Addr::from(column(0)?);

@@ -1,4 +1,5 @@
-//! Compares the node's clock with the API server's. No address depends on it, but a node with a wrong clock refuses good certificates.
+//! Compares the node's clock with the API server's. Address allocation does not depend on the
+//! clock, but a node with a wrong clock rejects valid certificates.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -15,10 +16,11 @@ use crate::clock::{TOLERATED_MINUTES, of_api_server};
 use crate::events::{named, warn_once, warning};
 use crate::{chain, cluster};
 
+/// How often the node's clock is compared with the API server's.
 const LOOK_EVERY: Duration = Duration::from_secs(300);
 const REASON: &str = "ClockWrong";
 
-/// Reports a wrong clock as an event of the node, for ever.
+/// Runs forever, and creates a warning event on the Node if its clock is wrong.
 pub async fn watch(node: &str, kubeconfig: Option<&Path>) -> Infallible {
     loop {
         if let Err(error) = look(node, kubeconfig).await {

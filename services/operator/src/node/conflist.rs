@@ -1,27 +1,31 @@
-//! A conflist that others work on too: a mesh's installer adds its plugin, and Multus wraps it. Pure.
+//! Merges and compares CNI configuration lists that other programs also touch. For example, a
+//! service mesh appends its plugin, and Multus wraps the list. This module does no I/O.
 
 use std::path::Path;
 
 use berth_conventions::beside::{Beside, Serve};
 use serde_json::Value;
 
-/// The reference plugins that users chain. Releases that kept no copy of their own part may have installed these.
+/// The CNI reference plugins that users commonly chain. Older releases kept no copy of what they
+/// installed, so without such a copy these plugins are assumed to be Berth's entries.
 const USUALLY_CHAINED: [&str; 6] = ["bandwidth", "firewall", "portmap", "sbr", "tuning", "vrf"];
-/// The names of the runtimes' default networks.
+/// The names of the default networks that container runtimes ship with.
 const RUNTIME_NETWORKS: [&str; 3] = ["containerd-net", "crio", "podman"];
 
-/// Its plugins, the main one first.
+/// Returns the plugins of a CNI configuration list. The first one is the main plugin.
 pub fn plugins(conflist: &Value) -> &[Value] {
     conflist["plugins"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The main plugin of a conflist, or the only one of a plain configuration.
+/// Returns the main plugin of a CNI configuration list. A single-plugin configuration is returned
+/// as it is.
 pub fn main_plugin(configuration: &Value) -> &Value {
     plugins(configuration).first().unwrap_or(configuration)
 }
 
-/// What the installed file has to become: `ours`, followed by the plugins that others have added. None = it is right as it is.
-/// `previous` is what we installed last, by which a plugin that we have dropped is told from somebody else's.
+/// Returns the new contents for the installed file: `ours`, followed by the plugins that other
+/// programs have added. Returns `None` if no change is needed. `previous` is what Berth installed
+/// last, which distinguishes a plugin that Berth has dropped from one that another program added.
 pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Option<Value> {
     let has = |conflist, plugin: &Value| {
         let mut all = plugins(conflist).iter();
@@ -48,7 +52,8 @@ pub fn updated(installed: &Value, previous: Option<&Value>, ours: &Value) -> Opt
     Some(updated)
 }
 
-/// Whether `ours` has a wider `serve` than the installed file, and so takes pods from the other network.
+/// Returns true if `ours` makes Berth serve more pods than the installed file does, and so takes
+/// pods from the other pod network.
 pub fn widens(installed: &Value, ours: &Value) -> bool {
     let [old, new] = [installed, ours].map(|conflist| {
         Beside::parse(&conflist["plugins"][0]["beside"]).map_or(Serve::All, |beside| beside.serve)
@@ -56,7 +61,9 @@ pub fn widens(installed: &Value, ours: &Value) -> bool {
     old != new && (old == Serve::None || new == Serve::All)
 }
 
-/// The installed file with only our key `beside` changed; none = that changes nothing, or needs the agent's checks.
+/// Returns the installed configuration with only its `beside` key updated from `ours`. Returns
+/// `None` if that would change nothing, or if the change needs the agent's checks first, for
+/// example because Berth would serve more pods.
 pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
     let wanted = &ours["plugins"][0];
     let beside = wanted.get("beside").filter(|_| !widens(&installed, ours))?;
@@ -69,7 +76,8 @@ pub fn with_beside(mut installed: Value, ours: &Value) -> Option<Value> {
     Some(installed)
 }
 
-/// Whether the configuration is a cluster's network. Runtimes ship default ones, which reach no other node.
+/// Returns true if the CNI configuration provides a cluster-wide pod network. Loopback and the
+/// runtimes' default networks do not count, because they cannot reach other nodes.
 pub fn is_cluster_network(other: &Value) -> bool {
     main_plugin(other)["type"]
         .as_str()
@@ -77,8 +85,9 @@ pub fn is_cluster_network(other: &Value) -> bool {
         && !RUNTIME_NETWORKS.iter().any(|name| other["name"] == *name)
 }
 
-/// Whether pods of the configuration `other` end up in our network: it holds a copy of our main plugin, or is Multus' and names
-/// our network or our file.
+/// Returns true if pods that use the configuration `other` end up in Berth's network. That is the
+/// case if it embeds a copy of Berth's main plugin, or if it is a Multus configuration that names
+/// Berth's network or file.
 pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
     let main = &ours["plugins"][0];
     let is_copy = main["type"].is_string()
@@ -88,7 +97,7 @@ pub fn leads_to(other: &Value, ours: &Value, our_file: &Path) -> bool {
     let is_named = other["clusterNetwork"].as_str().is_some_and(|network| {
         ours["name"] == network || Path::new(network).file_name() == our_file.file_name()
     });
-    // Only the first of each list makes the pod's eth0.
+    // Check only the first entry of each nested list, because that one creates the pod's eth0.
     let mut inner = ["plugins", "delegates"]
         .iter()
         .filter_map(|list| other[list].get(0));

@@ -1,4 +1,4 @@
-//! The CNI folders of a node, and the list of those in which Berth has files.
+//! Determines a node's CNI folders, and records which files Berth has installed in them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -13,17 +13,18 @@ use crate::certificates::Trouble;
 use crate::files::{self, read_json};
 
 const BIN_DIR: &str = "/opt/cni/bin";
-/// Berth's files on this node, one path a line, for `berth-agent clean-up`. No container with a token can write here.
+/// The file that lists Berth's installed files on this node, one path per line, for
+/// `berth-agent clean-up`. No container that has a Kubernetes token can write to it.
 const INSTALLED: &str = "/var/lib/cni/berth-files";
 
-/// The folders that the runtime reads.
+/// The folders from which the container runtime loads CNI configurations and plugins.
 pub struct Folders {
     pub conf_dir: PathBuf,
     pub bin_dirs: Vec<PathBuf>,
     pub source: Source,
 }
 
-/// How Berth knows the plugins' folders.
+/// Where the CNI folder paths came from: the container runtime, the user's flags, or the defaults.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Runtime,
@@ -32,7 +33,8 @@ pub enum Source {
 }
 
 impl Folders {
-    /// The runtime's answer wins over the user's folders, and those over the usual ones.
+    /// Chooses the CNI folders. It prefers those that the runtime reports, then the user's flags,
+    /// and then the standard paths.
     pub fn choose(node: &Node, runtime: Option<&Runtime>) -> Self {
         match runtime {
             Some(runtime) => Self {
@@ -52,13 +54,16 @@ impl Folders {
         }
     }
 
-    /// A link counts even if it leads nowhere here, because its target may be outside of this container.
+    /// Returns true if one of the plugin folders contains `name`. A dangling symlink counts too,
+    /// because its target may exist outside this container.
     pub fn has_program(&self, name: &str) -> bool {
         let mut paths = self.bin_dirs.iter().map(|folder| folder.join(name));
         paths.any(|path| path.symlink_metadata().is_ok())
     }
 
-    /// Refuses a configuration with a program that the runtime would not find. No pod could start or end with it.
+    /// Returns an error if the configuration needs a plugin that the runtime would not find,
+    /// because no pod could then start or stop. If the folders are only the defaults, it instead
+    /// checks that they contain the existing network's plugin.
     pub fn check_programs(&self, ours: &Value, target: &Path) -> Result<(), String> {
         let folders = Vec::from_iter(
             self.bin_dirs
@@ -98,7 +103,8 @@ impl Folders {
     }
 }
 
-/// Adds these files to the list. Links are resolved, because the clean-up reaches the node's root from a container.
+/// Adds `paths` to the node's list of installed files. Symlinks in their folders are resolved
+/// first, because the clean-up accesses the node's root from inside a container.
 pub fn record(paths: &[PathBuf]) -> Result<(), Trouble> {
     let list = Path::new(INSTALLED);
     let mut lines = BTreeSet::from_iter(files::read(list).lines().map(|line| format!("{line}\n")));

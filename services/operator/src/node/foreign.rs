@@ -1,4 +1,5 @@
-//! Another network's configuration that pods of this node get instead of ours. The runtime takes the first file by name, and says nothing.
+//! Detects when this node's pods get another network's CNI configuration instead of Berth's. The
+//! runtime silently uses the first file in name order.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,9 @@ use crate::files::read_json;
 
 const CILIUM_ADVICE: &str = "set Cilium's Helm value cni.exclusive=false, and let Berth's network.file sort before Cilium's file";
 
-/// The reason why new pods do not get the configuration that was installed as `file`. `loaded` is the runtime's network, if it says.
+/// Explains why new pods do not use the CNI configuration that Berth installed as `file`, or
+/// returns `None` if there is no problem. `loaded` is the configuration that the runtime reports it
+/// has loaded, if known.
 pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     let folder = file.parent()?;
     let all = configurations(folder);
@@ -66,7 +69,9 @@ pub fn problem(file: &Path, loaded: Option<&Value>) -> Option<String> {
     })
 }
 
-/// The name of the other plugin's file that serves the node, unless Berth serves as many pods already. `target` is the place for `ours`.
+/// Returns the name of the other network's configuration file that would lose pods if `ours` were
+/// installed at `target`. Returns `None` if there is no such file, or if Berth already serves those
+/// pods.
 pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
     let mut all = configurations(target.parent()?);
     if conflist::widens(&read_json(target), ours) {
@@ -85,7 +90,8 @@ pub fn displaced(ours: &Value, target: &Path) -> Option<String> {
         .then(|| name(first))
 }
 
-/// Refuses a place before Multus, because berth-cni hands pods straight to the other network.
+/// Returns an error if Berth runs beside another network and its file would sort before Multus'
+/// file. berth-cni passes pods directly to the other network, so Multus would be bypassed.
 pub fn check_order(ours: &Value, target: &Path) -> Result<(), String> {
     let all = configurations(target.parent().unwrap_or(target));
     let mut others = all.iter().filter(|file| *file != target);

@@ -1,5 +1,6 @@
-//! Berth's plugin and the network's configuration, put where the node's runtime looks for them. The configuration comes last:
-//! as soon as it is there, pods are started. A plugin that somebody has added to the configuration stays.
+//! Installs berth-cni and the CNI configuration where the node's container runtime looks for them.
+//! The configuration is installed last, because pods start as soon as it exists. Plugins that other
+//! programs have added to the configuration are preserved.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,29 +18,33 @@ use super::{Node, conflist};
 use crate::files::{read_json, replace};
 
 pub const PLUGIN: &str = "berth-cni";
-/// The plugin reads the cluster's name from this file beside it, for network definitions that name none.
+/// The file next to berth-cni from which it reads the cluster's name, if a network definition does
+/// not specify one.
 const CLUSTER_FILE: &str = "berth-cni.cluster";
-/// containerd runs it for every pod, and berth-cni can serve as it.
+/// The name of the loopback plugin, which containerd runs for every pod. berth-cni can act as this
+/// plugin if it is missing.
 const LOOPBACK: &str = "loopback";
+/// The timeout of a status request to the agent.
 const STATUS_WITHIN: Duration = Duration::from_secs(5);
 const PROGRAM_MODE: u32 = 0o755;
 const FILE_MODE: u32 = 0o644;
 
-/// What belongs on a node.
+/// Describes the CNI files to install on a node.
 pub struct Installation {
     pub node: Node,
-    /// The plugin that came with this program.
+    /// The path of the berth-cni binary that is shipped next to this program.
     pub plugin: PathBuf,
-    /// The Kubernetes cluster's name in Berth.
+    /// The name by which Berth's servers identify this Kubernetes cluster.
     pub cluster: String,
-    /// Whether the folders' paths are the node's own, and not those of a container's volumes.
+    /// True if the process runs in the node's root file system, so folder paths are the node's own.
+    /// False if they are paths of the container's volumes.
     pub is_on_node: bool,
 }
 
-/// The reason why an install is incomplete.
+/// The reason why the CNI plugin or configuration could not be installed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// The agent is not ready for pods.
+    /// The agent is not ready to serve pods yet.
     Agent(String),
     Fault(String),
 }
@@ -58,17 +63,20 @@ impl From<String> for Obstacle {
 }
 
 impl Installation {
-    /// The place of the network's configuration in a folder; none = there is none to install.
+    /// Returns the path at which the CNI configuration is installed in `conf_dir`, or `None` if
+    /// there is no configuration to install.
     pub fn target(&self, conf_dir: &Path) -> Option<PathBuf> {
         let name = self.node.conflist.as_ref()?.file_name()?;
         (!self.node.secondary_only).then(|| conf_dir.join(name))
     }
 
-    /// Installs in the runtime's folders, and then in those that the user has set besides.
+    /// Installs the plugin and configuration in the runtime's folders, and then in any other
+    /// folders that the user has set.
     pub async fn install(&self, folders: &Folders) -> Result<(), Obstacle> {
         let plugin = read(&self.plugin)?;
         let mut outcome = Ok(());
-        // Some of the runtime's folders may be read-only.
+        // Install in the first plugin folder that works, because some of the runtime's folders may
+        // be read-only.
         for bin_dir in &folders.bin_dirs {
             outcome = self.install_plugin(&plugin, bin_dir, folders.has_program(LOOPBACK));
             if outcome.is_ok() {
@@ -100,7 +108,8 @@ impl Installation {
         Ok(())
     }
 
-    /// The configurations and plugins that have been installed in these folders and in the user's.
+    /// Returns the configurations and plugin binaries that Berth has installed, in `folders` and in
+    /// the folders that the user has set.
     pub fn files(&self, folders: &Folders) -> Vec<PathBuf> {
         let conf_dirs = self.node.conf_dir.iter().chain([&folders.conf_dir]);
         let mut files = Vec::from_iter(conf_dirs.filter_map(|folder| self.target(folder)));
@@ -123,7 +132,8 @@ impl Installation {
         self.install_cluster_name(bin_dir)?;
         let installed = bin_dir.join(PLUGIN);
         let loopback = bin_dir.join(LOOPBACK);
-        // An earlier release's copy may need a C library that the node lacks.
+        // When updating berth-cni, also update `loopback` if it is a copy of the old binary. An
+        // earlier release's binary may need a C library that the node lacks.
         if !is_there(&installed, plugin) {
             if read(&installed).is_ok_and(|old| is_there(&loopback, &old)) {
                 put(&loopback, plugin, PROGRAM_MODE)?;
@@ -143,7 +153,9 @@ impl Installation {
         Ok(self.remove_earlier_conflists(conf_dir)?)
     }
 
-    /// After a change of the file's name, or to secondary networks only, the runtime might go on choosing the old file.
+    /// Removes configurations that Berth installed earlier and no longer uses. After the file is
+    /// renamed, or Berth switches to secondary networks only, the runtime could otherwise keep
+    /// choosing the old file.
     fn remove_earlier_conflists(&self, conf_dir: &Path) -> Result<(), String> {
         let target = self.target(conf_dir);
         let is_earlier = |path: &PathBuf| {
@@ -152,7 +164,8 @@ impl Installation {
         };
         let (earlier, others): (Vec<PathBuf>, Vec<PathBuf>) =
             configurations(conf_dir).into_iter().partition(is_earlier);
-        // A runtime without any configuration cannot end a pod.
+        // Keep the old files if no other configuration exists, because a runtime without any
+        // configuration cannot stop a pod.
         for path in earlier.iter().filter(|_| !others.is_empty()) {
             let mut foreign = others
                 .iter()
@@ -167,7 +180,8 @@ impl Installation {
         Ok(())
     }
 
-    /// Most clusters have the default name, and need no file.
+    /// Writes the cluster's name to a file next to the plugin. The file is not created for the
+    /// default name, which most clusters use.
     fn install_cluster_name(&self, bin_dir: &Path) -> Result<(), String> {
         let file = bin_dir.join(CLUSTER_FILE);
         match self.cluster == "default" && !file.exists() {
@@ -200,11 +214,13 @@ impl Installation {
             beside.insert("confDir".to_owned(), conf_dir.into());
             content = format!("{ours:#}\n").into_bytes();
         }
-        // Our part alone, under an ending that no runtime reads.
+        // The `.own` file holds only Berth's part of the configuration. Runtimes ignore files with
+        // that extension.
         let copy = target.with_added_extension("own");
         let previous = Some(read_json(&copy)).filter(Value::is_object);
         let updated = || conflist::updated(&installed(target), previous.as_ref(), &ours);
-        // The way back to the other network must not depend on the agent or the servers.
+        // Apply a changed `beside` setting without asking the agent. Handing pods back to the other
+        // network must work even if the agent or the servers are down.
         if let Some(changed) = conflist::with_beside(installed(target), &ours) {
             put(target, format!("{changed:#}\n").as_bytes(), FILE_MODE)?;
         }
@@ -213,7 +229,8 @@ impl Installation {
             check_order(&ours, target)?;
             self.check_overlay(&ours)?;
             self.check_ready(&ours, target).await?;
-            // Read again: a mesh's installer may have written while the agent was asked.
+            // Read the installed file again, because a service mesh's installer may have changed it
+            // while the agent was being asked.
             match updated() {
                 Some(whole) if whole == ours => put(target, &content, FILE_MODE)?,
                 Some(whole) => put(target, format!("{whole:#}\n").as_bytes(), FILE_MODE)?,
@@ -224,7 +241,8 @@ impl Installation {
         Ok(self.install_node_cidrs(&ours)?)
     }
 
-    /// Otherwise the agent would learn of a new Service CIDR only from the next ADD.
+    /// Writes the configuration's `node_cidrs` to a file next to the agent's socket. Otherwise the
+    /// agent would learn of a new Service CIDR only at the next ADD.
     fn install_node_cidrs(&self, network: &Value) -> Result<(), String> {
         let cidrs = node_cidrs(network);
         let file = self.node.socket.with_file_name("node-cidrs");
@@ -234,7 +252,9 @@ impl Installation {
         }
     }
 
-    /// A new pod may mount the record before the operator has added `beside`, and that conflist would take all pods over.
+    /// Returns an error if this pod is meant to run beside another network, but the configuration
+    /// lacks the `beside` key. A new pod can mount the configuration before the operator has added
+    /// that key, and installing it would take over all pods.
     fn check_beside(&self, network: &Value) -> Result<(), String> {
         if self.node.beside_cidrs.is_some() && network["plugins"][0]["beside"].is_null() {
             return Err("this pod runs with --beside-cidrs, but the CNI configuration lacks the key beside; wait two minutes \
@@ -243,7 +263,8 @@ impl Installation {
         Ok(())
     }
 
-    /// In a rolling update the configuration reaches a node before its new agent does.
+    /// Returns an error if the configuration needs the overlay but this pod's agent runs without
+    /// it. In a rolling update, the new configuration reaches a node before the new agent does.
     fn check_overlay(&self, network: &Value) -> Result<(), String> {
         let main = &network["plugins"][0];
         let is_overlay = main["type"] == PLUGIN && main["mode"] == "overlay";
@@ -254,7 +275,8 @@ impl Installation {
         }
     }
 
-    /// Whether a pod would get an address now. A full subnet is no reason to keep pods waiting that need none of it.
+    /// Asks the agent whether it can serve pods now. An exhausted subnet counts as ready, so that
+    /// pods that do not need that subnet are not kept waiting.
     async fn check_ready(&self, network: &Value, target: &Path) -> Result<(), Obstacle> {
         let request = StatusRequest {
             vswitch: vswitch(network).to_owned(),
@@ -284,7 +306,8 @@ impl Installation {
     }
 }
 
-/// The configuration at Berth's place. A link is none: an uninstall has left it there for Multus.
+/// Reads the CNI configuration at Berth's file path. A symlink without Berth's `.own` copy is read
+/// as `Null`, because an uninstall left it there for Multus.
 fn installed(target: &Path) -> Value {
     if target.is_symlink() && !target.with_added_extension("own").exists() {
         Value::Null
@@ -293,7 +316,9 @@ fn installed(target: &Path) -> Value {
     }
 }
 
-/// The question for the agent before another plugin loses the node. The agent cannot judge the links of another main plugin than Berth's.
+/// Returns the details that the agent must check before Berth takes over the node from another CNI
+/// plugin. Returns `None` if no plugin is displaced, or if the main plugin is not berth-cni, whose
+/// links are the only ones that the agent can check.
 fn displacement(network: &Value, target: &Path) -> Result<Option<Displacement>, String> {
     let main = &network["plugins"][0];
     let Some(file) = displaced(network, target).filter(|_| main["type"] == PLUGIN) else {
@@ -322,7 +347,8 @@ fn node_cidrs(network: &Value) -> Vec<String> {
     cidrs.map(str::to_owned).collect()
 }
 
-/// The subnet that the network names for all its pods.
+/// Returns the vSwitch that the CNI configuration names for all its pods, or an empty string if it
+/// names none.
 fn vswitch(network: &Value) -> &str {
     let plugins = conflist::plugins(network).iter();
     let mut named = plugins.filter_map(|plugin| plugin["ipam"]["vswitch"].as_str());

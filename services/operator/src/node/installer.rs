@@ -1,4 +1,5 @@
-//! The installer's rounds: ask the runtime, tell the agent if new pods do not reach Berth, and install.
+//! Runs the installer's loop. Each round queries the container runtime, reports to the agent if new
+//! pods bypass Berth, and installs the CNI files.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -13,26 +14,33 @@ use super::install::{Installation, Obstacle, PLUGIN};
 use super::runtime::{self, Runtime};
 use crate::chain;
 
-/// A changed configuration is in place this much later.
+/// The pause between rounds after a successful install, and so the longest delay before a changed
+/// configuration is installed.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The pause while pods wait for the first configuration.
+/// The pause between rounds while the install is incomplete. It is short because pods may be
+/// waiting for the first configuration.
 const TRY_EVERY: Duration = Duration::from_secs(1);
-/// A runtime needs a moment to load a new file, and a new node's other network to start.
+/// How long a problem must last before it is reported. A runtime needs a moment to load a new file,
+/// and on a new node the other pod network needs time to start.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
 
+/// Keeps berth-cni and its configuration installed on this node.
 pub struct Installer {
     installation: Installation,
     socket: Option<String>,
-    /// The last answer, which also holds while the runtime restarts.
+    /// The CNI settings that the container runtime reported last. They remain in use while the
+    /// runtime restarts.
     runtime: Option<Runtime>,
     obstacle: Option<Obstacle>,
     problem_since: Option<Instant>,
-    /// Whether the agent may still have an earlier problem.
+    /// True if the agent may still hold a problem that was reported earlier, and that must be
+    /// cleared once it is gone.
     must_clear: bool,
 }
 
 impl Installer {
-    /// `socket` is the runtime's, if that can be asked.
+    /// Creates the installer. `socket` is the container runtime's CRI socket, or `None` if the
+    /// runtime cannot be queried.
     pub fn new(installation: Installation, socket: Option<String>) -> Self {
         Self {
             installation,
@@ -52,7 +60,8 @@ impl Installer {
         loop {
             self.ask().await;
             let folders = Folders::choose(&self.installation.node, self.runtime.as_ref());
-            // This comes before the install, which would hide that another program removes Berth's file.
+            // Check for problems before installing, because the install would hide that another
+            // program keeps removing Berth's file.
             self.report(self.problem(&folders)).await;
             self.install(&folders).await;
             sleep(if self.obstacle.is_none() {
@@ -100,7 +109,8 @@ impl Installer {
         self.obstacle = obstacle;
     }
 
-    /// The reason why new pods do not reach Berth. A wait for the agent is none, because the agent reports its own reasons.
+    /// Returns the reason why new pods on this node do not use Berth, if there is one. Waiting for
+    /// the agent is not included, because the agent reports its own problems.
     fn problem(&self, folders: &Folders) -> Option<String> {
         let fault = match &self.obstacle {
             Some(Obstacle::Fault(reason)) => Some(reason.clone()),
@@ -116,7 +126,9 @@ impl Installer {
         foreign::problem(&file, loaded).map(|problem| fault.unwrap_or(problem))
     }
 
-    /// A problem is repeated in each round, so that a restarted agent learns it too.
+    /// Sends the problem to the agent once it has lasted for `REPORT_AFTER`, and clears it when it
+    /// is gone. The problem is sent again in every round, so that a restarted agent also receives
+    /// it.
     async fn report(&mut self, problem: Option<String>) {
         self.problem_since = problem
             .as_ref()

@@ -1,7 +1,9 @@
-//! Tells the agent a pod's labels and its namespace's NetworkPolicies, so that a new pod does not depend on the operator.
-//! Tells berth-cni a pod's annotations, which Multus does not pass.
+//! Answers pod lookups on two Unix sockets. The agent gets a pod's labels and its namespace's
+//! NetworkPolicies, so that a new pod does not depend on the leading operator. berth-cni gets a
+//! pod's annotations, which Multus does not pass on.
 //!
-//! Each answer is a consistent read. A watch could be late, and would need the right to list all pods.
+//! Each lookup is a consistent read from the API server. A watch could lag, and would need
+//! permission to list all pods.
 
 use std::convert::Infallible;
 use std::error::Error;
@@ -27,21 +29,27 @@ use crate::objects::{NetworkPolicy, Object, Pod};
 use crate::pauses::Pauses;
 use crate::{chain, cluster};
 
+/// The file mode of the lookup sockets, which lets only their owner connect.
 const OWNER_ONLY: u32 = 0o600;
+/// The most bytes that are read from a lookup request, which only identifies one pod.
 const REQUEST_BYTES_MAX: u64 = 4_096;
 
-/// Each caller has its own socket. Both speak as `PodLookup` in network_policy.proto says.
+/// The program that a lookup comes from. Each has its own socket, and both use the protocol
+/// described at `PodLookup` in network_policy.proto.
 #[derive(Clone, Copy)]
 enum Caller {
-    /// The agent gets the policies, and the pod if there are any.
+    /// The agent, which gets the namespace's NetworkPolicies, and also the pod if there are any
+    /// policies.
     Agent,
-    /// berth-cni gets only the pod, so it needs no right to list policies.
+    /// berth-cni, which gets only the pod. This lookup therefore needs no permission to list
+    /// policies.
     Plugin,
 }
 
 #[derive(Deserialize)]
 struct PolicyList {
-    /// Go writes an empty list as null.
+    /// The listed policies. This is optional because the API server may encode an empty list as
+    /// null.
     items: Option<Vec<NetworkPolicy>>,
 }
 
@@ -79,14 +87,15 @@ async fn listen(node: &Node, kubeconfig: Option<&Path>) -> Result<Infallible, Bo
 }
 
 fn bind(path: &Path) -> std::io::Result<UnixListener> {
-    // An earlier run's. If it stays, the bind fails and says why.
+    // Remove the socket of an earlier run. If that fails, the bind below reports the error.
     drop(fs::remove_file(path));
     let listener = UnixListener::bind(path)?;
     fs::set_permissions(path, Permissions::from_mode(OWNER_ONLY))?;
     Ok(listener)
 }
 
-/// The caller logs what fails.
+/// Reads one lookup request from `stream`, and writes the answer. A failed lookup is returned in
+/// the answer, and the client logs it.
 async fn answer(
     mut stream: UnixStream,
     caller: Caller,
@@ -117,7 +126,8 @@ async fn answer(
         .await
 }
 
-/// It becomes part of a URL.
+/// Returns true if `text` has only the characters of a Kubernetes object name. The check matters
+/// because the name becomes part of a URL.
 fn is_name(text: &str) -> bool {
     text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text
@@ -138,7 +148,9 @@ async fn look_up(kubernetes: &Client, pod: &PolicyPod, node: &str) -> Result<Pod
     Ok(found)
 }
 
-/// A namesake's annotations must not choose this sandbox's network. Failures are logged here, since runtimes drop a plugin's log.
+/// Looks up a pod for berth-cni. The node and uid must match, so that another pod with the same
+/// name cannot select this sandbox's network. Failures are logged here, because runtimes discard a
+/// plugin's log.
 async fn look_up_annotations(
     kubernetes: &Client,
     pod: &PolicyPod,

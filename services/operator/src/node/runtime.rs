@@ -1,4 +1,5 @@
-//! Asks the node's container runtime which CNI folders it reads, and which network it has loaded.
+//! Asks the node's container runtime which CNI folders it uses, and which network configuration it
+//! has loaded.
 
 use std::collections::HashMap;
 use std::error::Error;
@@ -16,36 +17,39 @@ use tonic_prost::ProstCodec;
 use super::conflist;
 
 const STATUS: &str = "/runtime.v1.RuntimeService/Status";
+/// The timeout for connecting to the container runtime and getting its status.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// The runtime's CNI settings.
+/// The CNI settings that the container runtime reports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Runtime {
     pub conf_dir: PathBuf,
-    /// The folders of the plugins, in the order in which the runtime searches them.
+    /// The plugin folders, in the order in which the runtime searches them.
     pub bin_dirs: Vec<PathBuf>,
-    /// The configuration that new pods get; null = none is loaded.
+    /// The CNI configuration that new pods get, or `Null` if the runtime has loaded none.
     pub network: Value,
 }
 
-/// The CRI's `StatusRequest`.
+/// The `StatusRequest` message of the Container Runtime Interface (CRI).
 #[derive(Clone, prost::Message)]
 struct StatusRequest {
     #[prost(bool, tag = "1")]
     verbose: bool,
 }
 
-/// The CRI's `StatusResponse`, without its conditions.
+/// The `StatusResponse` message of the Container Runtime Interface (CRI), without its conditions.
 #[derive(Clone, prost::Message)]
 struct StatusResponse {
     #[prost(map = "string, string", tag = "2")]
     info: HashMap<String, String>,
 }
 
-/// Makes absolute paths mean what they mean to the runtime, links included. Relative paths lead from the container's own root.
-/// Returns the runtime's socket, if it can be asked.
+/// Changes this process's root to the container runtime's, so that absolute paths and symlinks
+/// resolve as they do for the runtime. Relative paths still start at the container's own root.
+/// Returns the runtime's socket, if it can be queried.
 ///
-/// The container's parent is the runtime's shim. So this is the runtime that runs the pods, also on a node that has several.
+/// The root is taken from the parent process, which is the runtime's shim. This finds the runtime
+/// that runs the pods even on a node that has several.
 pub fn enter_node() -> io::Result<Option<String>> {
     let shim = parent_id();
     let command = fs::read_to_string(format!("/proc/{shim}/cmdline"))?;
@@ -54,7 +58,9 @@ pub fn enter_node() -> io::Result<Option<String>> {
     Ok(socket(&command))
 }
 
-/// Docker has a containerd too, but runs pods in another namespace, and with CNI settings of its own.
+/// Extracts containerd's socket from its shim's command line, if the shim runs in the containerd
+/// namespace `k8s.io`. Docker also uses containerd, but in another namespace and with its own CNI
+/// settings.
 fn socket(shim_command: &str) -> Option<String> {
     let after = |flag: &str| {
         shim_command
@@ -66,7 +72,8 @@ fn socket(shim_command: &str) -> Option<String> {
     Some(format!("unix://{}", address.trim_start_matches("unix://")))
 }
 
-/// None = the runtime answers, but names no folders.
+/// Queries the container runtime for its CNI settings. Returns `None` if the runtime answers but
+/// does not name its folders.
 pub async fn ask(socket: &str) -> Result<Option<Runtime>, Box<dyn Error>> {
     let call = async {
         let mut client = Grpc::new(Endpoint::from_shared(socket.to_owned())?.connect().await?);

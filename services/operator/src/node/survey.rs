@@ -1,6 +1,8 @@
-//! `berth-operator survey`: what a node knows about the cluster's network, for an install without subnets.
+//! Implements `berth-operator survey`, which reports a node's existing network so that an install
+//! without subnets can choose free ranges.
 //!
-//! The answer is the container's termination message. So the operator reads it from the pod's status, and the node needs no token.
+//! The report is written as the container's termination message. The operator reads it from the
+//! pod's status, so the node needs no Kubernetes token.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,41 +20,47 @@ use super::foreign::uses_berth;
 use super::{Node, conflist, runtime};
 use crate::files::{read, read_json};
 
-/// The ports that Berth's tunnel may take.
+/// The UDP ports from which Berth's VXLAN port is chosen.
 pub const PORTS: Range<u16> = 4789..4800;
 const TERMINATION_LOG: &str = "/dev/termination-log";
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
-/// The kubelet cuts the message at about 2 kB.
+/// The most routes to include in the report, because the kubelet truncates the termination message
+/// at about 2 kB.
 const ROUTES_MAX: usize = 48;
 
-/// One node's answer.
+/// One node's report about its existing pod network, routes and tunnel ports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct Survey {
-    /// The main plugin of the other network; empty = the node has none.
+    /// The type of the existing pod network's main CNI plugin. Empty if the node has no other
+    /// network.
     pub plugin: String,
-    /// Whether the node has any CNI configuration, also Berth's own or a runtime's default.
+    /// True if the node has any CNI configuration, including Berth's own or a runtime's default
+    /// one.
     pub has_configuration: bool,
-    /// Whether the other plugin can serve a pod.
+    /// True if the existing network's plugin is able to serve pods.
     pub is_running: bool,
-    /// The other network's whole ranges, as its daemon has written them.
+    /// The existing network's cluster-wide pod ranges, as Flannel's daemon wrote them to its subnet
+    /// file.
     pub cidrs: Vec<String>,
-    /// This node's part of the ranges, as the other network's configuration has it.
+    /// This node's share of the pod ranges, from the existing network's CNI configuration.
     pub blocks: Vec<String>,
-    /// The private networks that the node has a route to, rounded up to /16 and /48.
+    /// The private networks to which the node has routes, widened to at least /16 for IPv4 and /48
+    /// for IPv6.
     pub routes: Vec<String>,
-    /// The [`PORTS`] that are in use.
+    /// The UDP ports in [`PORTS`] that are already bound on this node.
     pub ports: Vec<u16>,
-    /// Whether an earlier install has left its tunnel.
+    /// True if the node still has the VXLAN device of an earlier Berth install.
     pub has_tunnel: bool,
 }
 
-/// Changes nothing on the node.
+/// Inspects the node's network without changing it, and writes the report to the termination log.
 pub async fn run(node: &Node) -> io::Result<()> {
     let mut log = File::create(TERMINATION_LOG)?;
     let runtime = match runtime::enter_node()? {
-        // The usual folders could hide a running network, so the kubelet must try again.
+        // Fail if the runtime does not answer, so that the kubelet restarts the container. Falling
+        // back to the default folders could miss a running network.
         Some(socket) => runtime::ask(&socket)
             .await
             .map_err(|error| io::Error::other(crate::chain(&*error)))?,
@@ -76,7 +84,8 @@ pub async fn run(node: &Node) -> io::Result<()> {
     write!(log, "{}", json!(survey))
 }
 
-/// Multus only wraps a network, so it is the answer only if no other file is there.
+/// Describes the node's existing pod network from its CNI configurations. Multus only wraps another
+/// network, so it is reported only if there is no other configuration.
 fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     let files = configurations(&folders.conf_dir);
     let others = files
@@ -110,7 +119,7 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     let plugin = name(&main);
     let has_program = folders.has_program(&plugin) || folders.source != Source::Runtime;
     Survey {
-        // Flannel's plugin cannot work without its daemon's file.
+        // Flannel's plugin works only once its daemon has written the subnet file.
         is_running: has_program && (plugin != "flannel" || !cidrs.is_empty()),
         plugin,
         cidrs,
@@ -119,7 +128,9 @@ fn other_network(folders: &Folders, flannel_file: &str) -> Survey {
     }
 }
 
-/// Leaves out default routes and a VPN's halves of them, which say nothing about a range.
+/// Returns the private networks in the node's routing tables, widened and merged. It skips default
+/// routes and the /1 routes with which VPNs override them, because those do not show that a range
+/// is in use.
 fn routes(ipv4: &str, ipv6: &str) -> Vec<String> {
     let column = |line: &str, at| u128::from_str_radix(line.split_whitespace().nth(at)?, 16).ok();
     let of_ipv4 = |line| {

@@ -1,4 +1,5 @@
-//! What Berth needs to know of a container: its named ports, its requests, and whether it can remove a filter.
+//! Reads the parts of a container that Berth needs: its named ports, its resource requests, and
+//! whether it is privileged enough to remove a packet filter.
 
 use berth_proto::v1::NamedPort;
 use k8s_openapi::api::core::v1::Capabilities;
@@ -6,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Quantities, protocol};
 
-/// An ordinary, init or ephemeral container.
+/// The fields that Berth uses from an ordinary, init or ephemeral container.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
@@ -41,7 +42,8 @@ struct SecurityContext {
 // === impl Container ===
 
 impl Container {
-    /// Whether an init container keeps running beside the others.
+    /// Returns true if this init container is a sidecar, which keeps running next to the main
+    /// containers.
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == "Always"
     }
@@ -59,12 +61,14 @@ impl Container {
         })
     }
 
-    /// Why it can change the rules in its network namespace; none = it cannot.
+    /// Explains why the container can change the firewall rules in its network namespace, or
+    /// returns `None` if it cannot.
     pub fn unconfined(&self) -> Option<String> {
         if self.security_context.privileged {
             return Some(format!("container {} is privileged", self.name));
         }
-        // Runtimes take capabilities in any case, and some with the prefix.
+        // Runtimes accept capability names in any letter case, and some also accept the `CAP_`
+        // prefix.
         let gives_net_admin = |added: &String| {
             let added = added.to_ascii_uppercase();
             matches!(added.trim_start_matches("CAP_"), "NET_ADMIN" | "ALL")

@@ -1,4 +1,5 @@
-//! EndpointSlices, for DataPath V2. One that kube-proxy would skip is reported as gone.
+//! Converts EndpointSlices into reports for Berth's eBPF data path (DataPath V2). A slice that
+//! kube-proxy would skip is reported as deleted.
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{EndpointSliceFact, NamedPort, ServiceEndpoint};
@@ -11,14 +12,15 @@ use super::{Metadata, Name, Object, protocol};
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 
-/// `discovery.k8s.io/v1/EndpointSlice`
+/// The fields that Berth uses from a `discovery.k8s.io/v1` EndpointSlice.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct EndpointSlice {
     metadata: Metadata,
     #[serde(default)]
     address_type: String,
-    /// Go writes these lists as null when they are empty.
+    /// The slice's endpoints. This list and `ports` are optional because the API server encodes
+    /// them as null when they are empty.
     endpoints: Option<Vec<Endpoint>>,
     ports: Option<Vec<EndpointPort>>,
 }
@@ -66,7 +68,8 @@ impl Object for EndpointSlice {
     }
 }
 
-/// None without a number: no connection can be sent there.
+/// Converts an endpoint port. Returns `None` if it has no number, because no connection could be
+/// forwarded to it.
 fn port(port: EndpointPort) -> Option<NamedPort> {
     Some(NamedPort {
         name: port.name.unwrap_or_default(),

@@ -1,9 +1,11 @@
-//! Recognises the pods of service meshes. A mesh redirects by a connection's original address, which a translation at the socket hides.
+//! Detects pods that belong to a service mesh. A mesh routes a connection by its original
+//! destination, which would be hidden if Berth translated Service addresses at the socket.
 
 use super::Metadata;
 
-/// (an annotation or label, its value or "" for any, the reason). Injectors set them before the pod exists, and Istio's CNI plugin
-/// before its containers start.
+/// The markers of mesh pods. Each entry is an annotation or label key, the required value ("" for
+/// any value but "disabled"), and the reason to report. Injectors set the markers before the pod is
+/// created, and Istio's CNI plugin before its containers start.
 const MARKS: [(&str, &str, &str); 7] = [
     ("sidecar.istio.io/status", "", "it has Istio's sidecar"),
     ("ambient.istio.io/redirection", "", AMBIENT),
@@ -16,7 +18,7 @@ const MARKS: [(&str, &str, &str); 7] = [
 const AMBIENT: &str = "it is in Istio's ambient mesh";
 const CONSUL: &str = "it has Consul's sidecar";
 
-/// Why a pod counts as part of a mesh; none = it does not.
+/// Explains why the pod is considered part of a service mesh, or returns `None` if it is not.
 pub fn reason(pod: &Metadata) -> Option<&'static str> {
     let found = MARKS.iter().find(|(key, wanted, _)| {
         let mut values = pod

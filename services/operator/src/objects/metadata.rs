@@ -1,58 +1,61 @@
-//! What every object has.
+//! Defines the metadata that all Kubernetes objects share.
 
 use std::collections::HashMap;
 
 use serde::Deserialize;
 
-/// The part of `metadata` that is of use here.
+/// The fields of a Kubernetes object's `metadata` that the operator uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Metadata {
-    /// Unique in its namespace.
+    /// The object's name, which is unique among objects of its kind in its namespace.
     pub name: String,
-    /// Empty for nodes and namespaces.
+    /// The object's namespace. Empty for cluster-scoped objects such as nodes.
     pub namespace: String,
-    /// Another object of the same name has another one.
+    /// The object's unique id, which distinguishes it from earlier or later objects with the same
+    /// name.
     pub uid: String,
-    /// The API server's own count; only handed back to it.
+    /// The object's resource version. It is opaque, and is only passed back to the API server to
+    /// resume a watch.
     pub resource_version: String,
     pub labels: HashMap<String, String>,
-    /// All of them; see [`Metadata::annotations_of_berth`].
+    /// All of the object's annotations. [`Metadata::annotations_of_berth`] selects those that the
+    /// servers read.
     pub annotations: HashMap<String, String>,
     pub creation_timestamp: Option<String>,
-    /// Set while it is being deleted.
+    /// The deletion timestamp, which is set while the object is being deleted.
     pub deletion_timestamp: Option<String>,
-    /// Who made it, among others.
+    /// The object's owners, including the controller that created it.
     pub owner_references: Vec<Owner>,
 }
 
-/// One who answers for an object.
+/// An entry of a Kubernetes object's `ownerReferences`.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Owner {
-    /// "apps/v1"
+    /// The owner's API version, such as "apps/v1".
     pub api_version: String,
-    /// "StatefulSet"
+    /// The owner's kind, such as "StatefulSet".
     pub kind: String,
-    /// "web"
+    /// The owner's name, such as "web".
     pub name: String,
-    /// True for the one that makes and deletes it.
+    /// True if this owner is the controller, which creates and deletes the object.
     pub controller: bool,
 }
 
-/// What an object is called among its kind.
+/// The namespace and name that identify an object among those of its kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Name {
-    /// Empty for nodes and namespaces.
+    /// The object's namespace. Empty for cluster-scoped objects such as nodes.
     pub namespace: String,
-    /// Unique in it.
+    /// The object's name within its namespace.
     pub name: String,
 }
 
 // === impl Metadata ===
 
 impl Metadata {
-    /// Its name among its kind.
+    /// Returns the namespace and name that identify the object among those of its kind.
     pub fn key(&self) -> Name {
         Name {
             namespace: self.namespace.clone(),
@@ -60,14 +63,14 @@ impl Metadata {
         }
     }
 
-    /// Those that the servers read.
+    /// Takes the annotations out of the metadata, and returns only those that Berth's servers read.
     pub fn annotations_of_berth(&mut self) -> HashMap<String, String> {
         let mut annotations = std::mem::take(&mut self.annotations);
         annotations.retain(|name, _| berth_conventions::annotations::is_read(name));
         annotations
     }
 
-    /// The one owner that makes and deletes it.
+    /// Returns the owner that is marked as the object's controller, if there is one.
     pub fn controller(&self) -> Option<&Owner> {
         self.owner_references.iter().find(|owner| owner.controller)
     }

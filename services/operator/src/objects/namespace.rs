@@ -1,4 +1,5 @@
-//! Namespaces: their labels choose for the pods in them.
+//! Converts Namespaces into reports. The servers need their labels, because selectors can match
+//! pods by namespace.
 
 use berth_proto::v1::NamespaceFact;
 use berth_proto::v1::facts_report::Report;
@@ -6,7 +7,7 @@ use serde::Deserialize;
 
 use super::{Metadata, Name, Object};
 
-/// `v1/Namespace`
+/// The fields that Berth uses from a `v1` Namespace.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Namespace {
     metadata: Metadata,

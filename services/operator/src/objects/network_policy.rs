@@ -1,5 +1,5 @@
-//! NetworkPolicies. A peer or port that makes no sense becomes one that matches nothing: leaving it out could empty its list,
-//! and an empty list matches everything.
+//! Converts NetworkPolicies into reports. An invalid peer or port becomes one that matches nothing.
+//! Dropping it instead could leave its list empty, and an empty list matches everything.
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{
@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::{Metadata, Name, Object, protocol};
 
-/// `networking.k8s.io/v1/NetworkPolicy`
+/// The fields that Berth uses from a `networking.k8s.io/v1` NetworkPolicy.
 #[derive(Clone, Debug, Deserialize)]
 pub struct NetworkPolicy {
     metadata: Metadata,
@@ -91,7 +91,8 @@ fn peer(peer: NetworkPolicyPeer) -> PolicyPeer {
     }
 }
 
-/// None if it makes no sense. In a fact, 0 and an empty name would mean every port.
+/// Converts a NetworkPolicy port, or returns `None` if it is invalid. Port 0 and an empty name must
+/// be rejected, because in the report they mean "all ports".
 fn port(port: NetworkPolicyPort) -> Option<PolicyPort> {
     let valid = |number: i32| {
         u32::try_from(number)

@@ -1,4 +1,5 @@
-//! Nodes. Two things about them are an administrator's word that their pods are gone: the taint, and the deletion.
+//! Converts Nodes into reports. Berth treats a Node's out-of-service taint, or its deletion, as an
+//! administrator's confirmation that its pods have stopped.
 
 use berth_proto::v1::NodeFact;
 use berth_proto::v1::facts_report::Report;
@@ -6,12 +7,14 @@ use serde::Deserialize;
 
 use super::{Metadata, Name, Object, Quantities};
 
-/// Set by hand on a node that is shut down; Kubernetes itself then gives its volumes to others.
+/// The taint that an administrator sets on a node that is shut down. Kubernetes then lets other
+/// nodes use its volumes.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
-/// The cluster autoscaler and Karpenter set these in place of a cordon.
+/// The taints that the cluster autoscaler and Karpenter set, instead of cordoning, on a node that
+/// they are about to remove.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
-/// `v1/Node`
+/// The fields that Berth uses from a `v1` Node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Node {
     metadata: Metadata,

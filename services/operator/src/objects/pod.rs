@@ -1,4 +1,5 @@
-//! Pods: where they are, whose they are, and whether they need an address.
+//! Converts Pods into reports, which include each pod's node, its owner, and whether it needs an
+//! address.
 
 use std::collections::HashMap;
 
@@ -14,15 +15,19 @@ use super::container::Container;
 use super::metadata::Owner;
 use super::{Metadata, Name, Object, mesh};
 
-/// On a pod that a kubelet has from a file: the uid by which its runtime knows it. The object has another one.
+/// The annotation on a static pod's mirror object that holds the uid by which the kubelet and
+/// runtime know the pod. The mirror object itself has a different uid.
 pub const MIRRORED_UID: &str = "kubernetes.io/config.mirror";
-/// On each pod that a Deployment has made; the last part of its ReplicaSet's name.
+/// The label on each pod of a Deployment. Its value is the suffix of the ReplicaSet's name.
 const TEMPLATE_HASH: &str = "pod-template-hash";
-/// The servers read it, after the reasons that are found here.
+/// The annotation that controls whether Service addresses are translated at a pod's sockets. The
+/// servers apply it, and it overrides the opt-out reasons that this module detects.
 const SOCKET_SERVICES: &str = "berth.io/socket-services";
-/// The servers read no more of one pod's.
+/// The most addresses to report from a pod's network status annotation. The servers would ignore
+/// any more.
 const ANNOTATED_ADDRESSES_MAX: usize = 32;
-/// A runtime class whose name has a word that starts like one of these has a kernel or network stack of its own.
+/// Word prefixes that identify runtime classes whose pods have their own kernel or network stack. A
+/// class matches if any word of its name starts with one of them.
 const SANDBOXES: [&str; 10] = [
     "kata",
     "gvisor",
@@ -36,7 +41,7 @@ const SANDBOXES: [&str; 10] = [
     "vm",
 ];
 
-/// `v1/Pod`
+/// The fields that Berth uses from a `v1` Pod.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Pod {
     metadata: Metadata,
@@ -71,7 +76,7 @@ struct PodIp {
     ip: String,
 }
 
-/// One interface in Multus' network status.
+/// One interface in the network status annotation that Multus writes on a pod.
 #[derive(Deserialize)]
 struct NetworkStatus {
     ips: Option<Vec<String>>,
@@ -80,10 +85,12 @@ struct NetworkStatus {
 // === impl Pod ===
 
 impl Pod {
-    /// "StatefulSet/web"; empty for a bare pod.
+    /// Returns the pod's controller as "KIND/NAME", such as "StatefulSet/web", or an empty string
+    /// if it has none.
     ///
-    /// A Deployment's pods are its ReplicaSet's, which Kubernetes names after the Deployment and the hash that the pods
-    /// have as a label. So the name says it, and no ReplicaSet needs to be followed.
+    /// A Deployment's pod is owned by a ReplicaSet, whose name is the Deployment's name plus the
+    /// hash in the pod's label. The Deployment is derived from that name, so the operator does not
+    /// need to watch ReplicaSets.
     fn owner(&self) -> String {
         let Some(Owner { kind, name, .. }) = self.metadata.controller() else {
             return String::new();
@@ -98,10 +105,11 @@ impl Pod {
         }
     }
 
-    /// OpenKruise and TiDB have a StatefulSet too, and Volcano has a Job, so the kind alone does not identify an owner.
+    /// Returns the API group of the pod's controller if that is a custom resource. The kind alone
+    /// is ambiguous: OpenKruise and TiDB also define a StatefulSet, and Volcano defines a Job.
     fn owner_group(&self) -> Option<String> {
         let (group, _) = self.metadata.controller()?.api_version.split_once('/')?;
-        // Kubernetes demands a dot in a custom resource's group.
+        // The group of a custom resource must contain a dot, unlike `apps` and `batch`.
         group.contains('.').then(|| group.to_owned())
     }
 
@@ -111,7 +119,8 @@ impl Pod {
         running.flat_map(Container::named_ports).collect()
     }
 
-    /// Why its sockets are not those of the node's kernel; none = they are.
+    /// Explains why the pod's sockets live in a virtual machine or sandbox instead of the node's
+    /// kernel. Returns `None` for an ordinary pod.
     fn own_kernel(&self) -> Option<String> {
         let (spec, labels) = (&self.spec, &self.metadata.labels);
         if labels
@@ -126,7 +135,8 @@ impl Pod {
         is_sandboxed.then(|| format!("its runtime class {class} is a virtual machine or sandbox"))
     }
 
-    /// Why a filter inside its network namespace would not bind it; none = it would.
+    /// Explains why the pod could bypass a packet filter inside its own network namespace, or
+    /// returns `None` if it could not.
     fn unconfined(&self) -> Option<String> {
         let spec = &self.spec;
         let containers = [
@@ -139,7 +149,8 @@ impl Pod {
             .or_else(|| containers.find_map(Container::unconfined))
     }
 
-    /// Why Services must not be translated at its sockets; none = they may be.
+    /// Explains why Berth must not translate Service addresses at this pod's sockets, or returns
+    /// `None` if it may.
     fn socket_opt_out(&self) -> Option<String> {
         let pod = &self.metadata;
         if !self.spec.host_network {
@@ -156,7 +167,8 @@ impl Pod {
         None
     }
 
-    /// An annotation that cannot be read names no address: anybody may have written it.
+    /// Collects the pod's addresses from its status and from Multus' network status annotation. An
+    /// invalid annotation is ignored, because any user could have written it.
     fn addresses(&self) -> PodAddresses {
         let status: Vec<String> = self
             .status

@@ -1,4 +1,6 @@
-//! Services, for DataPath V2. One that kube-proxy would skip is reported as gone, because it may have been another kind before.
+//! Converts Services into reports for Berth's eBPF data path (DataPath V2). A Service that
+//! kube-proxy would skip is reported as deleted, because it may have been reported earlier with
+//! another type.
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{NamedServicePort, ServiceFact};
@@ -6,12 +8,13 @@ use serde::Deserialize;
 
 use super::{Metadata, Name, Object, protocol};
 
-/// On a Service, and on its slices, that another proxy is responsible for.
+/// The label on a Service and its EndpointSlices that assigns them to a proxy other than
+/// kube-proxy.
 pub(super) const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
-/// Kubernetes' default.
+/// Kubernetes' default timeout for `ClientIP` session affinity, which is three hours.
 const AFFINITY_SECONDS: u32 = 10_800;
 
-/// `v1/Service`
+/// The fields that Berth uses from a `v1` Service.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Service {
     metadata: Metadata,
@@ -24,7 +27,8 @@ pub struct Service {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Spec {
-    /// "None" for a headless Service, and empty for an ExternalName.
+    /// The Service's cluster IPs. The list is `["None"]` for a headless Service, and empty for an
+    /// ExternalName Service.
     #[serde(rename = "clusterIPs")]
     cluster_ips: Vec<String>,
     #[serde(rename = "externalIPs")]
@@ -73,7 +77,7 @@ struct LoadBalancer {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Ingress {
-    /// Empty if the load balancer has only a host name.
+    /// The load balancer's IP address. Empty if it has only a host name.
     ip: String,
     ip_mode: String,
 }
@@ -94,7 +98,8 @@ impl Object for Service {
         if !has_address || metadata.labels.contains_key(PROXY_NAME) {
             return Self::gone(metadata.key(), metadata.uid);
         }
-        // A load balancer in the mode Proxy does more than forward, so connections must really pass it.
+        // Skip load balancers with the IP mode `Proxy`. They do more than forward packets, so
+        // connections must actually go through them.
         let balancers = { self.status.load_balancer.ingress.into_iter() }
             .filter(|one| !one.ip.is_empty() && one.ip_mode != "Proxy")
             .map(|one| one.ip);
