@@ -1,4 +1,4 @@
-//! One HTTP request becomes one gRPC call.
+//! Handles the JSON API by translating each HTTP request into a gRPC call.
 
 use crate::{Backend, Call, Messages, SignIn, json, methods, path, reads, refusal};
 use axum::body::{Body, Bytes, to_bytes};
@@ -16,9 +16,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tonic::Status;
 
 const JSON: &str = "application/json";
+/// The maximum size of a request body.
 const BODY_BYTES_MAX: usize = 128 * 1024;
+/// The longest time to wait for a request body to arrive.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How far in the future a time in a request may be. This allows for differences between the
+/// client's clock and the server's.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(60);
+/// The maximum number of streamed messages that are converted to JSON in one batch.
 const STREAMED_TOGETHER: usize = 64;
 
 pub(crate) async fn serve(State(sign_in): State<SignIn>, request: Request) -> Response {
@@ -34,7 +39,8 @@ fn typed(kind: &'static str, body: impl Into<Body>) -> Response {
 
 async fn answer(sign_in: &SignIn, request: Request) -> Result<Response, Status> {
     let (head, body) = request.into_parts();
-    // A browser shows its certificate whichever site makes it call.
+    // Reject cross-site requests, because a browser presents the user's client certificate no
+    // matter which site triggers the request.
     if head
         .headers
         .get("sec-fetch-site")
@@ -83,7 +89,8 @@ async fn message(
     if head.method != Method::POST && reads(method) {
         return json::of_query(&method.input(), head.uri.query().unwrap_or_default());
     }
-    // No form on another site can send this type.
+    // Require the JSON content type. An HTML form on another site cannot send it, which prevents
+    // cross-site request forgery.
     let kind = head
         .headers
         .get(header::CONTENT_TYPE)
@@ -111,7 +118,9 @@ fn number(message: &DynamicMessage, name: &str) -> u64 {
         .unwrap_or(0)
 }
 
-/// gRPC's WhoHas answers a question about the future with the present, and has to go on doing so.
+/// Rejects a request whose time is in the future, or looks like seconds instead of milliseconds.
+/// The gRPC method `WhoHas` cannot reject a future time itself, because it must stay compatible and
+/// return the present state in that case.
 fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
     if (1_000_000_000..10_000_000_000).contains(&number(message, "at_wall_ms")) {
         return Err(Status::invalid_argument(
@@ -130,7 +139,9 @@ fn check_moment(message: &DynamicMessage) -> Result<(), Status> {
     }
 }
 
-/// Refuses a place in another cluster's lists. Returns this cluster's id if the answer needs it.
+/// Rejects a page token or revision that comes from another cluster, and removes the cluster ID
+/// from a valid page token. Returns this cluster's ID if the method is paged or streaming, and
+/// otherwise an empty string.
 async fn check_cursor(
     backend: &dyn Backend,
     method: &MethodDescriptor,
@@ -177,7 +188,8 @@ async fn status(backend: &dyn Backend) -> Result<ClusterStatusResponse, Status> 
     Message::decode(only(messages).await?).map_err(|error| Status::from_error(error.into()))
 }
 
-/// A change gets a request id, so that it can be repeated at the next leader.
+/// Builds the gRPC call for `message`. A request that makes a change gets a request ID if it has
+/// none, so that it can safely be retried with a new leader.
 fn call(method: &MethodDescriptor, mut message: DynamicMessage) -> Result<Call, Status> {
     let change = message
         .get_field_by_name_mut("change")
@@ -204,7 +216,8 @@ async fn only(mut messages: Messages) -> Result<Bytes, Status> {
     })
 }
 
-/// A line per message, made only when the reader has taken the earlier ones. A refusal is the last line.
+/// Converts a stream of messages to a response body with one line of JSON per message. Lines are
+/// produced only as fast as the client reads them. An error becomes the last line.
 fn lines(kind: MessageDescriptor, messages: Messages) -> Body {
     let line = move |message: Result<Bytes, Status>| {
         let line = message.and_then(|encoded| json::written(kind.clone(), &encoded, ""));
@@ -221,7 +234,8 @@ fn lines(kind: MessageDescriptor, messages: Messages) -> Body {
     )
 }
 
-/// In berthd, the calling thread also answers the pods.
+/// Runs `work` on a blocking thread. In berthd, the calling thread also serves the pods' requests,
+/// and must not be held up.
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     tokio::task::spawn_blocking(work)
         .await

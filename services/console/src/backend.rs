@@ -1,4 +1,5 @@
-//! Where calls go: to the services of this process, or through a client to the cluster.
+//! Defines the backend that executes the console's gRPC calls. It is either the gRPC services of
+//! this process, or a client connected to the cluster.
 
 use crate::refusal;
 use axum::body::Bytes;
@@ -7,26 +8,27 @@ use berth_client::Client;
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::Status;
 
-/// One gRPC call.
+/// An encoded gRPC request for the backend to execute.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// "/berth.v1.Admin/WhoHas"
+    /// The gRPC method's path, such as "/berth.v1.Admin/WhoHas".
     pub path: PathAndQuery,
-    /// The encoded request.
+    /// The protobuf-encoded request message.
     pub message: Bytes,
-    /// Twice has the effect of once.
+    /// True if the call is idempotent, so that it can safely be retried.
     pub repeatable: bool,
-    /// The answer may have many messages.
+    /// True if the response is a stream of messages.
     pub streams: bool,
 }
 
-/// An encoded answer.
+/// The protobuf-encoded messages of a gRPC response.
 pub type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
-/// Answers calls with one user's rights.
+/// Executes gRPC calls with one user's permissions.
 #[tonic::async_trait]
 pub trait Backend: Send + Sync {
-    /// A refusal has the details that gRPC has.
+    /// Executes `call` and returns its response messages. If the server refuses the call, the
+    /// `Status` carries the same error details as over gRPC.
     async fn call(&self, call: Call) -> Result<Messages, Status>;
 }
 

@@ -1,4 +1,5 @@
-//! The pages. Browsers run the sources in `web/` as they are, so there is nothing to build.
+//! Serves the console's static files, which are embedded in the binary. Browsers run the sources in
+//! `web/` directly, so there is no build step.
 
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};

@@ -1,4 +1,5 @@
-//! Messages as protobuf's standard JSON, with the field names of the .proto files.
+//! Converts between protobuf messages and protobuf's standard JSON format, using the field names
+//! from the .proto files.
 
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
 use serde_json::{Map, Value};
@@ -8,14 +9,15 @@ const OPTIONS: SerializeOptions = SerializeOptions::new()
     .use_proto_field_name(true)
     .skip_default_fields(false);
 
-/// A POST's body; an empty one sets no field.
+/// Parses the JSON body of a POST request into a message of type `kind`. An empty body gives a
+/// message with no fields set.
 pub(crate) fn of_body(kind: &MessageDescriptor, body: Vec<u8>) -> Result<DynamicMessage, Status> {
     let text = berth_conventions::input::text(body).map_err(|error| unreadable(kind, &error))?;
     let value = serde_json::from_str(if text.trim().is_empty() { "{}" } else { &text });
     of_value(kind, value.map_err(|error| unreadable(kind, &error))?)
 }
 
-/// A GET's parameters.
+/// Parses the query parameters of a GET request into a message of type `kind`.
 pub(crate) fn of_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicMessage, Status> {
     let mut fields = Map::new();
     for (name, text) in form_urlencoded::parse(query.as_bytes()) {
@@ -28,7 +30,7 @@ pub(crate) fn of_query(kind: &MessageDescriptor, query: &str) -> Result<DynamicM
             "0" | "false" | "no" if is_flag => Value::Bool(false),
             _ => Value::from(text),
         };
-        // One by one, so that the message can name the parameter.
+        // Validate each parameter separately, so that an error can name the invalid parameter.
         let alone = Value::Object(Map::from_iter([(name.to_string(), value.clone())]));
         DynamicMessage::deserialize(kind.clone(), alone)
             .map_err(|error| unreadable(kind, &format!("{name}: {error}")))?;
@@ -52,7 +54,8 @@ fn unreadable(kind: &MessageDescriptor, why: &dyn std::fmt::Display) -> Status {
     ))
 }
 
-/// One line. A page token gets the cluster's id, so that no other cluster takes it.
+/// Converts an encoded protobuf message to one line of JSON. The ID `cluster` is appended to any
+/// page token, so that other clusters reject the token.
 pub(crate) fn written(
     kind: MessageDescriptor,
     encoded: &[u8],
@@ -75,7 +78,7 @@ pub(crate) fn written(
     Ok(line)
 }
 
-/// A text field that is there and not empty.
+/// Returns the message's string field `name`, or `None` if the field is missing or empty.
 pub(crate) fn text<'a>(message: &'a mut DynamicMessage, name: &str) -> Option<&'a mut String> {
     message
         .get_field_by_name_mut(name)?

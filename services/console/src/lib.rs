@@ -1,6 +1,8 @@
-//! The web console, and the administrator's API as JSON over HTTP. `berthd` and `berthctl console` both serve it.
+//! Serves the web console, and the administration API as JSON over HTTP. Both `berthd` and
+//! `berthctl console` use this crate.
 //!
-//! Knows nothing of the ledger or of roles: it translates between JSON and gRPC, and its host says who may call.
+//! It knows nothing of the ledger or of roles. It only translates between JSON and gRPC, and the
+//! program that embeds it authorizes the callers.
 
 mod api;
 mod backend;
@@ -21,25 +23,30 @@ use axum::response::Response;
 use axum::routing::get;
 use std::sync::Arc;
 
-/// The browser loads nothing from elsewhere, and refuses to turn a string into markup.
+/// The Content Security Policy of all responses. It makes the browser load resources only from this
+/// server, and refuse to turn strings into markup.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
-/// Somebody who was let in.
+/// An authenticated user of the console, with that user's permissions.
 pub struct Session {
-    /// As the history names the user: "admin/eve", or "local" without a certificate.
+    /// The user's name as the history records it, such as "admin/eve". It is "local" if the user
+    /// has no certificate.
     pub name: String,
-    /// Whether the pages are offered at all. The backend enforces it.
+    /// True if the user may view the console's pages. This only controls the UI. The backend
+    /// enforces the permission.
     pub may_read: bool,
-    /// Whether the page offers changes. The backend enforces it.
+    /// True if the pages should offer controls that make changes. This only controls the UI. The
+    /// backend enforces the permission.
     pub may_change: bool,
-    /// Calls with this user's rights.
+    /// The backend that executes API calls with this user's permissions.
     pub backend: Arc<dyn Backend>,
 }
 
-/// Says who sent a request, or why nobody is served.
+/// A function that authenticates an HTTP request. It returns the user's session, or an error that
+/// explains why access is denied.
 pub type SignIn = Arc<dyn Fn(&Parts) -> Result<Session, tonic::Status> + Send + Sync>;
 
-/// The pages at `/`, and the API under `/api/`.
+/// Builds the HTTP router, which serves the console's pages at `/` and the JSON API under `/api/`.
 pub fn router(sign_in: SignIn) -> Router {
     Router::new()
         .route("/api/{*method}", get(api::serve).post(api::serve))

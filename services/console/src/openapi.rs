@@ -1,4 +1,5 @@
-//! Derives `web/openapi.json` from the .proto files. After a change: `BERTH_REGENERATE=1 cargo test -p berth-console`.
+//! Generates `web/openapi.json` from the .proto files. After changing them, run `BERTH_REGENERATE=1
+//! cargo test -p berth-console`.
 
 use crate::schema::{POOL, methods, path, reads};
 use prost_reflect::{FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor};
@@ -13,7 +14,8 @@ impl Schemas {
             return json!({"type": "string", "examples": ["coolingMs,exclusions"]});
         }
         if !self.0.contains_key(message.name()) {
-            // A refusal contains refusals.
+            // Register the name before describing the fields, to stop the recursion for types that
+            // contain themselves, such as `Refusal`.
             self.0.insert(message.name().into(), Value::Null);
             let properties: Map<_, _> = message
                 .fields()
@@ -97,7 +99,7 @@ fn described(mut value: Value, file: &FileDescriptor, path: &[i32]) -> Value {
     value
 }
 
-/// A line per method and message keeps differences readable.
+/// Formats a JSON object with one line per entry, so that diffs of the generated file are readable.
 fn lines(all: &Map<String, Value>) -> String {
     let lines: Vec<String> = all
         .iter()

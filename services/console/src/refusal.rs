@@ -1,4 +1,5 @@
-//! A refusal over HTTP: a status code, and gRPC's `Refusal` as the body.
+//! Converts gRPC errors to HTTP responses, which consist of a status code and the API's `Refusal`
+//! message as JSON.
 
 use crate::json;
 use crate::schema::POOL;
@@ -26,7 +27,8 @@ pub(crate) fn of_client(error: &Error) -> Status {
 
 fn refusal(status: &Status) -> Refusal {
     let code = match status.code() {
-        // Without a refusal in its details, the last is a message that is too large.
+        // `ResourceExhausted` without a `Refusal` in its details means that the message was too
+        // large.
         Code::InvalidArgument | Code::OutOfRange | Code::ResourceExhausted => RefusalCode::Invalid,
         Code::NotFound | Code::Unimplemented => RefusalCode::NotFound,
         Code::PermissionDenied | Code::Unauthenticated => RefusalCode::Denied,
@@ -57,7 +59,7 @@ pub(crate) fn code(status: &Status) -> StatusCode {
     }
 }
 
-/// `{"error": {...}}`, on one line.
+/// Returns the HTTP response body for an error: `{"error": {...}}` on a single line.
 pub(crate) fn body(status: &Status) -> Vec<u8> {
     let kind = POOL.get_message_by_name("berth.v1.Refusal");
     let text = kind.and_then(|kind| json::written(kind, &refusal(status).encode_to_vec(), "").ok());

@@ -1,9 +1,10 @@
-//! Which methods HTTP offers.
+//! Selects the gRPC methods that the JSON API offers over HTTP.
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 use std::sync::LazyLock;
 
-/// Nodes and the operator speak gRPC.
+/// The gRPC services that are offered over HTTP. Those for nodes and the operator are left out,
+/// because these programs use gRPC directly.
 const SERVICES: [&str; 7] = [
     "Admin",
     "Usage",
@@ -23,7 +24,7 @@ const NODES_METHODS: [&str; 5] = [
 const OTHER_READS: &str = "Capacity CloudStatus ClusterStatus CompareCloud ExplainPod HashAt LedgerDigest MatchPod PlanRepair \
     Trace ValidatePlan VerifyHistory WatchHistory WhoHas";
 
-// The descriptors are generated and compiled in.
+// Decoding cannot fail, because the descriptors are generated and compiled into the binary.
 pub(crate) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(berth_proto::DESCRIPTORS).expect("valid"));
 
@@ -35,12 +36,12 @@ pub fn methods() -> impl Iterator<Item = MethodDescriptor> {
     methods.filter(|method| !NODES_METHODS.contains(&method.full_name()))
 }
 
-/// "/berth.v1.Admin/WhoHas"
+/// Returns the gRPC path of `method`, such as "/berth.v1.Admin/WhoHas".
 pub fn path(method: &MethodDescriptor) -> String {
     format!("/{}/{}", method.parent_service().full_name(), method.name())
 }
 
-/// Whether it changes nothing, so that GET may call it.
+/// Returns true if `method` is read-only, so that it may be called with GET.
 pub fn reads(method: &MethodDescriptor) -> bool {
     let name = method.name();
     name.starts_with("Get")

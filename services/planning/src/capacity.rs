@@ -1,11 +1,12 @@
-//! What a node of an instance type has room for.
+//! Computes how many pods and ENIs a node of a given instance type can hold.
 
 use crate::{Decoded, Known, name, node_mode};
 use berth_domain::capacity::{Capacity, InstanceLimits, NodeMode, NodeSetup, Obstacle, Stack};
 use berth_domain::id::InstanceType;
 use berth_proto::v1;
 
-/// A row for each mode that is asked about.
+/// Computes an instance type's capacity for the requested node mode, or for every mode if the
+/// request names none.
 pub fn capacity(request: &v1::CapacityRequest, known: Known<'_>) -> Decoded<v1::CapacityResponse> {
     let instance_type = name("instance_type", &request.instance_type, InstanceType::new)?;
     let known = crate::limits(&instance_type, known)?;
@@ -38,7 +39,7 @@ fn setup(request: &v1::CapacityRequest, mode: NodeMode) -> NodeSetup {
     }
 }
 
-/// Of the wire's flag.
+/// Converts the API's `dual_stack` flag to a [`Stack`].
 pub(super) fn stack(dual: bool) -> Stack {
     if dual { Stack::Dual } else { Stack::Ipv4 }
 }

@@ -1,6 +1,8 @@
-//! Answers the two questions that come before a cluster exists: what an instance type has room for, and whether an address plan is sound.
+//! Helps to plan a cluster before it exists. This crate computes how many pods an instance type can
+//! hold, and checks an address plan for mistakes.
 //!
-//! Knows nothing of the ledger or the cloud. So `berthctl` can answer without a server, in the server's own words.
+//! It knows nothing of the ledger or the cloud. So `berthctl` can give the same answers as a server
+//! without contacting one.
 
 mod capacity;
 mod plan;
@@ -15,14 +17,17 @@ use std::fmt::Display;
 
 type Decoded<T> = Result<T, Refusal>;
 
+/// A function that looks up the network limits of an instance type, and returns `None` if the type
+/// is unknown.
 pub type Known<'a> = &'a dyn Fn(&InstanceType) -> Option<InstanceLimits>;
 
-/// What is known without a cloud.
+/// Looks up an instance type's limits in the built-in catalogue, which needs no access to the
+/// cloud.
 pub fn in_catalogue(instance_type: &InstanceType) -> Option<InstanceLimits> {
     catalogue::find(instance_type.as_str())
 }
 
-/// A mode by its name on the wire.
+/// Parses a node mode from its name in the API. `field` is the request field to name in the error.
 pub fn node_mode(field: &'static str, text: &str) -> Decoded<NodeMode> {
     let known = NodeMode::ALL.into_iter().find(|mode| mode.as_str() == text);
     known.ok_or_else(|| {
@@ -34,7 +39,8 @@ pub fn node_mode(field: &'static str, text: &str) -> Decoded<NodeMode> {
     })
 }
 
-/// Of a type that has to be named, and known. The refusal names similar ones.
+/// Looks up the limits of an instance type with `known`. Fails if the name is empty or unknown. For
+/// an unknown name, the error suggests similar names.
 pub fn limits(instance_type: &InstanceType, known: Known<'_>) -> Decoded<InstanceLimits> {
     match instance_type.as_str() {
         "" => Err(invalid(

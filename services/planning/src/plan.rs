@@ -1,4 +1,4 @@
-//! What in an address plan does not go together.
+//! Decodes an address plan from an API request, and checks it for conflicts and other mistakes.
 
 use crate::capacity::stack;
 use crate::{Decoded, Known, invalid, name, node_mode};
@@ -10,14 +10,16 @@ use berth_proto::v1;
 use ipnet::IpNet;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// vSwitches of the nodes, and of the pods, in a plan: each is compared with each.
+/// The maximum number of node vSwitches, and of pod vSwitches, in a plan. The limit is needed
+/// because every vSwitch is compared with every other one.
 const PLAN_VSWITCHES_MAX: usize = 64;
-/// Node pools in a plan.
+/// The maximum number of node pools in a plan.
 const PLAN_POOLS_MAX: usize = 32;
-/// Instance types of one pool: a name that is not known is compared with the whole catalogue.
+/// The maximum number of instance types in one pool. The limit is needed because each unknown name
+/// is compared with the whole catalogue to suggest similar names.
 const POOL_TYPES_MAX: usize = 16;
 
-/// Those that its pools name.
+/// Returns all instance types that the plan's node pools use.
 pub fn instance_types(request: &v1::ValidatePlanRequest) -> Decoded<BTreeSet<InstanceType>> {
     Ok(plan(request)?
         .pools
@@ -26,7 +28,8 @@ pub fn instance_types(request: &v1::ValidatePlanRequest) -> Decoded<BTreeSet<Ins
         .collect())
 }
 
-/// An unknown instance type is a finding, and no refusal.
+/// Checks an address plan, and returns the problems found. An unknown instance type is returned as
+/// one of those problems, and does not fail the request.
 pub fn validate(
     request: &v1::ValidatePlanRequest,
     known: Known<'_>,
@@ -74,7 +77,7 @@ fn plan(request: &v1::ValidatePlanRequest) -> Decoded<Plan> {
     })
 }
 
-/// The list, if it is not longer than this.
+/// Returns an error if `list` has more than `most` entries.
 fn at_most<T>(field: &'static str, list: &[T], most: usize) -> Decoded<()> {
     match list.len() {
         count if count > most => Err(invalid(
@@ -85,12 +88,12 @@ fn at_most<T>(field: &'static str, list: &[T], most: usize) -> Decoded<()> {
     }
 }
 
-/// Every entry, or the first refusal.
+/// Decodes every entry of `list`, and stops at the first error.
 fn each<W, T>(list: &[W], decode: impl FnMut(&W) -> Decoded<T>) -> Decoded<Vec<T>> {
     list.iter().map(decode).collect()
 }
 
-/// Empty = not said.
+/// Parses a Kubernetes version. Returns `None` if `text` is empty.
 fn version(text: &str) -> Decoded<Option<KubernetesVersion>> {
     match text {
         "" => Ok(None),
@@ -110,7 +113,8 @@ fn vswitch(field: &'static str, said: &v1::PlannedVSwitch) -> Decoded<PlannedVSw
     })
 }
 
-/// Empty = not said. Its family and its host bits are the plan's business: they are findings.
+/// Parses a CIDR, or returns `None` if `text` is empty. A wrong address family or set host bits are
+/// accepted here, because the plan's validation reports them as problems.
 fn cidr(field: &'static str, text: &str) -> Decoded<Option<IpNet>> {
     match text {
         "" => Ok(None),

@@ -1,4 +1,5 @@
-//! The facts that NetworkPolicies need, and a journal of their changes. Under the store's lock this only copies names and pointers.
+//! Provides the Kubernetes objects that NetworkPolicy enforcement needs, and a journal of which of
+//! them have changed. While it holds the store's lock, this module only copies names and pointers.
 
 use super::list::{List, is_supported};
 use super::sharded::ShardedMap;
@@ -15,11 +16,14 @@ use tokio::sync::Notify;
 type PodKey = (Namespace, PodName);
 type PolicyKey = (String, String);
 
-/// The names of what has changed. An object that changes many times before the reader looks is in it once.
+/// Records the names of the pods, namespaces and NetworkPolicies that have changed since the
+/// journal was last read. An object that changes several times between two reads appears only once.
 pub(super) struct Journal {
     wake: Arc<Notify>,
     clusters: HashMap<ClusterName, Names>,
-    /// The reader's result for the actors. It ends with the journal, because nobody would update it.
+    /// The addresses that some node's policy rules still allow on behalf of a previous pod. The
+    /// journal's reader computes this set for the address allocators. It is dropped with the
+    /// journal, because it would no longer be updated.
     stale_peers: Option<Arc<HashSet<IpAddr>>>,
 }
 
@@ -31,40 +35,44 @@ struct Names {
     policies: HashSet<PolicyKey>,
 }
 
-/// The present state of one cluster's changed objects. None = gone.
+/// The current state of the pods, namespaces and NetworkPolicies that have changed in one cluster.
+/// A value of `None` means that the object was deleted.
 #[derive(Debug)]
 pub struct PolicyChanges {
     /// The Kubernetes cluster that has these objects.
     pub cluster: ClusterName,
-    /// What it does not name does not exist.
+    /// True if this contains all of the cluster's objects, so that any object not listed does not
+    /// exist.
     pub is_complete: bool,
-    /// The cluster has chosen not to enforce NetworkPolicies.
+    /// True if the cluster is configured not to enforce NetworkPolicies.
     pub is_switched_off: bool,
-    /// The pods, also those without an address. Each lacks the addresses that another pod has taken over.
+    /// The changed pods, including those without an address. Addresses that another pod has since
+    /// taken over are left out.
     pub pods: Vec<(PodKey, Option<Arc<PodFact>>)>,
-    /// Each changed namespace's name and labels.
+    /// The name and labels of each changed namespace.
     pub namespaces: Vec<(String, Option<Labels>)>,
-    /// By namespace and name.
+    /// The changed NetworkPolicies, each with its namespace and name.
     pub policies: Vec<(PolicyKey, Option<Arc<NetworkPolicyFact>>)>,
 }
 
-/// A cluster whose last complete list has its NetworkPolicies.
+/// The NetworkPolicies of one Kubernetes cluster, from the last complete list that was reported for
+/// it.
 #[derive(Debug)]
 pub struct PolicyList {
     /// The Kubernetes cluster that has these objects.
     pub cluster: ClusterName,
-    /// The cluster's choice.
+    /// The enforcement mode that is configured for the cluster.
     pub mode: NetworkPolicyMode,
-    /// Since the list was complete.
+    /// How long ago the reporter finished sending its full list.
     pub synced_ms_ago: u64,
-    /// Its source has been silent for too long.
+    /// True if the cluster's reporter has not reported for too long.
     pub is_stale: bool,
-    /// In no order.
+    /// The cluster's NetworkPolicies, in no particular order.
     pub policies: Vec<Arc<NetworkPolicyFact>>,
 }
 
 impl PodFact {
-    /// As the model of NetworkPolicies has it.
+    /// Converts the pod to the type that the NetworkPolicy model uses.
     pub fn to_pod(&self, (namespace, name): &PodKey) -> Pod {
         Pod {
             namespace: namespace.to_string(),
@@ -79,7 +87,9 @@ impl PodFact {
 }
 
 impl Journal {
-    /// Notes a report that `known` has yet to take. A list counts only once it is complete.
+    /// Records which objects `report` changes. Must be called before the report is applied to the
+    /// cluster `known`. Reports that are part of a full list are ignored until that list is
+    /// complete.
     pub(super) fn note(&mut self, cluster: &ClusterName, report: &Report, known: &Cluster) {
         if known.coming.is_some() != matches!(report, Report::Synced(_)) {
             return;
@@ -102,7 +112,8 @@ impl Journal {
                     .policies
                     .replace((one.namespace.clone(), one.name.clone())),
             ),
-            // A waiting node may have been named, or stale facts be fresh again.
+            // Wake the reader for other reports too. The report may be about a node that is waiting
+            // for its rules, or may make stale state usable again.
             _ => {}
         }
         self.wake.notify_one();
@@ -110,7 +121,8 @@ impl Journal {
 }
 
 impl Facts {
-    /// Starts the journal, with every cluster's whole list. `wake` is notified of each change.
+    /// Starts recording changes that affect NetworkPolicies. The first read returns all objects of
+    /// every cluster. `wake` is notified after each change.
     pub fn start_policy_journal(&self, wake: Arc<Notify>) {
         let mut state = self.state();
         let whole = || Names {
@@ -129,7 +141,7 @@ impl Facts {
         });
     }
 
-    /// Puts every cluster's whole list into the journal again.
+    /// Makes the next read of the NetworkPolicy journal return all objects of every cluster again.
     pub fn repeat_policy_lists(&self) {
         let mut state = self.state();
         for name in Vec::from_iter(state.clusters.keys().cloned()) {
@@ -139,24 +151,27 @@ impl Facts {
         }
     }
 
-    /// From now on changes cost nothing.
+    /// Stops recording changes that affect NetworkPolicies, so that reports no longer incur that
+    /// cost.
     pub fn stop_policy_journal(&self) {
         self.state().policy_journal = None;
     }
 
-    /// The addresses that some node still admits for a pod that has lost its rights, if there are any. They are handed out last.
+    /// Returns the addresses that some node's policy rules still allow on behalf of a pod that is
+    /// no longer entitled to that access. The allocator assigns these addresses last. Returns
+    /// `None` if there are none.
     pub fn stale_peers(&self) -> Option<Arc<HashSet<IpAddr>>> {
         self.state().policy_journal.as_ref()?.stale_peers.clone()
     }
 
-    /// Replaces [`Self::stale_peers`].
+    /// Replaces the set of addresses that [`Self::stale_peers`] returns.
     pub fn set_stale_peers(&self, addresses: HashSet<IpAddr>) {
         if let Some(journal) = &mut self.state().policy_journal {
             journal.stale_peers = (!addresses.is_empty()).then(|| Arc::new(addresses));
         }
     }
 
-    /// The age of each list that has its cluster's NetworkPolicies.
+    /// Returns the age of the reported state of each cluster whose reporter sends NetworkPolicies.
     pub fn policy_ages_ms(&self) -> Vec<(ClusterName, u64)> {
         let state = self.state();
         let names = state
@@ -169,7 +184,8 @@ impl Facts {
         names.into_iter().filter_map(with_age).collect()
     }
 
-    /// What has changed since the last call. A source that does not report NetworkPolicies changes nothing.
+    /// Returns the pods, namespaces and NetworkPolicies that have changed since the last call.
+    /// Clusters whose reporter does not send NetworkPolicies are left out.
     pub fn take_policy_changes(&self) -> Vec<PolicyChanges> {
         let mut state = self.state();
         let journal = state.policy_journal.as_mut();
@@ -184,7 +200,8 @@ impl Facts {
         changes.collect()
     }
 
-    /// The one cluster whose fresh facts have this node and its NetworkPolicies.
+    /// Returns the cluster that `node` belongs to. Returns `None` unless exactly one cluster with
+    /// usable state contains the node, and that cluster's NetworkPolicies are reported.
     pub fn policy_cluster_of(&self, node: &str) -> Option<ClusterName> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -192,7 +209,7 @@ impl Facts {
         list.reports_policies.then(|| name.clone())
     }
 
-    /// Of all clusters, however old.
+    /// Returns the NetworkPolicies of every cluster that reports them, even if the data is stale.
     pub fn policy_lists(&self) -> Vec<PolicyList> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -209,7 +226,8 @@ impl Facts {
         lists.collect()
     }
 
-    /// A pod of such a list, and its namespace's labels.
+    /// Returns a pod and its namespace's labels. Returns `None` if the pod is unknown or the
+    /// cluster's NetworkPolicies are not reported.
     pub fn policy_pod(
         &self,
         cluster: &ClusterName,
@@ -221,7 +239,8 @@ impl Facts {
         Some((fact, list.labels(key.0.as_str())))
     }
 
-    /// Up to `limit` scheduled pods of such a list that need an address, and whose node and namespace are wanted.
+    /// Returns up to `limit` scheduled pods that need an address and pass the node and namespace
+    /// filters. Returns none if the cluster's NetworkPolicies are not reported.
     pub fn policy_pods(
         &self,
         cluster: &ClusterName,
@@ -248,8 +267,11 @@ impl Facts {
 }
 
 impl FactsState {
-    /// The one cluster whose fresh facts have this node. A node must never get another cluster's objects, so a list that does not
-    /// name it counts only if it names no nodes, and no other cluster is known.
+    /// Returns the cluster that `node` belongs to, if exactly one cluster with usable state
+    /// contains the node.
+    ///
+    /// A node must never receive another cluster's objects. So a cluster that does not list the
+    /// node only qualifies if it lists no nodes at all and is the only known cluster.
     pub(super) fn cluster_of(&self, node: &str, now_ms: u64) -> Option<(&ClusterName, &List)> {
         let mut naming = self.real_clusters().filter_map(|(name, known)| {
             let list = known.usable(now_ms).ok()??;

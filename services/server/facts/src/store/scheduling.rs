@@ -1,23 +1,24 @@
-//! The nodes and pods of one cluster at one moment, to compute what the nodes can still serve.
+//! Provides snapshots of one cluster's nodes and pods, from which the leader computes how many more
+//! pods each node can serve.
 
 use super::list::{NamedPod, is_supported};
 use super::place::{POOL_LABEL, ZONE_LABEL};
 use super::{FRESH_MS, Facts, PodFact};
 use berth_domain::id::{ClusterName, NodeName};
 
-/// What scheduling needs to know of a Node object.
+/// The properties of a Kubernetes Node that are needed to compute which pods it can serve.
 #[derive(Clone, Debug)]
 pub struct SchedulingNode {
     pub name: NodeName,
     pub is_ready: bool,
-    /// The node can run an agent, unlike a virtual or Windows node.
+    /// True if the node can run Berth's agent. Virtual and Windows nodes cannot.
     pub is_supported: bool,
     pub has_zone_label: bool,
     pub has_pool_label: bool,
 }
 
 impl Facts {
-    /// The cluster's nodes by name, however old the facts are.
+    /// Returns the cluster's nodes, sorted by name. Stale data is used too.
     pub fn scheduling_nodes(&self, cluster: &ClusterName) -> Vec<SchedulingNode> {
         let list = self.snapshot(cluster);
         let nodes = list
@@ -37,7 +38,8 @@ impl Facts {
         nodes
     }
 
-    /// The cluster's pods that need an address and fit; none unless its source is reporting now.
+    /// Returns the cluster's pods that need an address and for which `fits` returns true. Returns
+    /// `None` unless the cluster's reporter is currently connected and reporting.
     pub fn current_pods(
         &self,
         cluster: &ClusterName,

@@ -1,6 +1,9 @@
-//! One cluster's Services, slices, nodes and opt-outs, in the form in which nodes get them.
+//! Stores one cluster's Services, EndpointSlices and nodes, already encoded for streaming to the
+//! agents. Also stores the "opt-outs": the pods for which Services must not be translated at the
+//! socket level.
 //!
-//! They outlive a source's list, so a new operator costs the nodes only the differences. Watchers read the logs without the store's lock.
+//! This data is kept when a new operator sends a full list, so the nodes only receive the
+//! differences. Watchers read the logs without taking the store's lock.
 
 mod log;
 
@@ -23,17 +26,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Namespace and name.
+/// Identifies a pod by its namespace and name.
 type PodKey = (String, String);
 
 #[derive(Default)]
 pub(super) struct Services {
     coming: Option<Listing>,
-    /// None unless the last complete list had Services. Dropping it sends the watchers back to waiting.
+    /// The logs that nodes watch. `None` unless the last complete list included Services. Dropping
+    /// the logs closes their channels, which makes the watchers wait for new ones.
     current: Option<Logs>,
 }
 
-/// A list that is not complete yet.
+/// Collects the Services and related objects of a full list while it is still being received.
 #[derive(Default)]
 struct Listing {
     reports_services: bool,
@@ -47,7 +51,8 @@ struct Logs {
     common: watch::Sender<Log>,
     external: ExternalAddresses,
     opt_outs: HashMap<PodKey, OptOut>,
-    /// A log for each node, so that a pod wakes only its own.
+    /// For each node, the log of its pods that opt out of Service translation at the socket level.
+    /// Separate logs ensure that a pod's change wakes only its own node.
     by_node: HashMap<String, watch::Sender<Log>>,
 }
 
@@ -63,18 +68,21 @@ enum Change {
     Pod(PodKey, Option<OptOut>),
 }
 
-/// What one node reads. Both close when the cluster's Services are no longer known.
+/// The two logs from which one node's stream of Services is read. Both channels close when the
+/// cluster's Services are no longer available.
 pub struct ServiceLogs {
-    /// The node's cluster.
+    /// The Kubernetes cluster that the node belongs to.
     pub cluster: ClusterName,
-    /// Services, slices and nodes.
+    /// The log of Services, EndpointSlices and nodes, which all nodes of the cluster share.
     pub common: watch::Receiver<Log>,
-    /// Of the node's pods. It also wakes its reader when a pod is scheduled to the node.
+    /// The log of this node's pods that opt out of Service translation at the socket level. It also
+    /// wakes its reader when a pod is scheduled to the node.
     pub opt_outs: watch::Receiver<Log>,
 }
 
 impl Facts {
-    /// Of the one cluster whose fresh facts have this node and its Services. Otherwise, what tells when to ask again.
+    /// Returns the Service logs for `node`, if exactly one cluster with usable state contains the
+    /// node and reports Services. Otherwise returns a receiver that signals when to try again.
     pub fn service_logs(&self, node: &str) -> Result<ServiceLogs, watch::Receiver<()>> {
         let now_ms = self.now_ms();
         let state = &mut *self.state();
@@ -93,7 +101,8 @@ impl Facts {
         })
     }
 
-    /// A cluster's Services and their slices. None if its source does not report them.
+    /// Returns a cluster's Services and EndpointSlices, or `None` if its reporter does not send
+    /// them.
     pub fn services(&self, cluster: &ClusterName) -> Option<ServiceUpdate> {
         let state = self.state();
         let entries = state
@@ -109,7 +118,8 @@ impl Facts {
         ServiceUpdate::decode(entries.concat().as_slice()).ok()
     }
 
-    /// The node's pods that need an address, however old the facts are.
+    /// Returns the UIDs of the pods that are scheduled to `node` and need an address. Stale data is
+    /// used too.
     pub fn scheduled_pods(&self, cluster: &ClusterName, node: &str) -> Option<ScheduledPods> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;
@@ -129,12 +139,14 @@ impl Services {
         });
     }
 
-    /// For the audit.
+    /// Returns the Services' load balancer addresses and externalIPs, which the audit checks for
+    /// conflicts.
     pub(super) fn external(&self) -> Option<ExternalAddresses> {
         Some(Arc::clone(&self.current.as_ref()?.external))
     }
 
-    /// Makes the watchers look at the source's state.
+    /// Wakes all watchers without changing the log, so that they check again whether the reporter
+    /// is connected.
     pub(super) fn wake(&self) {
         if let Some(logs) = &self.current {
             logs.common.send_modify(|_| ());
@@ -188,7 +200,8 @@ fn note_external(all: &mut ExternalAddresses, report: &Report) {
     let key = (service.namespace.clone(), service.name.clone());
     let texts = service.external_ips.iter().filter(|_| !service.gone);
     let addresses = Vec::from_iter(texts.filter_map(|text| parse::address(text).ok()));
-    // The audit shares the map, so a change copies it.
+    // Return early if nothing has changed. The map is shared with the audit, so any modification
+    // copies it.
     if all.get(&key).map_or(&[][..], Vec::as_slice) == addresses {
         return;
     }
@@ -232,7 +245,7 @@ impl Logs {
         for (pod, opt_out) in listing.opt_outs {
             self.set_opt_out(pod, Some(opt_out));
         }
-        // Those of nodes that have left.
+        // Drop the logs that are empty and have no watcher. They belong to nodes that have left.
         self.by_node
             .retain(|_, log| log.receiver_count() > 0 || log.borrow().count() > 0);
         self.by_node
@@ -294,7 +307,9 @@ impl Change {
 }
 
 impl OptOut {
-    /// A pod on its host's network has none: it shares the node's namespace, and with it the translation.
+    /// Returns the pod's opt-out from Service translation at the socket level, if it has one. A
+    /// host-network pod cannot opt out, because it shares the node's network namespace and
+    /// therefore the node's translation.
     fn of(pod: &PodFact) -> Option<Self> {
         if pod.gone || pod.no_address || pod.node.is_empty() {
             return None;
@@ -306,7 +321,8 @@ impl OptOut {
                 "its annotation {} turns it off",
                 annotations::SOCKET_SERVICES_ANNOTATION
             ),
-            // `diagnostics::mismatches` reports a bad value.
+            // An invalid annotation value is treated as absent here. `diagnostics::mismatches`
+            // reports it.
             Ok(None) | Err(_) if pod.socket_opt_out.is_empty() => return None,
             Ok(None) | Err(_) => pod.socket_opt_out.clone(),
         };

@@ -1,4 +1,5 @@
-//! A copy-on-write hash map. A reader clones it under the facts' lock and walks it outside, because every ADD needs that lock.
+//! A hash map that is cheap to clone because it is copy-on-write. Every ADD needs the store's lock,
+//! so a reader clones the map under that lock and iterates over it after releasing the lock.
 
 use foldhash::fast::{FixedState, RandomState};
 use std::borrow::Borrow;
@@ -6,7 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-/// A clone shares all 256 shards, and a later write copies only one.
+/// A hash map that is split into 256 copy-on-write shards. A clone shares all shards, and a later
+/// write copies only the affected shard.
 #[derive(Clone)]
 pub(super) struct ShardedMap<K, V> {
     shards: BTreeMap<u8, Arc<HashMap<K, V, RandomState>>>,

@@ -1,4 +1,5 @@
-//! Walks all pods or nodes of a list without the facts' lock.
+//! Takes snapshots of a cluster's pods and nodes, so that callers can iterate over them without
+//! holding the store's lock.
 
 use super::list::{List, NamedPod, is_supported, namespace_labels};
 use super::sharded::ShardedMap;
@@ -9,7 +10,7 @@ use foldhash::fast::RandomState;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// One cluster's objects at one moment.
+/// A snapshot of one Kubernetes cluster's nodes, pods and namespaces.
 pub(super) struct Snapshot {
     cluster: ClusterName,
     pub nodes: ShardedMap<String, v1::NodeFact>,
@@ -27,7 +28,8 @@ impl Snapshot {
         }
     }
 
-    /// The pods that need an address from Berth and fit, in no order.
+    /// Returns the pods that need an address from Berth and for which `fits` returns true, in no
+    /// particular order.
     pub fn pods(&self, fits: impl Fn(&PodFact) -> bool) -> impl Iterator<Item = NamedPod> {
         let unsupported = self.nodes.iter().filter(|(_, node)| !is_supported(node));
         let unsupported: HashSet<&String> = unsupported.map(|(name, _)| name).collect();
@@ -56,12 +58,15 @@ impl Snapshot {
 }
 
 impl Facts {
-    /// The pods that match, and those whose runtimes have sent something that the facts lack.
+    /// Returns the pods that need an address and for which `fits` returns true. Also returns all
+    /// pods that Kubernetes has not reported, but for which a container runtime has sent
+    /// annotations with an ADD.
     pub fn asking(&self, fits: impl Fn(&PodFact) -> bool) -> Vec<NamedPod> {
         self.asking_where(fits, |_| true)
     }
 
-    /// Like [`Self::asking`], with a second, dearer test that also sees the pod's namespace.
+    /// Like [`Self::asking`], but also filters the reported pods with `keeps`. That filter is more
+    /// expensive than `fits`, but has access to the pod's namespace.
     pub fn asking_where(
         &self,
         fits: impl Fn(&PodFact) -> bool,
@@ -74,14 +79,16 @@ impl Facts {
         reported.chain(unreported).collect()
     }
 
-    /// All pods that need an address, of all clusters whose facts can be used now; none = there is no such cluster.
+    /// Returns all pods that need an address, from all clusters whose reported state is usable.
+    /// Returns `None` if there is no such cluster.
     pub fn pods(&self) -> Option<Vec<NamedPod>> {
         let lists = self.usable_snapshots();
         let pods = lists.iter().flat_map(|list| list.pods(|_| true));
         (!lists.is_empty()).then(|| pods.collect())
     }
 
-    /// The pods of one namespace, also those that need no address. Empty unless the cluster's facts can be used now.
+    /// Returns all pods in a namespace, including those that need no address. Returns none unless
+    /// the cluster's reported state is usable.
     pub fn pods_in(
         &self,
         cluster: &ClusterName,
@@ -95,14 +102,14 @@ impl Facts {
             .collect()
     }
 
-    /// The number of reported pods in all clusters.
+    /// Returns the total number of reported pods in all clusters.
     pub fn pods_len(&self) -> usize {
         let state = self.state();
         let lists = state.clusters.values().flat_map(|known| &known.current);
         lists.map(|list| list.pods.len()).sum()
     }
 
-    /// The cluster's last complete list, however old.
+    /// Returns a snapshot of the cluster's last complete list of objects, even if it is stale.
     pub(super) fn snapshot(&self, cluster: &ClusterName) -> Option<Snapshot> {
         let state = self.state();
         let list = state.clusters.get(cluster)?.current.as_ref()?;

@@ -1,4 +1,4 @@
-//! Finds the pods whose status no kubelet keeps up to date.
+//! Finds the pods whose status is no longer updated, because their node is unreachable or deleted.
 
 use super::Facts;
 use super::list::NamedPod;
@@ -6,7 +6,8 @@ use berth_domain::id::ClusterName;
 use std::sync::Arc;
 
 impl Facts {
-    /// The pods on unreachable or deleted Nodes that need an address, in no order. Empty without current facts.
+    /// Returns the pods that need an address and are on unreachable or deleted Nodes, in no
+    /// particular order. Returns none unless the cluster's reported state is up to date.
     pub fn stranded_pods(&self, cluster: &ClusterName) -> Vec<NamedPod> {
         let is_current = self.current_age_ms(cluster).is_some();
         let state = self.state();

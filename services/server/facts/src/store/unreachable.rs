@@ -1,19 +1,23 @@
-//! Tells whether Kubernetes has given up a node or a pod.
+//! Determines whether Kubernetes considers a node unreachable, and whether a terminating pod's
+//! grace period has ended.
 
 use super::{FRESH_MS, Facts, PodFact};
 use berth_domain::id::ClusterName;
 use berth_proto::v1::NodeFact;
 
-/// Older facts mean that the API server or the operator is away.
+/// The maximum age at which the reported Kubernetes state counts as current. A greater age means
+/// that the API server or the operator is unavailable.
 const CURRENT_MS: u64 = 15_000;
 
 impl Facts {
-    /// Whether a source that has reported within 30 s has the node, and Kubernetes does not hear its kubelet.
+    /// Returns true if Kubernetes has lost contact with the node's kubelet. Only clusters that have
+    /// reported in the last 30 s are considered.
     pub fn is_unreachable(&self, name: &str) -> bool {
         self.node_matches(name, |node| !node.ready && !node.reports_not_ready)
     }
 
-    /// Whether a source that has reported within 30 s has the node, and all such sources' facts meet the condition.
+    /// Returns true if the node exists in a cluster that has reported in the last 30 s, and
+    /// `condition` holds for its Node in every such cluster.
     pub fn node_matches(&self, name: &str, condition: impl Fn(&NodeFact) -> bool) -> bool {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -25,13 +29,16 @@ impl Facts {
         nodes.peek().is_some() && nodes.all(condition)
     }
 
-    /// Whether the API server has confirmed the cluster's facts lately, and after this wall time.
+    /// Returns true if the API server has confirmed the cluster's reported state both recently and
+    /// after the wall-clock time `after_wall_ms`.
     pub fn are_current(&self, cluster: &ClusterName, after_wall_ms: u64) -> bool {
         self.age_ms(cluster).is_some_and(|ms| ms <= CURRENT_MS)
             && !self.predate(cluster, after_wall_ms, self.inner.clock.wall_ms())
     }
 
-    /// Whether the pod's grace period has ended, by two machines' clocks. A wrong one can shorten it, but no proof rests on it.
+    /// Returns true if the terminating pod's grace period has ended. This compares this server's
+    /// clock with the API server's, so clock skew can shorten the period. That is safe, because the
+    /// result is never used as proof that the pod has stopped.
     pub fn is_past_grace_period(&self, pod: &PodFact) -> bool {
         let wall_ms = self.inner.clock.wall_ms();
         pod.grace_ends_wall_ms

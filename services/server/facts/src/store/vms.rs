@@ -1,4 +1,5 @@
-//! What Kubernetes says of virtual machines, their instances and migrations, and of IPAMClaims.
+//! Stores the reported state of KubeVirt virtual machines, their instances and migrations, and of
+//! IPAMClaims.
 
 use super::list::FACTS_MAX;
 use super::{Facts, Lookup, invalid};
@@ -12,26 +13,27 @@ use berthd_replica::failure::Failure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How the name of a VirtualMachine's fact begins.
+/// The prefix of the name under which a VirtualMachine is reported.
 pub(crate) const VM: &str = "VirtualMachine/";
-/// The same of an instance, and of its pods' owner.
+/// The prefix of the name under which a VirtualMachineInstance is reported. The `owner` field of
+/// the instance's pods has the same prefix.
 pub const INSTANCE: &str = "VirtualMachineInstance/";
-/// The same of an IPAMClaim.
+/// The prefix of the name under which an IPAMClaim is reported.
 pub const IPAM_CLAIM: &str = "IPAMClaim/";
 const MIGRATION: &str = "VirtualMachineInstanceMigration/";
 
-/// By namespace and name.
+/// One cluster's KubeVirt objects and IPAMClaims, keyed by namespace and "KIND/NAME".
 #[derive(Default)]
 pub(super) struct Vms(BTreeMap<(String, String), Arc<WorkloadFact>>);
 
-/// What is known of one such object.
+/// The result of looking up a KubeVirt object or an IPAMClaim in the reported Kubernetes state.
 #[derive(Clone, Debug)]
 pub enum Object {
-    /// Nobody reports its kind.
+    /// Objects of this kind are not reported for the cluster.
     Unreported,
-    /// The facts are not usable now; the reason is for people.
+    /// The cluster's state is stale or still loading. Contains a human-readable reason.
     Missing(String),
-    /// There is no such object.
+    /// The object does not exist.
     Gone(FactsVersion),
     Known(Arc<WorkloadFact>, FactsVersion),
 }
@@ -42,7 +44,9 @@ pub(super) fn is_its_kind(fact: &WorkloadFact) -> bool {
         .any(|kind| fact.name.starts_with(kind))
 }
 
-/// Whether the leader should look at its migrations now: the guest has no packets until it does.
+/// Returns true if `report` shows that a virtual machine's migration has arrived at its target or
+/// has failed. The leader must then process its migrations immediately, because the guest receives
+/// no packets until it does.
 pub(super) fn moves_a_guest(report: &Report) -> bool {
     let Report::Workload(WorkloadFact {
         instance: Some(instance),
@@ -82,7 +86,8 @@ impl Vms {
 // === impl Facts ===
 
 impl Facts {
-    /// `kind` is one of this module's.
+    /// Looks up a KubeVirt object or an IPAMClaim. `kind` must be one of this module's name
+    /// prefixes, such as [`VM`].
     pub fn object(
         &self,
         (cluster, namespace): (&ClusterName, &Namespace),
@@ -112,7 +117,8 @@ impl Facts {
         }
     }
 
-    /// Whether a migration of this instance has been asked for, and has not ended.
+    /// Returns true if a migration of the virtual machine `vm` has been requested and has not
+    /// finished.
     pub fn is_migrating(&self, (cluster, namespace): (&ClusterName, &Namespace), vm: &str) -> bool {
         let (now_ms, state) = (self.now_ms(), self.state());
         let Some(Ok(Some(list))) = state
@@ -130,7 +136,10 @@ impl Facts {
             .any(|(_, fact)| fact.migrates == vm)
     }
 
-    /// The facts by which the owner of a claim is deleted. A stopped machine has no instance, and an instance may have no machine.
+    /// If the virtual machine or IPAMClaim that owns a claim has been deleted, returns the version
+    /// of the report that shows this. A virtual machine counts as deleted only if both its objects
+    /// are gone, because a stopped machine has no instance and an instance can exist without a
+    /// VirtualMachine.
     pub fn without_owner(&self, name: &ClaimName) -> Option<FactsVersion> {
         let gone = |kind, object: &PodName| match self.object(
             (&name.cluster, &name.namespace),
@@ -147,7 +156,8 @@ impl Facts {
         }
     }
 
-    /// An ADD was refused. If it named an IPAMClaim of its own network and machine, the reason goes into that claim's status.
+    /// Records why an ADD was refused, if the pod references an IPAMClaim that matches its network
+    /// and virtual machine. The reason is later shown in that IPAMClaim's status.
     pub fn note_ipam_claim(&self, key: &AttachmentKey, pod: &PodIdentity, failure: &Failure) {
         if let Some(name) = self
             .ipam_claim_of(key, pod)
@@ -177,7 +187,7 @@ impl Facts {
         })
     }
 
-    /// IPAMClaims whose pods were refused lately, each with the reason.
+    /// Returns the IPAMClaims whose pods were recently refused an address, each with the reason.
     pub fn refused_ipam_claims(&self) -> Vec<(ClaimName, super::observed::Wait)> {
         let now_ms = self.now_ms();
         self.state().heard.refused_claims(now_ms)

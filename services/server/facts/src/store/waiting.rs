@@ -1,30 +1,35 @@
-//! The pods and nodes that wait, each with its reason. Only diagnostics read this.
+//! Records and lists the pods that are waiting for an address and the nodes that are waiting for a
+//! session, with the reasons. This information is only used for diagnostics.
 
 use super::Facts;
 use super::observed::Wait;
 use berth_domain::id::{ClaimName, ClusterName, NodeName, PodIdentity};
 use berthd_replica::failure::Failure;
 
-/// Most ADDs that wait get their address sooner.
+/// How long a pod must have waited for an address before it is listed as waiting. Most ADDs that
+/// have to wait succeed sooner than this.
 const POD_FOR_MS: u64 = 3_000;
-/// A machine that has just rebooted may have to wait so long.
+/// How long a node must have been refused a session before it is listed as waiting. A machine that
+/// has just rebooted may normally have to wait this long.
 const NODE_FOR_MS: u64 = 30_000;
 
-/// A pod without its address.
+/// A pod that is waiting for an address.
 #[derive(Clone, Debug)]
 pub struct Waiting {
-    /// Its place, as a claim of its own would have it.
+    /// The pod's cluster, namespace and name, in the form of the name that a claim for this pod
+    /// would have.
     pub pod: ClaimName,
-    /// What the pod waits for.
+    /// Why the pod is waiting, and since when.
     pub wait: Wait,
 }
 
 // === impl Facts ===
 
 impl Facts {
-    /// An ADD of the pod waits, or was refused.
+    /// Records that a pod's ADD is waiting or was refused, and why.
     pub fn note_wait(&self, cluster: &ClusterName, pod: &PodIdentity, failure: &Failure) {
-        // They would outlast the run, and displace the real pods' notes.
+        // Do not record load test pods. Their entries would remain after the test, and would
+        // displace those of real pods.
         if cluster.is_load_test() {
             return;
         }
@@ -32,14 +37,16 @@ impl Facts {
         self.state().heard.wait(cluster, pod, (failure, now_ms));
     }
 
-    /// The same, if it will not just be tried again.
+    /// Records that a pod's ADD was refused, unless the failure is a transient one that the caller
+    /// will simply retry.
     pub fn note_refusal(&self, cluster: &ClusterName, pod: &PodIdentity, failure: &Failure) {
         if failure.event_reason().is_some() {
             self.note_wait(cluster, pod, failure);
         }
     }
 
-    /// A node's agent gets no session; none = it has one.
+    /// Records why a node's agent was refused a session. If `failure` is `None`, the agent now has
+    /// a session and the record is removed.
     pub fn note_node(&self, node: &NodeName, failure: Option<&Failure>) {
         let now_ms = self.now_ms();
         if failure.is_none_or(|failure| failure.event_reason().is_some()) {
@@ -47,7 +54,7 @@ impl Facts {
         }
     }
 
-    /// Why the pod's last ADD had to wait, and how long ago, ms.
+    /// Returns why the pod's last ADD had to wait, and how many milliseconds ago that was.
     pub fn waits(&self, pod: &ClaimName) -> Option<(String, u64)> {
         let now_ms = self.now_ms();
         let name = pod.pod()?.clone();
@@ -57,7 +64,8 @@ impl Facts {
         Some((wait.why.clone(), now_ms.saturating_sub(wait.at_ms)))
     }
 
-    /// Pods whose ADDs have waited for some seconds, newest first. Some have their addresses by now.
+    /// Returns the pods whose ADDs have waited for at least a few seconds, newest first. Some of
+    /// them may have received an address since.
     pub fn waiting(&self) -> Vec<Waiting> {
         let now_ms = self.now_ms();
         let state = self.state();
@@ -75,7 +83,8 @@ impl Facts {
         waiting
     }
 
-    /// Nodes whose agents have had no session for half a minute, each with the reason.
+    /// Returns the nodes whose agents have been refused a session for at least 30 s, each with the
+    /// reason.
     pub fn refused_nodes(&self) -> Vec<(NodeName, Wait)> {
         let now_ms = self.now_ms();
         let state = self.state();

@@ -1,4 +1,5 @@
-//! The owners of pods, their replicas, and the evidence that a workload or a namespace is gone.
+//! Resolves the workloads that own pods, looks up their replica counts, and determines whether a
+//! workload or namespace has been deleted.
 
 use super::list::List;
 use super::{FENCED, FRESH_MS, Facts, PodFact};
@@ -11,11 +12,12 @@ use berth_proto::v1::WorkloadFact;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The label on each pod of an Argo Rollout that has the last part of its ReplicaSet's name.
+/// The label that Argo Rollouts sets on each pod. Its value is the suffix of the name of the pod's
+/// ReplicaSet.
 const ROLLOUT_HASH: &str = "rollouts-pod-template-hash";
 
 impl PodFact {
-    /// The topmost owner; empty for a bare pod.
+    /// Returns the pod's top-level owner, or an empty string if the pod has no owner.
     pub fn workload(&self) -> &str {
         if self.parent.is_empty() {
             &self.owner
@@ -24,7 +26,8 @@ impl PodFact {
         }
     }
 
-    /// The owner with a custom resource's API group, as kubectl writes it: "StatefulSet.apps.kruise.io/db".
+    /// Returns the pod's owner, with the API group added if it is a custom resource. The format is
+    /// the one that kubectl uses, such as "StatefulSet.apps.kruise.io/db".
     pub fn qualified_owner(&self) -> String {
         match self.owner_group.as_str() {
             "" => self.owner.clone(),
@@ -32,12 +35,14 @@ impl PodFact {
         }
     }
 
-    /// Whether a claim template of the pod's namespace is for it.
+    /// Returns true if a claim template's `selection` matches this pod's owners and labels. The
+    /// template must be in the pod's namespace.
     pub fn is_selected_by(&self, selection: Selection<'_>) -> bool {
         selection.selects(&[&self.owner, &self.parent], &self.labels)
     }
 
-    /// The templates of its namespace that select the pod, the most specific first.
+    /// Returns the claim templates in `rows` that select this pod, with the most specific first.
+    /// `rows` must be the templates of the pod's namespace.
     pub fn templates<'a>(
         &self,
         rows: impl IntoIterator<Item = &'a Arc<ClaimTemplate>>,
@@ -48,7 +53,8 @@ impl PodFact {
         let mut own: Vec<_> = own.collect();
         own.sort_by_key(|row| {
             let named = row.workload.as_str();
-            // Releases up to 0.5.0 matched only the exact spelling, so such a template keeps its pods.
+            // Prefer a template that spells the pod's owner exactly. Releases up to 0.5.0 matched
+            // only the exact spelling, so this keeps such a template's pods with it.
             (
                 named.is_empty(),
                 named != self.owner,
@@ -64,7 +70,8 @@ impl List {
         self.workloads.get(&(namespace.to_owned(), name.to_owned()))
     }
 
-    /// Whether the list has every workload of a kind. The operator does not run without the first two.
+    /// Returns true if this list contains every workload of `kind`. An operator's list always does
+    /// for Deployments and StatefulSets, because the operator cannot run without access to them.
     fn has_all(&self, kind: &str) -> bool {
         self.epoch >= FENCED && matches!(kind, "Deployment" | "StatefulSet")
             || self.workload("", &format!("{kind}/")).is_some()
@@ -78,12 +85,14 @@ impl List {
         if let Some(known) = self.workload(namespace, owner) {
             return Some(known.owner.clone());
         }
-        // The Job's fact is late, or the operator may not read Jobs.
+        // The Job has not been reported yet, or the operator is not allowed to read Jobs. Guess the
+        // CronJob from the Job's name.
         let guess = format!("CronJob/{}", workload::cron_job_of(owner)?);
         (self.workload(namespace, &guess).is_some() || !self.has_all("CronJob")).then_some(guess)
     }
 
-    /// Gives a pod's new fact its parent, before it replaces the old one.
+    /// Sets `fact.parent` (the owner of the pod's owner), and updates the index of each Job's pods.
+    /// Must be called before `fact` replaces the pod's stored state.
     pub(super) fn follow_owner(
         &mut self,
         pod: &(Namespace, PodName),
@@ -97,6 +106,7 @@ impl List {
         };
         let before = self.pods.get(pod);
         fact.parent = match before {
+            // Keep the parent that is already known. It may be impossible to look up again, because
             // Kubernetes deletes a Job before its pods.
             Some(before) if before.uid == fact.uid && before.owner == fact.owner => {
                 before.parent.clone()
@@ -118,7 +128,8 @@ impl List {
         }
     }
 
-    /// Corrects the pods that were reported before their Job.
+    /// Sets the parent (the Job's owner) on all pods of `job`. This corrects pods that were
+    /// reported before their Job.
     pub(super) fn set_parent(&mut self, job: &(String, String), parent: &str) {
         for pod in self.job_pods.get(job).into_iter().flatten() {
             if let Some(fact) = self.pods.get_mut(pod) {
@@ -129,7 +140,8 @@ impl List {
 }
 
 impl Facts {
-    /// How many pods a workload ("Deployment/web") is to have; none = no usable facts name it.
+    /// Returns the desired number of replicas of a workload such as "Deployment/web". Returns
+    /// `None` if the workload is unknown or the cluster's reported state is not usable.
     pub fn replicas(
         &self,
         cluster: &ClusterName,
@@ -140,7 +152,8 @@ impl Facts {
         Some((ordinals.end - ordinals.start, version))
     }
 
-    /// The numbers that its pods are to have, if it is a StatefulSet; else as many from 0 on.
+    /// Returns the range of ordinals that a StatefulSet's pods should have. For other workloads,
+    /// the range starts at 0 and has one number per replica.
     pub fn ordinals(
         &self,
         cluster: &ClusterName,
@@ -151,7 +164,8 @@ impl Facts {
         let state = self.state();
         let list = state.clusters.get(cluster)?.usable(now_ms).ok()??;
         let key = (namespace.to_string(), workload::canonical(workload));
-        // Kinds without replicas report the largest number.
+        // Skip workload kinds that have no replica count. They are reported with `u32::MAX`
+        // replicas.
         let fact = list
             .workloads
             .get(&key)
@@ -160,7 +174,8 @@ impl Facts {
         Some((fact.first_ordinal..end, list.version()))
     }
 
-    /// The owners of this very pod, as the ledger records them. A mirror pod's Node is no workload.
+    /// Returns the owners of the pod with exactly this UID, in the form that the ledger stores.
+    /// Returns `None` for a mirror pod, whose owner is a Node rather than a workload.
     pub fn owners(&self, cluster: &ClusterName, pod: &PodIdentity) -> Option<Owners> {
         let fact = self.last_of(cluster, pod)?;
         if fact.owner.is_empty() || fact.owner.starts_with("Node/") {
@@ -172,7 +187,8 @@ impl Facts {
         }
     }
 
-    /// The [`PodFact::parent`] of a pod that is not reported yet.
+    /// Computes [`PodFact::parent`] (the owner of the pod's owner) for a pod that has not been
+    /// reported yet.
     pub fn parent_of(
         &self,
         cluster: &ClusterName,
@@ -186,13 +202,18 @@ impl Facts {
         parent.unwrap_or_default()
     }
 
-    /// The age of a complete list whose source is connected; none if it is too old to show that something is missing.
+    /// Returns the age of the cluster's reported state, if the reporter is connected and has sent
+    /// its full list. Returns `None` if the state is too old to prove that an object does not
+    /// exist.
     pub fn current_age_ms(&self, cluster: &ClusterName) -> Option<u64> {
         self.live_age_ms(cluster)
             .filter(|age_ms| *age_ms <= FRESH_MS && !cluster.is_load_test())
     }
 
-    /// What current facts show to be missing: "namespace shop", or else the workload. People who report facts may leave out namespaces.
+    /// Checks whether the workload `name` has been deleted, according to up-to-date Kubernetes
+    /// state. If so, returns what is missing: its namespace (as "namespace shop"), or else the
+    /// workload itself. Only an operator's list can prove that a namespace is missing, because
+    /// manual reports may omit namespaces.
     pub fn missing_owner(
         &self,
         cluster: &ClusterName,
@@ -213,12 +234,12 @@ impl Facts {
         })
     }
 
-    /// Whether the facts name every workload of this kind.
+    /// Returns true if the cluster's reported state includes every workload of this `kind`.
     pub fn has_all(&self, cluster: &ClusterName, kind: &str) -> bool {
         self.read_list(cluster, |list| Some(list.has_all(kind))) == Some(true)
     }
 
-    /// The cluster's workloads that fit, in no order.
+    /// Returns the cluster's workloads for which `fits` returns true, in no particular order.
     pub fn workloads(
         &self,
         cluster: &ClusterName,

@@ -1,4 +1,6 @@
-//! The newest version of each object, in the order of their changes. A reader is only a position in it. Pure.
+//! A compacted change log, which keeps only the newest version of each object, ordered by the time
+//! of its last change. The only state that a reader needs is its position in the log. This module
+//! does no I/O.
 
 use berth_proto::v1::{EndpointSliceFact, ServiceFact, ServiceNode, ServiceOptOut, ServiceUpdate};
 use bytes::{BufMut, Bytes};
@@ -6,57 +8,64 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::OnceLock;
 
-/// A message is closed at this size. With the largest fact on top it is still below gRPC's 4 MiB.
+/// The size at which a gRPC message is considered full. Even if its last entry is of the largest
+/// possible size, the message stays below gRPC's limit of 4 MiB.
 const MESSAGE_BYTES: usize = 64 * 1024;
-/// The log remembers this many more removals than it has objects. For a reader that has missed more, a snapshot is shorter.
+/// How many more removal entries than live objects the log keeps. For a reader that has missed more
+/// removals than that, a snapshot is smaller than the changes.
 const SPARE_REMOVALS: usize = 16;
-/// gRPC's: a flag for compression, and the length.
+/// The length of gRPC's message prefix, which consists of a compression flag and a four-byte
+/// length.
 const PREFIX_BYTES: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Key {
-    /// Namespace and name.
+    /// A Service, identified by its namespace and name.
     Service(String, String),
     Slice(String, String),
     Node(String),
-    /// Namespace, name and uid.
+    /// A pod that opts out of Service translation at the socket level, identified by its namespace,
+    /// name and UID.
     OptOut(String, String, String),
 }
 
-/// Each object is a [`ServiceUpdate`] with only that object, encoded once. Protobuf merges what is concatenated.
+/// A change log that holds the newest version of each object. Each entry is a pre-encoded
+/// [`ServiceUpdate`] that contains just that object. Entries can be concatenated into one message,
+/// because protobuf merges concatenated messages.
 #[derive(Default)]
 pub struct Log {
     positions: HashMap<Key, u64>,
     entries: BTreeMap<u64, (Key, Bytes)>,
-    /// The positions of the entries that say "gone".
+    /// The positions of the entries that record an object's removal.
     removals: BTreeSet<u64>,
     last: u64,
-    /// The newest removal that was forgotten.
+    /// The position of the newest removal entry that has been discarded. A reader before this
+    /// position needs a snapshot.
     forgotten: u64,
     snapshot: OnceLock<Batch>,
 }
 
-/// gRPC messages, none of them `synced`.
+/// A series of encoded gRPC messages read from the log. None of them has the `synced` flag set.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Ready to be sent.
+    /// The encoded messages, including their gRPC prefix.
     pub messages: Vec<Bytes>,
-    /// Their reader has everything up to here.
+    /// The log position that a reader has reached after receiving these messages.
     pub position: u64,
 }
 
 impl Log {
-    /// The position of the newest change.
+    /// Returns the position of the newest change.
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// How many objects exist.
+    /// Returns the number of objects in the log, not counting removed ones.
     pub(super) fn count(&self) -> usize {
         self.entries.len() - self.removals.len()
     }
 
-    /// The entries of the Services and their slices.
+    /// Returns the encoded entries of all existing Services and EndpointSlices.
     pub(super) fn services(&self) -> Vec<Bytes> {
         let existing = self
             .entries
@@ -67,7 +76,8 @@ impl Log {
         wanted.map(|(_, (_, entry))| entry.clone()).collect()
     }
 
-    /// None removes the object. Returns whether that is a change.
+    /// Stores the new version of an object, or removes the object if `object` is `None`. Returns
+    /// true if the log changed.
     pub(super) fn set(&mut self, key: Key, object: Option<Bytes>) -> bool {
         if self.get(&key) == object.as_ref() {
             return false;
@@ -86,7 +96,8 @@ impl Log {
         true
     }
 
-    /// Records only the differences. Returns whether there are any.
+    /// Replaces the log's contents with `objects`, recording only the differences. Returns true if
+    /// anything changed.
     pub(super) fn replace(&mut self, objects: HashMap<Key, Bytes>) -> bool {
         let before = self.last;
         let keys = self.positions.keys();
@@ -103,7 +114,8 @@ impl Log {
         self.last != before
     }
 
-    /// All objects. Readers share its bytes, so it may be older than [`Self::last`]; [`Self::since`] goes on from it.
+    /// Returns all existing objects. The result is cached and shared between readers, so it may be
+    /// older than [`Self::last`]. Use [`Self::since`] to read the later changes.
     pub fn snapshot(&self) -> Batch {
         let made = self.snapshot.get_or_init(|| {
             let existing = self.entries.iter();
@@ -118,7 +130,9 @@ impl Log {
         made.clone()
     }
 
-    /// The next changes, in at most one message, so that a slow reader holds no more. None = the reader needs a snapshot.
+    /// Returns the next changes after `position`. The batch has at most one message, which limits
+    /// the memory that a slow reader holds. Returns `None` if the reader is too far behind and
+    /// needs a snapshot.
     pub fn since(&self, position: u64) -> Option<Batch> {
         if position < self.forgotten {
             return None;
@@ -146,7 +160,8 @@ impl Log {
             }
             self.forgotten = oldest;
         }
-        // After changes to a tenth of the objects, a new snapshot saves the readers more than it costs.
+        // Discard the cached snapshot once about a tenth of the objects have changed. By then,
+        // building a new one costs less than it saves the readers.
         let oldest_useful = self.last.saturating_sub(self.count() as u64 / 10);
         let is_old = |snapshot: &Batch| snapshot.position < self.forgotten.max(oldest_useful);
         if self.snapshot.get().is_some_and(is_old) {
@@ -155,7 +170,8 @@ impl Log {
     }
 }
 
-/// One gRPC message of the next entries, and the position of its last one.
+/// Packs the next entries into one gRPC message, and returns it with the position of its last
+/// entry. Returns `None` if there are no entries left.
 fn message<'a>(entries: &mut impl Iterator<Item = (u64, &'a Bytes)>) -> Option<(Bytes, u64)> {
     let (mut bytes, mut last) = (vec![0; PREFIX_BYTES], None);
     while bytes.len() < MESSAGE_BYTES
@@ -169,7 +185,7 @@ fn message<'a>(entries: &mut impl Iterator<Item = (u64, &'a Bytes)>) -> Option<(
     Some((bytes.into_boxed_slice().into(), last?))
 }
 
-/// An entry with what `fill` puts into it.
+/// Encodes a log entry: an empty `ServiceUpdate` to which `fill` adds one object.
 pub(super) fn entry(fill: impl FnOnce(&mut ServiceUpdate)) -> Bytes {
     let mut update = ServiceUpdate::default();
     fill(&mut update);
