@@ -1,8 +1,13 @@
-//! The fence of one interface, as nftables tables inside the pod's network namespace.
+//! Fences a pod's interface: nftables tables in the pod's network namespace block its addresses
+//! unless their lease keeps being renewed.
 //!
-//! Each family has a table that is named after the interface. Its one chain drops packets from the fenced addresses, unless the address
-//! is in the set that the rule names. There are two such sets, whose elements expire in the kernel. One is *armed* before a renewal is
-//! sent, and the rules name it only once the renewal is confirmed. So the time runs from before the sending, whatever happens to the agent.
+//! Each nftables family has a table that is named after the interface. The table's only chain drops
+//! packets from a fenced address, unless the address is in the set that the rule refers to. There
+//! are two such sets, called sides, and the kernel expires their elements.
+//!
+//! Before a renewal request is sent, the unused side is *armed*, which starts its timeout. The
+//! rules switch to that side only after the renewal is confirmed. So the lease always counts from
+//! before the request was sent, even if the agent stalls or crashes.
 
 mod proxy;
 
@@ -18,25 +23,30 @@ use crate::kernel::nftables::{
 use crate::kernel::octets;
 
 const CHAIN: &str = "send";
-/// `inet` and `arp` see what the kernel sends. `netdev` also sees frames that a program has built itself.
+/// The nftables families in which a fence has a table. `inet` and `arp` filter the packets that the
+/// kernel sends. `netdev` also filters raw frames that a program has built itself.
 const FAMILIES: [Family; 3] = [Family::Inet, Family::Arp, Family::Netdev];
 
+/// One of a fence's two sets of allowed addresses. The rules use one side while the other is
+/// prepared for the next lease renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// The rules of a new fence name it.
+    /// The side that the rules of a newly installed fence refer to.
     A,
-    /// It is armed first.
+    /// The side that is armed for the first lease renewal.
     B,
 }
 
-/// Its methods act in the calling thread's network namespace.
+/// The nftables rules that block a pod interface's addresses when their lease expires. All methods
+/// act on the calling thread's network namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
-    /// `CNI_IFNAME`
+    /// The name of the pod's interface, from `CNI_IFNAME`.
     pub interface: String,
-    /// At most one of each family.
+    /// The fenced addresses: at most one IPv4 and one IPv6 address.
     pub addresses: Vec<IpAddr>,
-    /// Whether it has the `netdev` table, which needs the interface and Linux 5.16.
+    /// True if the fence includes the `netdev` table, which filters raw frames. That table requires
+    /// Linux 5.16, and the interface must already exist.
     pub sees_frames: bool,
 }
 
@@ -59,7 +69,7 @@ impl Side {
 }
 
 impl Fence {
-    /// Whether the kernel would accept a fence. It installs nothing.
+    /// Checks that the kernel supports the nftables rules of a fence, without installing anything.
     pub fn check_support() -> io::Result<()> {
         let fence = Self {
             interface: "probe".to_owned(),
@@ -69,13 +79,15 @@ impl Fence {
         Nftables::open()?.check(fence.tables(fence.families()))
     }
 
-    /// Replaces all tables. The addresses are silent then.
+    /// Installs the fence's tables, replacing any existing ones. The addresses cannot send until a
+    /// side has been armed and opened.
     pub fn install(&self) -> io::Result<()> {
         Nftables::open()?.commit(self.tables(self.families()))
     }
 
-    /// Adds the `netdev` table. It has no rules until a side is opened, because the pod may be sending already.
-    /// Some plugins ask for addresses before they make the interface.
+    /// Adds the `netdev` table, which filters raw frames. This is a separate step because some CNI
+    /// plugins request addresses before they create the interface. The table has no rules until the
+    /// next call to `open`, because the pod may already be sending.
     pub fn install_for_frames(&mut self) -> io::Result<()> {
         let mut changes = self.tables(&[Family::Netdev]);
         changes.flush_chain(&self.id(Family::Netdev), CHAIN);
@@ -84,7 +96,8 @@ impl Fence {
         Ok(())
     }
 
-    /// Starts the kernel's timer for this side. The rules must name the other one.
+    /// Adds the addresses to the sets of `side`, which starts their timeout in the kernel. The
+    /// rules must currently refer to the other side.
     pub fn arm(&self, side: Side, timeout_ms: u64) -> io::Result<()> {
         self.change(|changes, table| {
             for address in self.addresses_in(table.family) {
@@ -95,7 +108,7 @@ impl Fence {
         })
     }
 
-    /// The rules name this side from now on.
+    /// Switches the rules to `side`. The addresses can then send until that side's timeout expires.
     pub fn open(&self, side: Side) -> io::Result<()> {
         self.change(|changes, table| {
             changes.flush_chain(table, CHAIN);
@@ -105,12 +118,12 @@ impl Fence {
         })
     }
 
-    /// Silences the addresses at once, whichever side the rules name.
+    /// Blocks the addresses immediately by emptying the sets of both sides.
     pub fn close(&self) -> io::Result<()> {
         self.change(|changes, table| sets().for_each(|set| changes.flush_set(table, &set.name)))
     }
 
-    /// Removes whatever tables it has.
+    /// Removes the fence by deleting those of its tables that exist.
     pub fn lift(&self) -> io::Result<()> {
         let (mut nftables, mut changes) = (Nftables::open()?, Transaction::default());
         for table in FAMILIES.map(|family| self.id(family)) {
@@ -121,7 +134,8 @@ impl Fence {
         nftables.commit(changes)
     }
 
-    /// Removes an interface's fence unless its lease has expired. Whether the interface can send afterwards.
+    /// Removes an interface's fence, unless its lease has expired. Returns true if the interface
+    /// can send afterwards.
     pub fn lift_if_open(interface: &str) -> io::Result<bool> {
         let mut fence = Self {
             interface: interface.to_owned(),
@@ -142,12 +156,13 @@ impl Fence {
         Ok(false)
     }
 
-    /// Whether an interface has a fence, open or closed.
+    /// Returns true if the interface has a fence, whether or not it is currently blocking packets.
     pub fn exists(interface: &str) -> io::Result<bool> {
         Nftables::open()?.has_table(&TableId::new(Family::Inet, &format!("berth-{interface}")))
     }
 
-    /// Takes over what an earlier run installed, and returns the side that its rules name.
+    /// Takes over a fence that an earlier agent process installed. Returns the side that its rules
+    /// refer to, or `None` if there is no fence.
     pub fn adopt(&mut self) -> io::Result<Option<Side>> {
         let mut nftables = Nftables::open()?;
         self.sees_frames = nftables.has_table(&self.id(Family::Netdev))?;
@@ -216,7 +231,8 @@ fn named_side(rules: &[ListedRule]) -> Option<Side> {
     })
 }
 
-/// The kinds of packets that a family sees, each with the field that names its sender.
+/// Lists the kinds of packet that a table of this nftables family must check. Each entry has an
+/// optional match for that kind, and the field that holds the sender's address.
 fn senders(family: Family, is_ipv6: bool) -> Vec<(Option<Step>, Field)> {
     let frame = |kind: u16| Some(Field::EtherType.is(&kind.to_be_bytes()));
     let source = Field::Source { is_ipv6 };

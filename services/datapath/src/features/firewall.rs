@@ -1,7 +1,9 @@
-//! Other programs' rules that drop pods' packets. An `accept` in Berth's own table cannot overrule them.
+//! Deals with firewall rules of other programs that drop pod traffic. An `accept` in Berth's own
+//! nftables table cannot override such rules.
 //!
-//! The overlay lets its pods through iptables' chain FORWARD, as other network plugins do. Every other firewall is only reported, once
-//! it has dropped real packets.
+//! In overlay mode, Berth adds rules to the iptables `FORWARD` chain that accept pod traffic, as
+//! other network plugins do. Any other firewall is only reported, and only after it has actually
+//! dropped packets.
 
 mod drops;
 mod forward;
@@ -27,29 +29,31 @@ use crate::{Host, Problem};
 use drops::{Call, Direction, Recorder};
 use suspects::Suspect;
 
-/// The pods whose packets must pass.
+/// The pod subnets whose traffic the node's firewall must allow.
 #[derive(Debug, Default)]
 pub struct Scope {
     pub subnets: Vec<IpNet>,
-    /// The subnets that have other hosts too.
+    /// The subnets that contain other hosts as well as pods.
     pub shared: BTreeSet<IpNet>,
-    /// Whether Berth may add rules to iptables' chain FORWARD.
+    /// True if Berth may add rules to the iptables `FORWARD` chain.
     pub may_open: bool,
 }
 
-/// The firewalls of the host.
+/// Checks whether the node's firewalls drop pod traffic.
 #[derive(Debug, Default)]
 pub struct Firewall {
     recorder: Recorder,
 }
 
-/// Deletes Berth's own table. The overlay's removal takes its rules out of iptables.
+/// Deletes the nftables table that Berth uses to detect firewall drops. Berth's iptables rules are
+/// removed separately, together with the overlay.
 pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([id()])
 }
 
 impl Firewall {
-    /// One round: opens what it may, and returns what still blocks the subnets. Blocks.
+    /// Adds iptables rules that accept pod traffic, if that is permitted. Then returns a problem
+    /// for each subnet whose packets a firewall still drops. This call blocks.
     pub fn check(
         &mut self,
         host: &Host,
@@ -119,8 +123,9 @@ fn find_suspects(host: &Host, scope: &Scope, family: Family) -> io::Result<Vec<S
     Ok(suspects)
 }
 
-/// A call of the same kind that no rule for one pod, outside host or port would match. None if the call need not pass: outside hosts
-/// are the administrator's matter.
+/// Returns a generic version of a dropped connection, with addresses and a port that no rule for a
+/// specific pod, host or port would match. Returns `None` for a connection from an outside host to
+/// a pod, because the administrator decides whether to allow those.
 fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> Option<Call> {
     let usual = |address: IpAddr| match scope.subnet_of(address) {
         _ if is_node(address) => address,
@@ -142,7 +147,9 @@ fn usual_call(call: &Call, scope: &Scope, is_node: impl Fn(IpAddr) -> bool) -> O
     })
 }
 
-/// Chains of one priority cannot be told apart, so the message names them all.
+/// Builds the problem report for a dropped connection, or returns `None` if `culprits` is empty. It
+/// is impossible to tell which of several chains with the same priority dropped a packet, so the
+/// message names them all.
 fn blocked(culprits: &[&Suspect], call: &Call, subnet: IpNet, scope: &Scope) -> Option<Problem> {
     culprits.first()?;
     let places = Vec::from_iter(culprits.iter().map(|one| one.place())).join(" or ");

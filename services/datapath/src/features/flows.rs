@@ -1,4 +1,5 @@
-//! Counts who calls whom: on the node, and inside the pods whose packets bypass it.
+//! Counts connections by source, destination and port, for Berth's flow records. It counts on the
+//! node, and also inside pods whose packets bypass the node's network stack.
 
 mod connections;
 mod table;
@@ -18,40 +19,46 @@ use crate::{Attachment, Error, Pace, Settings};
 use connections::Reading;
 use table::Plan;
 
-/// Keeps the tables, and reads them.
+/// Maintains the nftables tables that count connections on the node and in pods, and reads their
+/// counters.
 pub struct FlowRecorder {
     node_plan: Plan,
     pod_plan: Plan,
     node: CountingTable,
     vxlan_port: Option<u16>,
-    /// The addresses of all pods of this node.
+    /// The addresses of all pods on this node.
     pods: BTreeSet<IpAddr>,
-    /// The pods that have a table of their own, by container id.
+    /// The pods that have their own counting table, keyed by container ID.
     sandboxes: BTreeMap<String, Sandbox>,
-    /// Until when an earlier run has read the tables.
+    /// The time up to which an earlier agent process had read the counters.
     resumed_at: Option<Instant>,
     unread: Calls,
 }
 
-/// The allowed calls and the open connections between two readings.
+/// The new connections that were allowed between two readings, and the connections that were open
+/// during that time.
 #[derive(Debug, Default)]
 pub struct Calls {
-    /// The calls that have passed all rules that this node enforces.
+    /// The connections that passed all rules that this node enforces.
     pub passed: Vec<CountedFlow>,
-    /// The calls that the rules inside a pod of this node may yet deny. That pod's table counts them again if they arrive.
+    /// The connections that the rules inside a local pod may still deny. If such a connection is
+    /// allowed, the destination pod's own table counts it again.
     pub sent: Vec<CountedFlow>,
-    /// The calls that a full set had no room for.
+    /// The number of connections that were not recorded because an nftables set was full.
     pub missed: u64,
-    /// A table was missing for a while, or was not read in time.
+    /// True if connections may be missing, because a counting table was absent for a while or was
+    /// not read in time.
     pub is_incomplete: bool,
-    /// Some open connections may be missing.
+    /// True if some of the open connections may be missing.
     pub lacks_open: bool,
-    /// The reason why conntrack could not be read. The calls still count.
+    /// The error from reading conntrack, if that failed. The counts of new connections are still
+    /// valid.
     pub conntrack_error: Option<std::io::Error>,
 }
 
 struct Sandbox {
-    /// Any attachment of the sandbox, to find its network namespace.
+    /// Any one of the sandbox's network attachments. It is used to find the sandbox's network
+    /// namespace.
     attachment: Attachment,
     addresses: BTreeSet<IpAddr>,
     table: CountingTable,
@@ -64,12 +71,13 @@ struct CountingTable {
     counter: FlowCounter,
     missed: u64,
     connections: Reading,
-    /// The end of the last reading's period.
+    /// The end of the period that the last reading covered.
     read_until: Option<Instant>,
 }
 
 impl FlowRecorder {
-    /// `resumed_at`: until when an earlier run has read the tables. This changes nothing in the kernel.
+    /// Creates a recorder without changing anything in the kernel. `resumed_at` is the time up to
+    /// which an earlier agent process had read the counters.
     pub fn new(settings: &Settings, resumed_at: Option<Instant>) -> Self {
         let vxlan_port = settings.overlay.as_ref().map(|overlay| overlay.port);
         Self {
@@ -84,7 +92,9 @@ impl FlowRecorder {
         }
     }
 
-    /// Gives each new pod its table, and forgets the pods that are gone. `direct`: the attachments whose packets bypass the node.
+    /// Updates the list of pods: installs a counting table in each new pod that needs one, and
+    /// forgets deleted pods. `direct` holds the attachments whose packets bypass the node's network
+    /// stack.
     pub fn follow(&mut self, pods: BTreeSet<IpAddr>, direct: Vec<Attachment>) -> Result<(), Error> {
         self.pods = pods;
         let mut known = std::mem::take(&mut self.sandboxes);
@@ -111,7 +121,8 @@ impl FlowRecorder {
         self.read_sandboxes(&new)
     }
 
-    /// Reads one pod's table, for the next [`Self::take`]. The table goes with the pod, so a DEL calls this first.
+    /// Reads one pod's counting table, and stores the result for the next [`Self::take`]. A CNI DEL
+    /// calls this first, because the table is deleted with the pod.
     pub fn read_sandbox(&mut self, container_id: &str) -> Result<(), Error> {
         let Some(sandbox) = self.sandboxes.get_mut(container_id) else {
             return Ok(());
@@ -131,19 +142,23 @@ impl FlowRecorder {
         drop(sandbox.table.table.close());
         let read = read.during("enter the pod's network namespace").flatten();
         let mut calls = read.inspect_err(|_| self.unread.is_incomplete = true)?;
-        // A new pod has made no calls before it gets its table.
+        // A table that was just installed for the first time does not mean a gap, because a new pod
+        // has opened no connections yet.
         calls.is_incomplete &= was_written;
         self.unread
             .add(calls, |flow| sandbox.addresses.contains(&flow.source));
         Ok(())
     }
 
-    /// The pause that the cost of reading the pods asks for. Other threads read them, so the caller cannot measure it.
+    /// Returns how long to wait before the next reading, to limit the CPU time spent on reading the
+    /// pods' tables. The caller cannot measure that cost itself, because other threads do the
+    /// reading.
     pub fn pause(&self) -> Duration {
         self.sandboxes.values().map(|one| one.pace.pause()).sum()
     }
 
-    /// Reads and repairs all tables. Returns the calls since the last time, and the first error.
+    /// Reads all counting tables, and reinstalls any that are missing. Returns the connections
+    /// since the last call, and the first error if there was one.
     pub fn take(&mut self, until: Instant) -> (Calls, Result<(), Error>) {
         let on_node = self.read_node(until);
         let in_pods = self.read_sandboxes(&Vec::from_iter(self.sandboxes.keys().cloned()));
@@ -166,14 +181,16 @@ impl FlowRecorder {
         Ok(())
     }
 
-    /// One pod's failure does not keep the others from being read.
+    /// Reads the counting tables of the given pods. An error in one pod does not keep the others
+    /// from being read.
     fn read_sandboxes(&mut self, container_ids: &[String]) -> Result<(), Error> {
         let outcomes = Vec::from_iter(container_ids.iter().map(|id| self.read_sandbox(id)));
         outcomes.into_iter().collect()
     }
 }
 
-/// Picks the connections whose calls [`table::on_node`] counts.
+/// Returns a filter that selects the conntrack entries for the same traffic that [`table::on_node`]
+/// counts.
 fn counts_on_node(
     pods: &BTreeSet<IpAddr>,
     vxlan_port: Option<u16>,
@@ -188,7 +205,8 @@ fn counts_on_node(
     })
 }
 
-/// Picks the connections whose calls [`table::in_pod`] counts. The caller is in the pod's namespace.
+/// Returns a filter that selects the conntrack entries for the same traffic that [`table::in_pod`]
+/// counts. The calling thread must be in the pod's network namespace.
 fn bypasses_node(own: &BTreeSet<IpAddr>) -> Result<impl FnMut(&Pair) -> bool, Error> {
     let mut kernel = Kernel::open()?;
     let side_link = kernel.link(SIDE_LINK)?.map(|link| link.index);
@@ -204,7 +222,8 @@ fn bypasses_node(own: &BTreeSet<IpAddr>) -> Result<impl FnMut(&Pair) -> bool, Er
 }
 
 impl Calls {
-    /// Adds the calls that one table has passed.
+    /// Merges in the connections that one table has counted. Those matching `is_only_sent` are
+    /// added to `sent`, and the rest to `passed`.
     fn add(&mut self, calls: Self, is_only_sent: impl Fn(&CountedFlow) -> bool) {
         let (sent, passed): (Vec<_>, Vec<_>) = calls.passed.into_iter().partition(is_only_sent);
         self.sent.extend(sent);
@@ -217,7 +236,8 @@ impl Calls {
 }
 
 impl CountingTable {
-    /// Reads the calls before the connections, so that conntrack knows each counted call.
+    /// Reads the table's counters, and then adds information from conntrack. In this order, every
+    /// counted connection already has its conntrack entry when conntrack is read.
     fn read(
         &mut self,
         plan: &Plan,
@@ -243,7 +263,8 @@ impl CountingTable {
         Ok(calls)
     }
 
-    /// Writes the table if it is missing.
+    /// Reads the counters of new connections. If the table is missing, installs it and returns a
+    /// result that is marked as incomplete.
     fn read_calls(&mut self, plan: &Plan, resumed_at: Option<Instant>) -> Result<Calls, Error> {
         if self.table.written().is_some() && self.table.verify() {
             return self.count(plan);
@@ -262,7 +283,9 @@ impl CountingTable {
         })
     }
 
-    /// The first reading of an earlier run's table. Its counts include what that run has recorded, so each flow counts once.
+    /// Reads a table left by an earlier agent process for the first time. Its counters include
+    /// connections that the earlier process already recorded, so each flow that was active since
+    /// `resumed_at` is counted only once.
     fn count_since(&mut self, plan: &Plan, resumed_at: Instant) -> Result<Calls, Error> {
         self.counter.read_at = resumed_at;
         let mut calls = self.count(plan)?;
@@ -295,12 +318,12 @@ impl CountingTable {
     }
 }
 
-/// Deletes the node's table.
+/// Deletes the node's table that counts connections.
 pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([table::id()])
 }
 
-/// Deletes the tables inside these pods.
+/// Deletes the tables that count connections inside the pods of these attachments.
 pub fn remove_from(direct: &[Attachment]) -> Result<(), Error> {
     let mut namespaces = direct.iter().filter_map(Attachment::namespace);
     namespaces.try_for_each(|pod| {

@@ -1,6 +1,9 @@
-//! Lets connections to pods, and the tunnel's own packets, skip other programs' NAT chains. kube-proxy has a rule there for each Service.
+//! Lets connections to pods, and the tunnel's VXLAN packets, skip the NAT chains of other programs.
+//! This saves time because kube-proxy has a NAT rule for every Service.
 //!
-//! The kernel leaves a hook's NAT chains as soon as one has bound the connection, so an earlier chain translates the destination to itself.
+//! The kernel skips a hook's remaining NAT chains as soon as one chain has set up a translation for
+//! the connection. So Berth adds an earlier chain that translates the destination address to
+//! itself.
 
 mod proof;
 mod table;
@@ -18,9 +21,12 @@ use crate::kernel::nftables::{Family, ManagedTable};
 use crate::{Host, Pace, PodRanges};
 use proof::{Classes, Proof};
 
-/// Just before iptables' NAT. Earlier chains keep their effect without any proof.
+/// The priority of Berth's NAT chains, which run just before those of iptables. Chains with a lower
+/// priority still run, so their rules need not be checked.
 const PRIORITY: i32 = -101;
-/// Fewer rules cost a connection less than 3 %, which is not worth a new rule's moment of delay.
+/// The number of rules that the longest NAT chain must have before the bypass is used. Fewer rules
+/// slow a new connection by less than 3%. That gain would not justify the bypass's drawback, which
+/// is that a new NAT rule takes effect only after a short delay.
 const RULES_MIN: usize = 32;
 const PRIVATE: [&str; 4] = [
     "10.0.0.0/8",
@@ -28,30 +34,35 @@ const PRIVATE: [&str; 4] = [
     "172.16.0.0/12",
     "192.168.0.0/16",
 ];
-/// The prefix length of a VPC's IPv6 block.
+/// The prefix length of the IPv6 block that a VPC is assigned.
 const VPC_IPV6_BITS: u8 = 56;
 
-/// The connections that may skip the chains.
+/// Describes the connections that may skip other programs' NAT chains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scope {
     pub(crate) pods: PodRanges,
-    /// Their addresses never skip, because a new Service must work at once.
+    /// The Service CIDRs. Connections to them never skip the NAT chains, because a new Service must
+    /// work immediately.
     pub(crate) service_cidrs: Vec<IpNet>,
     pub(crate) tunnel_port: Option<u16>,
-    /// The ends of the tunnel.
+    /// The addresses of the nodes, which are the endpoints of the VXLAN tunnel.
     pub nodes: BTreeSet<IpAddr>,
 }
 
-/// Keeps the table `inet berth-nat-bypass`. It ends with the process, because only a running agent notices new rules.
+/// Maintains the nftables table `inet berth-nat-bypass`. The kernel deletes the table when this
+/// process exits, because only a running agent can notice new NAT rules that must not be skipped.
 #[derive(Debug)]
 pub struct NatBypass {
     table: ManagedTable,
-    /// For what the proofs were made. None = the rules have changed since.
+    /// The traffic for which the NAT rules were last checked, or `None` if the rules have changed
+    /// since then.
     proven: Option<Classes>,
-    /// For IPv4 and for IPv6. None = that family's connections skip nothing.
+    /// The results of checking the NAT rules, for IPv4 and for IPv6. `None` means that no
+    /// connection of that family skips the NAT chains.
     proofs: [Option<Proof>; 2],
     pace: Pace,
-    /// Why some connections skip nothing, so that the log has it once.
+    /// The last logged reason why some connections cannot skip the NAT chains. It is stored so that
+    /// the same reason is not logged again.
     obstacle: Option<String>,
 }
 
@@ -68,7 +79,9 @@ impl Default for NatBypass {
 }
 
 impl Scope {
-    /// A node with ENIs knows only its own pods' vSwitches, so it takes the block that the VPC lies in.
+    /// Lets connections to the whole VPC around `subnet` skip the NAT chains. A node with ENIs
+    /// knows only the vSwitches of its own pods, so this uses the enclosing private IPv4 range or
+    /// IPv6 block. If the Service CIDR is unknown, only `subnet` itself is added.
     pub(crate) fn add_vpc_of(&mut self, subnet: IpNet) {
         let mut blocks = Vec::from_iter(PRIVATE.iter().flat_map(|text| text.parse::<IpNet>()));
         if subnet.addr().is_ipv6() {
@@ -82,12 +95,15 @@ impl Scope {
 }
 
 impl NatBypass {
-    /// Call it when the host announces a change under [`crate::Topic::Nat`].
+    /// Marks the last check of the NAT rules as outdated. Call this when the host's monitor reports
+    /// a change for [`crate::Topic::Nat`].
     pub fn note_change(&mut self) {
         self.proven = None;
     }
 
-    /// Repeats the proof if that is due, and writes the table. Blocks. A failure costs only speed, so it is only logged.
+    /// Checks the other programs' NAT rules again if that is due, and updates the bypass table.
+    /// This call blocks. A failure only makes new connections slower, so it is logged and not
+    /// returned.
     pub fn keep_up(&mut self, host: &Host, scope: &Scope) {
         let classes = Classes::of(scope);
         let is_outdated = self.proven.as_ref() != Some(&classes);
@@ -103,12 +119,14 @@ impl NatBypass {
             }
             self.obstacle = obstacle;
         } else if !is_outdated {
-            // The next proof logs a failure that lasts.
+            // Ignore a write error here. If it persists, it is logged after the next check of the
+            // rules.
             self.write(scope);
         }
     }
 
-    /// Returns the widest obstacle.
+    /// Checks the NAT rules of both IP families, and stores the results. Returns the most
+    /// significant reason why some connections cannot skip the chains, if there is one.
     fn prove(&mut self, host: &Host, classes: &Classes) -> Option<String> {
         host.unwatch_nat();
         let results = self
@@ -126,23 +144,26 @@ impl NatBypass {
             host.unwatch_nat();
         }
         if proofs != self.proofs {
-            // The kernel refuses some changes of an interval set, but never a new one.
+            // Make the next write recreate the table. The kernel rejects some updates of an
+            // existing interval set, but always accepts a new set.
             self.table.forget();
         }
         self.proofs = proofs;
         obstacle.or_else(|| self.proofs.iter().flatten().find_map(Proof::obstacle))
     }
 
-    /// Returns why it has failed.
+    /// Writes the bypass table to the kernel. Returns an error message if that fails.
     fn write(&mut self, scope: &Scope) -> Option<String> {
         let error = self.table.write(table::of(scope, &self.proofs)).err()?;
-        // The old table may skip a new rule.
+        // Close the socket that owns the old table, which deletes the table. It might otherwise let
+        // connections skip a new NAT rule.
         self.table = ManagedTable::owned();
         Some(format!("{error}; the table needs Linux 5.12"))
     }
 }
 
-/// None if the connections pass too few rules to gain from skipping them.
+/// Checks which connections of one IP family can safely skip the NAT chains. Returns `None` if the
+/// chains are too short for skipping them to be worthwhile.
 fn prove(host: &Host, family: Family, classes: &Classes) -> io::Result<Option<Proof>> {
     if classes.is_empty() {
         return Ok(None);
@@ -153,7 +174,7 @@ fn prove(host: &Host, family: Family, classes: &Classes) -> io::Result<Option<Pr
     let mut longest = 0;
     let mut rules = |table: &Table, name: &str| {
         let chain = reader.chain(table, name)?;
-        // A verdict map is one rule, whatever its size.
+        // Count rules by their ID, so that a verdict map counts as one rule regardless of its size.
         let listed = chain.origins.chunk_by(|one, next| one.id == next.id);
         longest = listed.count().max(longest);
         Ok(chain.rules)

@@ -1,5 +1,6 @@
-//! Keeps a true conntrack entry for each fast TCP connection that lasts. NAT then avoids its ports, and the programs can give it to
-//! conntrack at any packet.
+//! Keeps an accurate conntrack entry for each long-lived TCP connection on the eBPF fast path. The
+//! entry keeps NAT from reusing the connection's ports, and lets the eBPF programs hand the
+//! connection back to conntrack at any packet.
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
@@ -14,27 +15,35 @@ use crate::kernel::conntrack::{Conntrack, Phase, TCP};
 use crate::kernel::setting;
 use crate::model::error::{During, Error};
 
-/// An entry outlives a stopped agent by ten minutes or more, and one that the agent has lost sight of ends by itself.
+/// The timeout of the conntrack entries that the agent creates for fast-path connections. Entries
+/// are renewed every five minutes, so they survive for at least ten minutes after the agent stops.
+/// An entry that the agent no longer renews expires by itself.
 pub const TIMEOUT_SECONDS: u32 = 900;
+/// How often the agent renews the conntrack entry of a fast-path connection.
 const REFRESH_EVERY_SECONDS: u32 = 300;
-/// Each round looks so many entries up, because an administrator may have deleted them.
+/// The number of conntrack entries that each round checks for existence. The check is needed
+/// because an administrator may have deleted entries.
 const SAMPLE_SIZE: usize = 128;
 
-/// Looks for connections that need an entry. It takes no lock of the node's.
+/// Periodically creates and renews conntrack entries for fast-path connections. It runs without
+/// holding the lock on the node's pod attachments.
 #[derive(Debug)]
 pub struct Tracker {
     folder: PathBuf,
     pace: Pace,
-    /// The samples take turns, so a single deleted entry is found too.
+    /// The position in the list of connections at which the last sample started. Each round samples
+    /// the next part of the list, so even a single deleted conntrack entry is eventually found.
     sample_start: usize,
 }
 
-/// The fast path's flows, and conntrack's entries for them.
+/// Gives access to both the fast path's eBPF flow maps and conntrack, so that the two can be kept
+/// consistent.
 pub struct Entries {
     conntrack: Conntrack,
     pub connections: Map<FlowKey, FlowValue>,
     recent: Map<FlowKey, FlowValue>,
-    /// An earlier release's pins lack this map.
+    /// The eBPF map `tcp_states`, or `None` if the maps were pinned by an earlier release that
+    /// lacks it.
     states: Option<Map<FlowKey, TcpState>>,
     pods: Map<Ipv6Addr, PodValue>,
 }
@@ -48,13 +57,15 @@ impl Tracker {
         }
     }
 
-    /// Call it every second. With very many connections it looks only once a minute.
+    /// Creates or renews the conntrack entries of fast-path connections. Call this every second. It
+    /// limits its own rate, and with very many connections it runs only once a minute.
     pub fn track(&mut self) -> Result<(), Error> {
         if !self.pace.is_due() {
             return Ok(());
         }
         self.pace.run(|| {
-            // The keys come first, because a walk begins again if its last key is deleted.
+            // Collect all keys before doing anything else, because the kernel restarts a map
+            // iteration if the current key is deleted.
             let keys = Vec::from_iter(CONNECTIONS.open(&self.folder)?.keys().take(WALK_MAX));
             if keys.is_empty() {
                 return Ok(());
@@ -98,8 +109,10 @@ impl Entries {
         self.connections.get(key).or_else(|| self.recent.get(key))
     }
 
-    /// Gives a fast flow an entry with this time-out, unless conntrack knows better. Then the flow is conntrack's, and so is a
-    /// half-closed one.
+    /// Creates or renews the conntrack entry of a fast-path flow, with the given timeout.
+    ///
+    /// If conntrack shows that the connection is translated or closing, the flow is removed from
+    /// the fast path instead. A half-closed flow gets an entry and then also leaves the fast path.
     pub fn track(
         &mut self,
         key: &FlowKey,
@@ -126,7 +139,8 @@ impl Entries {
         } else if found.phase == Phase::Established && self.state(key).tracked_until_seconds > 0 {
             self.conntrack.set_timeout(request, timeout_seconds)
         } else {
-            // Any other entry has sequence numbers that are outdated by now.
+            // Replace any other existing entry, because its TCP sequence numbers are outdated by
+            // now.
             self.conntrack
                 .insert(request, Phase::Established, timeout_seconds, found.mark)
         };
@@ -134,7 +148,9 @@ impl Entries {
         self.confirm(key, flow, timeout_seconds)
     }
 
-    /// Tells the programs of the entry that was written for `flow`. Until then they forward a FIN or a reset unseen by conntrack.
+    /// Records in the eBPF map that `flow` now has a conntrack entry. Until then, the eBPF programs
+    /// forward a FIN or a reset without showing it to conntrack, so this also corrects the entry if
+    /// the connection has closed in the meantime.
     fn confirm(
         &mut self,
         key: &FlowKey,
@@ -167,7 +183,8 @@ impl Entries {
         }
     }
 
-    /// Whether the programs rely on an entry that conntrack no longer has.
+    /// Returns true if the eBPF programs assume that the flow has a conntrack entry, but the entry
+    /// no longer exists.
     fn is_lost(&mut self, key: &FlowKey, now: u32) -> bool {
         let Some(flow) = self.connections.get(key) else {
             return false;
@@ -178,7 +195,7 @@ impl Entries {
             && self.has_current_pods(key, &flow)
     }
 
-    /// Takes a flow off the fast path.
+    /// Removes a flow from all eBPF maps, which takes it off the fast path.
     pub fn forget(&mut self, key: &FlowKey) -> Result<(), Error> {
         self.connections.remove(key)?;
         self.recent.remove(key)?;
@@ -196,7 +213,8 @@ impl Entries {
         })
     }
 
-    /// An address's next holder must not inherit an entry.
+    /// Returns true if the flow's addresses still belong to the same local pods as when it was
+    /// created. A new pod that reuses an address must not inherit a conntrack entry.
     fn has_current_pods(&self, key: &FlowKey, flow: &FlowValue) -> bool {
         let veth = |address| self.pods.get(&address).map_or(0, |pod| pod.link);
         key.addresses.map(veth) == flow.links

@@ -1,7 +1,9 @@
-//! The fence of the node's own ARP and ND answers for its pods. Proxy entries never expire, so a node whose agent is dead would
-//! go on drawing the packets of an address that has moved.
+//! Stops the node from replying to ARP and ND requests for its pods once their lease expires. The
+//! kernel's proxy entries never expire, so a node whose agent has died would otherwise keep
+//! attracting traffic for an address that has moved.
 //!
-//! It uses the two sides of a pod's fence. Each renewal writes all addresses again, so an ended pod leaves nothing behind.
+//! Like a pod's fence, this uses two alternating sets of expiring addresses. Each renewal rewrites
+//! all addresses, so nothing is left behind when a pod ends.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,22 +16,26 @@ use crate::kernel::nftables::{
 };
 use crate::kernel::{from_octets, octets};
 
-/// The addresses that the node answers for only while the named side has them.
+/// The name of the set of fenced addresses. The node replies for such an address only while it is
+/// also in the active set of unexpired leases.
 const FENCED: &str = "fenced";
 const ICMPV6: u8 = 58;
 const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
 
-/// The tables `arp berth-fence` and `ip6 berth-fence` in the node's namespace.
+/// Manages the nftables tables `arp berth-fence` and `ip6 berth-fence` in the node's network
+/// namespace. They block ARP and ND replies for addresses whose lease has expired.
 #[derive(Debug)]
 pub struct ProxyFence {
-    /// Kept open, because closing it waits for the kernel, and a static pod's ADD waits for a renewal.
+    /// The nftables socket. It is kept open because closing it blocks in the kernel, which would
+    /// delay lease renewals. The ADD of a pod with a static address waits for a renewal.
     nftables: Nftables,
-    /// What [`Self::confirm`] commits.
+    /// The changes that [`Self::confirm`] will commit once the servers confirm the renewal.
     pending: Option<Transaction>,
 }
 
 impl ProxyFence {
-    /// In the calling thread's network namespace. It changes nothing yet.
+    /// Opens an nftables socket in the calling thread's network namespace. This does not change any
+    /// rules yet.
     pub fn new() -> io::Result<Self> {
         Ok(Self {
             nftables: Nftables::open()?,
@@ -41,7 +47,8 @@ impl ProxyFence {
         [false, true].map(id)
     }
 
-    /// Starts the kernel's timer for all fenced addresses of the node, before a renewal is sent.
+    /// Starts the kernel's timeout for all of the node's fenced addresses. Call this before sending
+    /// a lease renewal. The new timeout takes effect only after [`Self::confirm`].
     pub fn arm(&mut self, addresses: &[IpAddr], timeout_ms: u64) -> io::Result<()> {
         self.pending = None;
         let (mut now, mut confirmed) = (Transaction::default(), Transaction::default());
@@ -72,13 +79,15 @@ impl ProxyFence {
         Ok(())
     }
 
-    /// The renewal was confirmed: the rules use the timer that was started for it.
+    /// Switches the rules to the timeout that the last call to `arm` started. Call this once the
+    /// servers have confirmed the renewal.
     pub fn confirm(&mut self) -> io::Result<()> {
         let changes = self.pending.take().unwrap_or_default();
         self.nftables.commit(changes)
     }
 
-    /// The fenced addresses, and whether the lease of each still runs. The kernel knows that also after the agent's restart.
+    /// Maps each fenced address to whether its lease is still valid. This is read from the kernel,
+    /// so it also works after the agent restarts.
     pub fn leases(&mut self) -> io::Result<BTreeMap<IpAddr, bool>> {
         let mut leases = BTreeMap::new();
         for is_ipv6 in [false, true] {

@@ -1,5 +1,6 @@
-//! Finds the pods' packets that a firewall drops. A chain just before it and one just behind it record new connections and their first
-//! answers, and the difference was dropped, whatever the firewall's rules look like.
+//! Detects pod packets that a firewall drops. One chain just before the firewall and one just after
+//! it record new connections and their first replies. Anything that only the first chain recorded
+//! was dropped. This works regardless of how the firewall's rules are written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -21,43 +22,53 @@ use crate::pods::netfilter::{LOCAL, NEW, POD_LINKS, REPLY};
 
 const ARRIVED: &str = "arrived";
 const ADMITTED: &str = "admitted";
-/// Six minutes, because a crashing pod tries only every five.
+/// The number of check rounds for which a dropped connection is remembered. This amounts to six
+/// minutes, because a pod in CrashLoopBackOff retries only every five.
 const REMEMBERED_ROUNDS: usize = 72;
-/// Half of what a set holds. A fuller one may have missed a connection.
+/// The number of accepted connections at which drop detection becomes unreliable. It is half of a
+/// set's capacity. A fuller set may have failed to record a connection, which would then look
+/// dropped.
 const CALLS_MAX: usize = 256;
-/// The bit of a connection's status that says that both ends have spoken.
+/// The conntrack status bit `IPS_ASSURED`, which is set once both ends of a connection have sent
+/// packets.
 const ASSURED: u32 = 4;
-/// The source port, or in its place ICMP's type and code.
+/// The first two bytes of the transport header: the source port for TCP and UDP, or the type and
+/// code for ICMP.
 const FIRST_WORD: Field = Field::Transport {
     offset: 0,
     bytes: 2,
 };
 
+/// Maintains the nftables table `inet berth-firewall`, and remembers which connections a firewall
+/// has recently dropped.
 #[derive(Debug, Default)]
 pub struct Recorder {
     table: ManagedTable,
     suspects: Vec<Suspect>,
     dropped: BTreeMap<Call, Drops>,
-    /// The directions that had too many calls to judge. Each is logged once for a firewall.
+    /// The directions that had too many different connections for drops to be detected. This is
+    /// stored so that the warning is logged only once until the firewall changes.
     overflowed: BTreeSet<Direction>,
 }
 
-/// Each has its own sets, so that many calls of one kind hide no other.
+/// The kind of traffic in which drops are detected. Each kind has its own nftables sets, so that
+/// many connections of one kind cannot hide drops of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
-    /// A pod calls this node.
+    /// A connection from a pod to this node.
     ToNode,
     FromPod,
-    /// The client is not in the pod's subnet.
+    /// A connection to a pod from a client outside the pod's subnet.
     ToPod,
-    /// The answer to a pod's call.
+    /// The reply to a connection that a pod opened.
     Answer,
 }
 
+/// A connection attempt that was recorded next to a firewall chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Call {
     pub direction: Direction,
-    /// The priority of the firewall's chain.
+    /// The netfilter priority of the firewall chain at which the connection was recorded.
     pub priority: i32,
     pub port: u16,
     pub protocol: u8,
@@ -67,7 +78,9 @@ pub struct Call {
 
 #[derive(Debug, Default)]
 struct Drops {
-    /// A single packet that is seen once may just have been between the two chains.
+    /// A running total of the connection's packets that appeared to be dropped. A total of 1 is not
+    /// conclusive, because that packet may have been between the two recording chains when the sets
+    /// were read.
     sightings: u64,
     idle_rounds: usize,
 }
@@ -89,7 +102,7 @@ impl Direction {
 }
 
 impl Call {
-    /// The end that is known to be a pod.
+    /// Returns the address of the end of the connection that is known to be a pod.
     pub fn pod(&self) -> IpAddr {
         if self.direction == Direction::ToPod {
             self.server
@@ -100,12 +113,13 @@ impl Call {
 }
 
 impl Recorder {
-    /// Whether this run may have left a table.
+    /// Returns true if this process may have installed the recording table in the kernel.
     pub fn is_in_use(&self) -> bool {
         !self.suspects.is_empty()
     }
 
-    /// One round. Returns the calls that these firewalls have dropped lately.
+    /// Updates the recording table for the firewall chains in `suspects`, and returns the
+    /// connections that those chains have recently dropped. Call this once per check round.
     pub fn dropped(
         &mut self,
         host: &Host,
@@ -121,7 +135,8 @@ impl Recorder {
         }
         let table = table(&places, scope, &host.addresses()?);
         self.table.verify();
-        // After a change of the firewall, earlier drops say nothing.
+        // Discard earlier results if the firewall or the recording table has changed, because those
+        // drops may no longer happen.
         if self.table.written() != Some(&table) || self.suspects != suspects {
             self.dropped.clear();
             self.overflowed.clear();
@@ -141,7 +156,8 @@ impl Recorder {
     }
 
     fn read(&mut self, host: &Host, direction: Direction, priority: i32) -> Result<(), Error> {
-        // Before and after, because elements come and expire meanwhile.
+        // Read the accepted connections both before and after the arrived ones, because set
+        // elements are added and expire while we read.
         let mut admitted = self.calls(ADMITTED, direction, priority)?;
         let mut dropped = self.calls(ARRIVED, direction, priority)?;
         admitted.extend(self.calls(ADMITTED, direction, priority)?);
@@ -159,10 +175,12 @@ impl Recorder {
             return Ok(());
         }
         if direction == Direction::ToNode {
-            // A call that nobody would answer is no loss.
+            // Ignore dropped connections to ports on which nothing is listening, because they would
+            // have failed anyway.
             let tcp = listeners(TCP);
             let udp = listeners(UDP);
-            // Under IPVS, calls to Services pass the input hook too.
+            // Keep connections to Service addresses. With IPVS, they also pass through the input
+            // hook.
             let ipvs = host.ipvs_link()?;
             let addresses = host.addresses()?;
             let services = addresses.iter().filter(|(link, _)| Some(*link) == ipvs);
@@ -181,7 +199,8 @@ impl Recorder {
         Ok(())
     }
 
-    /// The calls that one of the two chains has recorded, each with its packets.
+    /// Returns the connections that were recorded before or after the firewall, depending on
+    /// `stage`, each with its packet count.
     fn calls(
         &mut self,
         stage: &str,
@@ -208,7 +227,8 @@ impl Recorder {
     }
 }
 
-/// Without a minus sign, so that `nft` can read its own listing.
+/// Builds the name of a recording chain. A minus sign is spelled out, because `nft` could not parse
+/// it when reading its own output.
 fn name(stage: &str, direction: Direction, priority: i32) -> String {
     format!("{stage}_{direction:?}_{priority}").replace('-', "minus")
 }
@@ -233,7 +253,8 @@ fn table(places: &BTreeSet<(Direction, i32)>, scope: &Scope, own: &[(u32, IpNet)
             }));
             let mut rules = Vec::new();
             for subnet in &scope.subnets {
-                // The nodes' own network has other hosts too.
+                // A subnet that contains one of the node's addresses also contains hosts that are
+                // not pods.
                 let is_shared = scope.shared.contains(subnet)
                     || own.iter().any(|(_, own)| subnet.contains(&own.addr()));
                 rules.extend(record(
@@ -249,7 +270,8 @@ fn table(places: &BTreeSet<(Direction, i32)>, scope: &Scope, own: &[(u32, IpNet)
                 Hook::Forward
             };
             let base = Some(("filter", hook.clone(), priority.saturating_add(offset)));
-            // The directions of one hook share a chain, which most packets leave at its first rule.
+            // All directions that use the same hook and priority share one chain. Its first rule
+            // accepts established connections, so most packets skip the other rules.
             match table.chains.iter_mut().find(|chain| chain.base == base) {
                 Some(chain) => chain.rules = [&chain.rules[..], &rules].concat().into(),
                 None => {
@@ -319,7 +341,8 @@ fn record(direction: Direction, subnet: IpNet, is_shared: bool, set: &str) -> Ve
         key.clone(),
     )];
     if direction != Direction::ToNode {
-        // ICMP has its checksum in the port's place, so pings would fill the set.
+        // For ICMP, record the type and code instead of the destination port. ICMP has its checksum
+        // at that offset, so every ping would add a new element and fill the set.
         key[3] = FIRST_WORD;
         rules.push(rule(
             Field::Protocol.is(&[if is_ipv6 { 58 } else { 1 }]),

@@ -1,4 +1,5 @@
-//! Berth's rules in iptables' chain FORWARD, which let the overlay's pods through.
+//! Manages the rules that Berth adds to the iptables `FORWARD` chain to accept the traffic of
+//! overlay pods.
 
 use std::io;
 
@@ -13,8 +14,9 @@ use crate::model::error::{During, Error};
 const CHAIN: &str = "FORWARD";
 const COMMENT: &str = "added by berth-agent";
 
-/// Adds the rules if the chain would drop the pods' packets. They come as late as possible, so that the administrator's rules and a
-/// policy engine's come first.
+/// Adds rules that accept the traffic of `subnets`, if the `FORWARD` chain would otherwise drop it.
+/// The rules are placed as late in the chain as possible, so that the rules of the administrator
+/// and of policy engines take precedence.
 pub fn open(
     host: &Host,
     chain: &BaseChain,
@@ -49,14 +51,16 @@ pub fn open(
     Nftables::open()?.commit(changes)
 }
 
-/// If this fails, the chain drops packets and is reported.
+/// Adds the accept rules for a subnet with iptables-legacy. Errors are ignored: the chain then
+/// keeps dropping packets, and that is detected and reported separately.
 fn open_legacy(host: &Host, listed: &ListedChain, refusal: Option<usize>, subnet: &IpNet) {
     let family = Family::of(subnet.addr());
     let add = refusal.map_or(format!("--append {CHAIN}"), |at| {
         format!("--insert {CHAIN} {}", at + 1)
     });
     for side in ["-s", "-d"] {
-        // The plain one is somebody else's or an earlier release's, or the kernel lacks the match `comment`.
+        // Also consider the rule without a comment. Another program or an earlier release may have
+        // added it, and it is the fallback if the kernel lacks the `comment` match.
         let rules = [
             legacy_rule(side, subnet),
             format!("{side} {subnet} -j ACCEPT"),
@@ -69,12 +73,12 @@ fn open_legacy(host: &Host, listed: &ListedChain, refusal: Option<usize>, subnet
     }
 }
 
-/// Removes the rules of a subnet that the overlay no longer carries.
+/// Removes Berth's `FORWARD` rules for a subnet that the overlay no longer carries.
 pub fn close(subnet: IpNet) -> Result<(), Error> {
     let table = TableId::new(Family::of(subnet.addr()), "filter");
     if has_legacy_table(&table) {
         for side in ["-s", "-d"] {
-            // It fails if there is no such rule.
+            // Ignore errors, because the command fails if the rule does not exist.
             drop(run_legacy(
                 table.family,
                 &format!("--delete {CHAIN} {}", legacy_rule(side, &subnet)),
@@ -86,7 +90,7 @@ pub fn close(subnet: IpNet) -> Result<(), Error> {
     deleted.during(format_args!("remove the firewall's rules for {subnet}"))
 }
 
-/// Whether the rule drops or rejects every packet that reaches it.
+/// Returns true if the rule drops or rejects every packet that reaches it.
 fn refuses_all(rule: &model::Rule) -> bool {
     use model::Step;
     let matters = |step: &&Step| !matches!(step, Step::Constant(true) | Step::Effect(Effect::Log));

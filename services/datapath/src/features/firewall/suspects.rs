@@ -1,4 +1,5 @@
-//! Other programs' chains that can drop a pod's packet, which of them is to blame for a drop, and the command that opens it.
+//! Finds the netfilter chains of other programs that can drop pod packets. It also works out which
+//! chain caused a drop, and suggests a command that allows the traffic.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,30 +20,36 @@ use crate::kernel::nftables::Family;
 use crate::kernel::{DEVICE, FAR_AWAY};
 use crate::model::attachment::MAIN_PREFIX;
 
-/// Kubernetes and policy engines refuse packets in these chains, and mean to.
+/// Name prefixes of chains that are not treated as firewalls. Kubernetes and policy engines drop
+/// packets in these chains on purpose.
 const NO_FIREWALLS: [&str; 2] = ["KUBE-", "cali-"];
-/// No rule is written for this port.
+/// A port that IANA has not assigned, so no firewall rule is expected to match it specifically.
 pub const UNASSIGNED_PORT: u16 = 4;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 const REFUSAL: Step = Step::Verdict(Verdict::Drop);
 
+/// A netfilter base chain of another program that can drop pod packets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspect {
     pub chain: BaseChain,
-    /// The subnets of its family.
+    /// The pod subnets that have the same IP family as the chain.
     subnets: Vec<IpNet>,
-    /// Rules refuse these subnets by name, so the administrator has decided what their pods may do.
+    /// The subnets that a drop or reject rule names explicitly. Such a rule shows that the
+    /// administrator has decided what these pods may do, so their drops are not reported.
     refused: Vec<IpNet>,
-    /// Some rule names these subnets as the source, so the administrator has decided which outside hosts their pods may call.
+    /// The subnets that some rule names as its source. Such a rule shows that the administrator has
+    /// decided which outside hosts these pods may connect to.
     named: Vec<IpNet>,
     is_ufw: bool,
-    /// The number of rules that the chain leads to. Another number shows that the firewall has changed.
+    /// The number of rules that are reachable from the chain. A change in this number shows that
+    /// the firewall has changed.
     rule_count: usize,
 }
 
 impl Suspect {
-    /// None if neither the chain nor one that it leads to refuses anything.
+    /// Reads a base chain and all chains reachable from it. Returns `None` if none of them can drop
+    /// or reject a packet.
     pub fn of(
         reader: &mut RuleReader,
         chain: BaseChain,
@@ -96,7 +103,7 @@ impl Suspect {
         }
     }
 
-    /// The command that admits the subnet.
+    /// Returns the shell command that makes this firewall accept the subnet's traffic.
     pub fn remedy(&self, subnet: IpNet) -> String {
         let BaseChain { table, name, .. } = &self.chain;
         let id = table.id();
@@ -122,7 +129,9 @@ impl Suspect {
     }
 }
 
-/// The suspects that have dropped a call, unless they were meant to. `usual` is a call of its kind that no particular rule matches.
+/// Returns the firewall chains that are responsible for dropping a connection. The result is empty
+/// if the drop looks intentional. `usual` is a generic version of the connection, which no rule for
+/// a specific host or port matches.
 pub fn blame<'a>(
     host: &Host,
     suspects: &'a [Suspect],
@@ -144,7 +153,8 @@ pub fn blame<'a>(
     if usual.direction == Direction::ToNode {
         return Ok(culprits);
     }
-    // Policy engines and rules for single pods or ports drop forwarded packets at the same place.
+    // For forwarded packets, evaluate each chain's rules for the generic connection. Policy engines
+    // and rules for single pods or ports drop packets at the same hook, and must not be blamed.
     let packets = packets(host, usual)?;
     let mut reader = host.rules(Family::of(subnet.addr()), Depth::Sets)?;
     reader.readable_legacy_chains("filter")?;
@@ -177,7 +187,8 @@ pub fn blame<'a>(
     Ok(guilty)
 }
 
-/// The call's first packet or its answer, between any of the links that carry pods' packets.
+/// Describes the connection's first packet, or its first reply, for rule evaluation. The packet may
+/// enter and leave through any interface that carries pod traffic.
 fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
     let networks = host.networks()?;
     let cards = networks
@@ -208,7 +219,9 @@ fn packets(host: &Host, call: &Call) -> io::Result<Packets> {
     })
 }
 
-/// The zone admits packets from pods. Nodes call pods with their own addresses, and only a policy can admit those in every mode.
+/// Returns the `firewall-cmd` commands that allow a subnet's traffic. The `trusted` zone accepts
+/// packets from the pods. Packets to the pods need a firewalld policy, because nodes connect from
+/// their own addresses, and only a policy accepts those in every network mode.
 fn firewalld_remedy(subnet: IpNet) -> String {
     let family = if subnet.addr().is_ipv6() {
         "ipv6"
@@ -228,7 +241,8 @@ fn firewalld_remedy(subnet: IpNet) -> String {
     commands.concat() + "firewall-cmd --reload"
 }
 
-/// Whether the chain is one of the table `filter` of iptables-nft or iptables-legacy.
+/// Returns true if `chain` is the `INPUT` or `FORWARD` chain in the `filter` table of iptables-nft
+/// or iptables-legacy.
 pub fn is_iptables(chain: &BaseChain) -> bool {
     let id = chain.table.id();
     id.family != Family::Inet

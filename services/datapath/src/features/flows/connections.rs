@@ -1,4 +1,5 @@
-//! Adds to the counted calls how long they lasted, and which older connections were open. Conntrack knows both.
+//! Supplements the counts of new connections with data from conntrack: how long the connections
+//! lasted, and which older connections were still open.
 
 use std::collections::HashMap;
 use std::io;
@@ -8,18 +9,21 @@ use crate::CountedFlow;
 use crate::kernel::conntrack::TCP;
 use crate::kernel::conntrack::activity::{self, Pair, Timeouts};
 
-/// The pairs of one reading. This limit bounds the agent's memory.
+/// The maximum number of distinct source, destination and port combinations in one reading of
+/// conntrack. It bounds the agent's memory use.
 const PAIRS_MAX: usize = 16_384;
-/// Conntrack reports its times in this unit.
+/// The resolution of the times that conntrack reports.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The connections of one network namespace, summed up by their pairs.
+/// A snapshot of the conntrack entries in one network namespace, aggregated by source, destination
+/// and port.
 #[derive(Default)]
 pub struct Reading {
     pairs: HashMap<Pair, Usage>,
-    /// Some pairs had no room.
+    /// True if some connections were left out because the limit `PAIRS_MAX` was reached.
     pub is_partial: bool,
-    /// No entry of a connection that ended in the period can have expired yet.
+    /// True if the period was shorter than the shortest conntrack timeout. In that case, every
+    /// connection that ended during the period still has its entry.
     has_all_ends: bool,
 }
 
@@ -27,14 +31,17 @@ pub struct Reading {
 struct Usage {
     open: u64,
     is_answered: bool,
-    /// The last use was no later. None = it was before the period.
+    /// An upper bound for the time of the last packet, or `None` if the last packet came before the
+    /// period began.
     used_at: Option<Instant>,
-    /// The latest expiry of the entries whose packets pass without counting as calls.
+    /// The latest expiry time among the conntrack entries that can still carry packets without
+    /// being counted as a new connection.
     expires_at: Option<Instant>,
 }
 
 impl Reading {
-    /// Reads the calling thread's namespace, for the period that began at `from`.
+    /// Reads the conntrack entries of the calling thread's network namespace, for the period that
+    /// began at `from`.
     pub fn take(from: Instant, mut is_counted: impl FnMut(&Pair) -> bool) -> io::Result<Self> {
         let timeouts = Timeouts::read();
         let mut reading = Self::default();
@@ -69,7 +76,9 @@ impl Reading {
         Ok(reading)
     }
 
-    /// Completes the calls of the period since the reading `before`. A connection whose end is unknown lingers to the period's end.
+    /// Adds to `flows` how long each flow stayed in use, and appends the connections that were open
+    /// without being new. `before` is the previous reading. A connection whose end time is unknown
+    /// is assumed to have lasted until the end of the period.
     pub fn complete(
         &self,
         flows: &mut Vec<CountedFlow>,
@@ -115,7 +124,9 @@ impl Reading {
                 flows.push(lingering(pair, from, end(Some(used_at))));
             }
         }
-        // A pod's DEL or a flush deletes entries, which may have been in use up to then.
+        // Handle entries that vanished before their expiry time, for example through a pod's DEL or
+        // a conntrack flush. They may have been in use until then, so report them for the whole
+        // period.
         for (pair, usage) in &before.pairs {
             let is_early = |at| !self.has_all_ends || at > until + SECOND;
             if usage.expires_at.is_some_and(is_early) && !self.pairs.contains_key(pair) {
@@ -135,7 +146,8 @@ fn pair(flow: &CountedFlow) -> Pair {
     }
 }
 
-/// A flow that only says that the pair may have been in use.
+/// Creates a flow without any packets. It only records that the connection may have been in use
+/// between `from` and `until`.
 fn lingering(pair: &Pair, from: Instant, until: Instant) -> CountedFlow {
     CountedFlow {
         source: pair.source,

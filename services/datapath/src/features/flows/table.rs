@@ -1,4 +1,5 @@
-//! The table `inet berth-flows`, which counts new connections behind all filters and behind NAT. It gives no verdict. Pure.
+//! Builds the nftables table `inet berth-flows`, which counts new connections after all filters and
+//! NAT have run. The table never drops a packet. This module does no I/O.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -8,12 +9,16 @@ use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Step, Table, Tab
 use crate::model::attachment::SIDE_LINK;
 use crate::pods::netfilter::{NEW, POD_LINKS, SIDE_LINKS, TERWAY_LINKS, UNTRACKED};
 
-/// The kernel keeps an idle flow so long, which bridges a restart of the agent.
+/// How long the kernel keeps the counter of an idle flow. This is long enough for the counts to
+/// survive a restart of the agent.
 pub const TIMEOUT_MS: u64 = 45_000;
+/// The maximum number of flows in each counting set of the node's table.
 const NODE_SET_SIZE: u32 = 16_384;
-/// A set takes memory for its whole size, and each pod on its own ENI has four.
+/// The maximum number of flows in each counting set inside a pod. It is small because a set uses
+/// memory for its full capacity, and each pod on its own ENI has four sets.
 const POD_SET_SIZE: u32 = 2_048;
-/// Behind masquerading, IPVS and the NetworkPolicies.
+/// The priority of the counting chains. It makes them run after masquerading, IPVS and
+/// NetworkPolicies.
 const PRIORITY: i32 = 300;
 const TCP_FLAGS: Field = Field::Transport {
     offset: 13,
@@ -22,11 +27,12 @@ const TCP_FLAGS: Field = Field::Transport {
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
 
-/// A table, and how to read it.
+/// An nftables table that counts connections, with the information needed to read its counters.
 pub struct Plan {
     pub table: Table,
     pub sets: FlowSets,
-    /// The chain that fills the sets. Its last rule counts what they had no room for.
+    /// The name of the chain that adds connections to the sets. Its last rule counts the
+    /// connections that did not fit.
     pub chain: String,
 }
 
@@ -34,7 +40,8 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-flows")
 }
 
-/// Counts what the node forwards or sends, and its pods' calls to the node. The tunnel's own packets do not count.
+/// Builds the node's table. It counts the connections that the node forwards or opens, and those
+/// from local pods to the node. The tunnel's outer VXLAN packets are not counted.
 pub fn on_node(vxlan_port: Option<u16>) -> Plan {
     let mut ignored = vec![vec![Field::OutputName.is_named("lo")]];
     ignored.extend(vxlan_port.map(|port| {
@@ -48,7 +55,8 @@ pub fn on_node(vxlan_port: Option<u16>) -> Plan {
     plan(NODE_SET_SIZE, ignored, callers.into(), NEW | UNTRACKED)
 }
 
-/// Counts what bypasses the node. The node's table has what takes the side link.
+/// Builds the table for a pod whose traffic bypasses the node's network stack. It ignores traffic
+/// on the pod's extra veth to the node (the side link), because the node's table counts that.
 pub fn in_pod() -> Plan {
     let ignored = ["lo", SIDE_LINK].into_iter().flat_map(|link| {
         [Field::InputName, Field::OutputName].map(|side| vec![side.is_named(link)])
@@ -56,7 +64,9 @@ pub fn in_pod() -> Plan {
     plan(POD_SET_SIZE, ignored.collect(), vec![Vec::new()], NEW)
 }
 
-/// `callers`: the matches for packets that end here and count. `arriving`: their conntrack states.
+/// Builds a counting table. Packets that match an entry of `ignored` are not counted. A packet
+/// addressed to this namespace is counted only if it matches an entry of `callers` and has one of
+/// the conntrack states in `arriving`.
 fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arriving: u32) -> Plan {
     let sets = FlowSets {
         prefix: "calls".into(),
@@ -64,7 +74,8 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arrivin
         timeout_ms: TIMEOUT_MS,
         has_original_source: true,
     };
-    // Conntrack also calls a connection new that it picks up in the middle, perhaps from the server's side.
+    // Count TCP packets only if they are a SYN. Conntrack also classifies a connection as new if it
+    // first sees it midstream, possibly starting with a packet from the server.
     let is_no_syn = Step::Compare {
         field: TCP_FLAGS,
         mask: Some(vec![SYN | ACK]),
@@ -72,7 +83,9 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arrivin
         value: vec![SYN],
     };
     ignored.push(vec![Field::Protocol.is(&[Transport::Tcp as u8]), is_no_syn]);
-    // NodeLocal DNSCache turns tracking off for its calls. Neighbour discovery is untracked too, but is no call.
+    // Count untracked TCP and UDP packets too, because NodeLocal DNSCache disables conntrack for
+    // its traffic. Skip other untracked packets, such as neighbour discovery, which are not
+    // connections.
     let if_untracked =
         |steps: Vec<Step>| [vec![Field::ConnectionState.has_any(UNTRACKED)], steps].concat();
     let is_other = [Transport::Tcp, Transport::Udp].map(|one| !Field::Protocol.is(&[one as u8]));
@@ -83,7 +96,8 @@ fn plan(size: u32, mut ignored: Vec<Vec<Step>>, callers: Vec<Vec<Step>>, arrivin
         .chain(untracked.map(if_untracked));
     let mut rules = Vec::from_iter(steps.map(|steps| ending_in(steps, Step::Return)));
     rules.push(Rule::from([Step::Count]));
-    // The hash in the name keeps a new agent from adopting a table of another release or other settings.
+    // Put a hash of the rules into the chain's name, so that a new agent does not reuse a table
+    // from another release or with other settings.
     let hash = BuildHasherDefault::<DefaultHasher>::default()
         .hash_one((&rules, &callers, size, TIMEOUT_MS));
     let chain = format!("record_{hash:016x}");

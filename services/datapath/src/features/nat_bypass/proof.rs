@@ -1,4 +1,5 @@
-//! Finds the connections that another program's NAT rule may concern. Pure.
+//! Finds the connections that another program's NAT rule may affect, and that therefore must not
+//! skip the NAT chains. This module does no I/O.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,10 +12,12 @@ use crate::host::rules::evaluate::{Chains, Packets, Seen, findings};
 use crate::host::rules::model::{BaseChain, Field, Hook, LOCAL, NEW, UNICAST};
 use crate::host::rules::values::Values;
 
-/// A rule for more ports costs all of its destinations.
+/// The maximum number of ports to list individually as exceptions. If a NAT rule matches more
+/// ports, all connections to the rule's destinations must pass the NAT chains.
 const PORTS_MAX: u128 = 64;
 
-/// What a proof is about. It names no pod and no node, so that new ones need no new proof.
+/// The classes of traffic for which the NAT rules are checked. They name no individual pod or node,
+/// so adding one does not require a new check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Classes {
     subnets: Vec<IpNet>,
@@ -22,19 +25,21 @@ pub(super) struct Classes {
     tunnel_port: Option<u16>,
 }
 
-/// The exceptions of one family.
+/// The result of checking one IP family's NAT rules: the connections to pods, and the tunnel
+/// packets, that must not skip them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Proof {
     pub pods: Exceptions,
     pub tunnel: Exceptions,
 }
 
-/// The connections that must pass the chains.
+/// The connections that must still pass through other programs' NAT chains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Exceptions {
     pub destinations: Vec<IpNet>,
     pub ports: BTreeSet<u16>,
-    /// The rule that may concern all of them.
+    /// A description of a NAT rule that may affect every connection in this class, if there is one.
+    /// No connection in the class may then skip the chains.
     pub obstacle: Option<String>,
 }
 

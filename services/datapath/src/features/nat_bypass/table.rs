@@ -1,4 +1,5 @@
-//! The table `inet berth-nat-bypass`. Pure.
+//! Builds the nftables table `inet berth-nat-bypass`, which lets connections skip other programs'
+//! NAT chains. This module does no I/O.
 
 use super::proof::{Exceptions, Proof};
 use super::{PRIORITY, Scope};
@@ -6,7 +7,7 @@ use crate::Transport;
 use crate::kernel::nftables::{Chain, Family, Field, Hook, Rule, Set, Step, Table, TableId};
 use crate::pods::netfilter::LOCAL;
 
-/// The table has no chains unless some connections may skip the others.
+/// Builds the bypass table. It is empty if no connection may skip the other NAT chains.
 pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
     let mut table = Table::empty(TableId::new(Family::Inet, "berth-nat-bypass"));
     let mut rules = Vec::new();
@@ -16,7 +17,8 @@ pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
         };
         let destination = Field::Destination { is_ipv6 };
         let version = if is_ipv6 { 6 } else { 4 };
-        // A range of a LAN or VPC also has the node's own address, with its node ports and host ports.
+        // Exclude local destinations. A LAN or VPC range also contains the node's own address,
+        // whose NodePorts and host ports need NAT.
         let is_remote = !Field::DestinationType.is(&LOCAL.to_ne_bytes());
         let to_pods = scope.pods.matches(is_ipv6, destination).into_iter();
         let to_pods = to_pods.map(|to_pod| vec![to_pod, is_remote.clone()]);
@@ -45,7 +47,8 @@ pub(super) fn of(scope: &Scope, proofs: &[Option<Proof>; 2]) -> Table {
     table
 }
 
-/// Adds a chain that binds all connections but the exceptions, and returns the jumps to it: one for each list of matches.
+/// Adds a chain that translates each connection's destination to itself, unless the connection is
+/// in `exceptions`. Returns the rules that jump to this chain, one for each entry of `matches`.
 fn add_class(
     table: &mut Table,
     name: &str,
