@@ -1,4 +1,5 @@
-//! Makes the kernel carry packets to other nodes' pods, as the cluster's state says. Every method blocks.
+//! Configures the kernel to carry packets to pods on other nodes, according to the cluster's state.
+//! All methods block.
 
 mod fast_routes;
 mod filter;
@@ -27,29 +28,33 @@ use crate::{Error, Host, NodeNetworks, Settings, Uplink};
 use fast_routes::Routes;
 use plan::{Plan, Underlay};
 
+/// The VXLAN network identifier of Berth's overlay.
 const VNI: u32 = 98;
-/// The device's link group.
+/// The link group of the VXLAN device. nftables rules match this number instead of the device's
+/// name.
 const DEVICE_GROUP: u32 = 97;
 
-/// The overlay of the calling thread's network namespace.
+/// Manages the overlay network in the calling thread's network namespace.
 #[derive(Debug)]
 pub struct Overlay {
     host: &'static Host,
     settings: Settings,
     kernel: Kernel,
-    /// What the kernel has, as far as this run knows. None = compare everything.
+    /// The node state and plan that this process last applied to the kernel. If it is `None`, the
+    /// next update compares the whole plan with the kernel.
     applied: Option<(Underlay, Plan)>,
     table: ManagedTable,
-    /// The kernel has an earlier run's table, which may know more nodes than the state that this run has loaded.
+    /// True if the nftables table of an earlier agent process was left in place. That table may
+    /// list more nodes than the saved state that this process loaded.
     keeps_earlier_table: bool,
-    /// Why there is no device.
+    /// The reason why the VXLAN device could not be created.
     device_problem: Option<Problem>,
-    /// DataPath V2's copy of the routes.
+    /// The eBPF map that holds a copy of the overlay's routes for the fast path (DataPath V2).
     fast_routes: Option<Routes>,
 }
 
 impl Overlay {
-    /// It changes nothing in the kernel yet.
+    /// Creates the overlay's manager without changing anything in the kernel.
     pub fn open(host: &'static Host, settings: Settings) -> Result<Self, Error> {
         Ok(Self {
             host,
@@ -63,14 +68,16 @@ impl Overlay {
         })
     }
 
-    /// Brings the kernel to a state that the servers have just confirmed, and touches only what has changed.
+    /// Applies a cluster state that the servers have just confirmed. Where possible, it updates
+    /// only the kernel objects that `changes` affects.
     pub fn apply(&mut self, state: &ClusterState, changes: &Changes) -> Result<(), Error> {
         let Some((underlay, mut plan)) = self.applied.take().filter(|_| !changes.everything) else {
             return self.reconcile(state, true);
         };
         let mut moved = changes.addresses.clone();
         let mut obsolete = Items::new();
-        // The plan lists the pods of shared subnets one by one.
+        // Rebuild the plan if the topology changed, or if an address moved in a subnet that is
+        // shared with other hosts. The plan lists each pod of such a subnet individually.
         let is_outdated =
             changes.topology || moved.iter().any(|address| plan.ranges.is_shared(*address));
         if is_outdated {
@@ -122,7 +129,9 @@ impl Overlay {
         Ok(())
     }
 
-    /// A quick look: whether the links are as they were, and the table, the rules and one route on each link are there.
+    /// Runs a cheap check for changes made by other programs. Returns true if the interfaces are
+    /// unchanged, and the nftables table, the routing rules and one sample route per interface
+    /// still exist.
     pub fn seems_intact(&mut self, state: &ClusterState) -> Result<bool, Error> {
         let Some((underlay, plan)) = &self.applied else {
             return Ok(false);
@@ -139,7 +148,8 @@ impl Overlay {
         let is_table_intact = self.table.verify()
             || self.keeps_earlier_table && self.table.socket()?.rule_count(&filter::id()) > 0;
         let name = self.settings.uplink.as_deref();
-        // A link that goes down, however briefly, loses all its routes.
+        // Checking one route per interface and IP family is enough, because an interface loses all
+        // its routes if it goes down even briefly.
         let samples = state.locations().filter_map(|(address, at)| {
             let link = plan.hop(address, at.node)?.link;
             Some(((link, address.is_ipv6()), address))
@@ -160,7 +170,8 @@ impl Overlay {
             && Uplink::choose(&mut self.kernel, &self.settings, name)? == underlay.uplink)
     }
 
-    /// Compares everything with the kernel. Unless the state `is_current`, the kernel may know better, so it only fills gaps.
+    /// Compares the whole overlay with the kernel and repairs any differences. If `is_current` is
+    /// false, the kernel may be more up to date than `state`, so only missing objects are added.
     pub fn reconcile(&mut self, state: &ClusterState, is_current: bool) -> Result<(), Error> {
         self.applied = None;
         let name = self.settings.uplink.as_deref();
@@ -184,7 +195,8 @@ impl Overlay {
         };
         let plan = Plan::new(state, &self.settings, &underlay);
         self.table.verify();
-        // First, because the device accepts packets as soon as it is up.
+        // Write the filter table first, because the VXLAN device accepts packets as soon as it is
+        // up.
         self.write_table(state, &plan, is_current)?;
         let mut present = self.present(&underlay)?;
         let (routed, other_routes) = self.read_routes(state, &plan, is_current)?;
@@ -193,24 +205,30 @@ impl Overlay {
             .locations()
             .filter(|(address, _)| routed.binary_search(address).is_err());
         let routes = plan.routes_by_node(unrouted);
-        // A route needs its neighbour, and must be there when a rule sends packets to its table.
+        // Add neighbours first, then routes, then rules. A route needs its neighbour entry, and
+        // must exist before a rule sends packets to its table.
         let is_late = |item: &&Item| matches!(item, Item::Unreachable { .. } | Item::Rule { .. });
         let missing = plan.items.iter().filter(|item| !item.is_among(&present));
         let mut outcome = self.add_all(missing.clone().filter(|item| !is_late(item)));
         outcome = outcome.and(self.add_all(routes));
         outcome = outcome.and(self.add_all(missing.filter(is_late)));
-        // An earlier release's route may be what keeps the node from its servers.
+        // Always remove an `unreachable` route for a subnet that is shared with other hosts, even
+        // if the state is outdated. An earlier release added such routes, and one may be keeping
+        // this node from reaching the servers.
         let cuts_hosts_off = |item: &Item| matches!(item, Item::Unreachable { to, .. } if plan.ranges.shared.contains(to));
         present.retain(|item| is_current && !plan.items.contains(item) || cuts_hosts_off(item));
         outcome = outcome.and(self.remove_all(&present));
         outcome = outcome.and(self.write_fast_routes(state, &plan, &underlay.uplink, is_current));
-        // Also after a failure: the rest of the overlay works, and the next repair tries again.
+        // Record the plan as applied even after an error. The rest of the overlay works, and the
+        // next repair retries what failed.
         underlay.device = self.kernel.link(DEVICE)?;
         self.applied = Some((underlay, plan));
         outcome
     }
 
-    /// An outdated state changes nothing: the map may know better, and what it lacks takes the kernel's routes.
+    /// Copies the overlay's routes into the fast path's eBPF map. Writes nothing if the state is
+    /// not current, because the map may be more up to date. Any address that is missing from the
+    /// map falls back to the kernel's routes.
     fn write_fast_routes(
         &mut self,
         state: &ClusterState,
@@ -230,7 +248,8 @@ impl Overlay {
         remote.try_for_each(|(address, hop)| routes.set(&mut self.kernel, address, Some(hop)))
     }
 
-    /// Removes what an earlier run with an overlay has left. Whether there was something.
+    /// Removes the overlay's device, routes, rules and nftables tables that an earlier agent
+    /// process left behind. Returns true if there was anything to remove.
     pub fn remove() -> Result<bool, Error> {
         let mut kernel = Kernel::open_as(Protocol::Overlay)?;
         let (device, mut items) = (kernel.link(DEVICE)?, kernel.items()?);
@@ -251,7 +270,8 @@ impl Overlay {
         self.applied.as_ref().map(|(_, plan)| plan.subnets.clone())
     }
 
-    /// To each node that it reaches. The tunnel, if one of the families needs it.
+    /// Returns how packets travel to each reachable node. If either IP family needs the tunnel, the
+    /// tunnel is reported.
     pub fn paths(&self) -> BTreeMap<NodeId, Path> {
         let hops = self.applied.iter().flat_map(|(_, plan)| &plan.hops);
         let path = |(node, hops): (&NodeId, &plan::Hops)| {
@@ -261,14 +281,16 @@ impl Overlay {
         hops.filter_map(path).collect()
     }
 
-    /// A route in this table that sends an address' packets to another node. None = the overlay does not reach that node.
+    /// Builds a route in `table` that sends packets for the address `to` to another node. Returns
+    /// `None` if the overlay cannot reach that node.
     pub(crate) fn route_through(&self, node: NodeId, to: IpAddr, table: u32) -> Option<Item> {
         let (_, plan) = self.applied.as_ref()?;
         let hop = plan.hops.get(&node)?[usize::from(to.is_ipv6())]?;
         Some(hop.route(to, table, METRIC))
     }
 
-    /// Whether the VXLAN device is missing or down, although some node can only be reached through it.
+    /// Returns true if the VXLAN device is missing or down, and some node can be reached only
+    /// through it.
     pub fn lacks_tunnel(&self) -> bool {
         let is_direct =
             |hops: &plan::Hops| hops.iter().flatten().any(|hop| hop.path == Path::Direct);
@@ -278,7 +300,8 @@ impl Overlay {
         })
     }
 
-    /// Whether this run has written the table that drops fenced addresses, and the kernel still has it.
+    /// Returns true if this process has written the overlay's nftables table and the kernel still
+    /// has it. That table drops packets from fenced addresses.
     pub fn has_table(&mut self) -> bool {
         self.applied.is_some() && self.table.verify()
     }
@@ -287,7 +310,9 @@ impl Overlay {
         self.device_problem.as_ref()
     }
 
-    /// Makes the device, or makes it again if the node's address, its tunnel epoch or the port has changed.
+    /// Creates the VXLAN device. An existing device is recreated if the node's address, the UDP
+    /// port or the tunnel epoch (a number from which the device's MAC address is derived) has
+    /// changed.
     fn device(
         &mut self,
         state: &ClusterState,
@@ -324,13 +349,15 @@ impl Overlay {
             kernel.set_mtu(device.index, mtu)?;
         }
         if device.is_some() && is_strict(DEVICE) {
-            // A pod's call that kube-proxy has masqueraded comes through the tunnel from a node's address, whose way back is the uplink.
+            // Use loose reverse-path filtering on the device. A pod's connection that kube-proxy
+            // has masqueraded arrives through the tunnel with a node's address as its source, but
+            // the route back to that address uses the uplink.
             kernel.add(&set("ipv4/conf", DEVICE, "rp_filter", "2"))?;
         }
         Ok(device)
     }
 
-    /// Only what belongs to the overlay, and no routes.
+    /// Returns the overlay's objects that currently exist in the kernel, except for its routes.
     fn present(&mut self, underlay: &Underlay) -> Result<Items, Error> {
         let device = underlay.device.as_ref().map(|device| device.index);
         let mut present = self.kernel.small_items()?;
@@ -367,7 +394,8 @@ impl Overlay {
         self.table.write(filter::table(state, plan, port))
     }
 
-    /// One failure does not keep the other nodes from being reached.
+    /// Adds the items to the kernel in batches, and returns the first error. It continues after an
+    /// error, so that one failure does not make other nodes unreachable.
     fn add_all(&mut self, mut items: impl Iterator<Item = impl Borrow<Item>>) -> Result<(), Error> {
         let mut first = Ok(());
         loop {
@@ -402,7 +430,9 @@ impl Overlay {
     }
 }
 
-/// A subnet's rule outlives a restart of the agent, so it tells which of the firewall's rules have lost their reason.
+/// Removes an item from the kernel. If the item is a subnet's routing rule, this also removes
+/// Berth's firewall rules for the subnet. The routing rule survives agent restarts, so it is the
+/// record of which firewall rules need to be cleaned up.
 fn remove(kernel: &mut Kernel, item: &Item) -> Result<(), Error> {
     if let Item::Rule {
         priority: TO_PODS,
@@ -415,7 +445,7 @@ fn remove(kernel: &mut Kernel, item: &Item) -> Result<(), Error> {
     kernel.remove(item)
 }
 
-/// The MAC that other nodes expect of this node's device.
+/// Returns the MAC address that other nodes expect this node's VXLAN device to have.
 fn own_mac(state: &ClusterState, local: IpAddr) -> Mac {
     let own = state
         .own()

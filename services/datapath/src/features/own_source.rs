@@ -1,4 +1,6 @@
-//! Keeps a pod's address towards outside hosts where its vSwitch says so, and records the connections that lose it anyway. Pure.
+//! Preserves a pod's source address on connections to outside hosts, if its vSwitch is configured
+//! that way. Also records the connections whose source is translated anyway. This module only
+//! builds rules, and does no I/O.
 
 mod translators;
 mod watch;
@@ -16,22 +18,26 @@ use crate::pods::plan::is_like;
 use crate::pods::service_source::KUBE_PROXY_MARK;
 use crate::{Announce, DEVICE, Mode, Outside, PodRanges, Request};
 
-/// Only conntrack's confirmation comes later.
+/// The priority of the chain that records translated connections. Only conntrack's confirmation
+/// hook runs later.
 const LAST_PRIORITY: i32 = i32::MAX - 1;
-/// A bit of a connection's status, which only its first packet lacks.
+/// The conntrack status bit `IPS_CONFIRMED`. It is set for every packet of a connection except the
+/// first.
 const CONFIRMED: u32 = 8;
-/// The sets of connections that have left with another source, for IPv4 and for IPv6.
+/// The names of the IPv4 and IPv6 sets that record connections that left the node with a translated
+/// source address.
 const TRANSLATED: [&str; 2] = ["translated4", "translated6"];
 
-/// The node's pods that outside hosts should see under their own addresses.
+/// The local pods whose connections to outside hosts should keep the pod's own source address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnSources {
     scopes: BTreeMap<Scope, BTreeSet<IpAddr>>,
-    /// Connections to pods are left to `service_source`.
+    /// The ranges that contain pod addresses. Connections to them are skipped here, because the
+    /// module `service_source` handles them.
     peers: PodRanges,
 }
 
-/// The connections from a subnet's pods to some destinations.
+/// The connections from one subnet's pods to a list of destination networks.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Scope {
     subnet: IpNet,
@@ -40,12 +46,14 @@ struct Scope {
     destinations: Vec<IpNet>,
 }
 
-/// Why they keep their source. The first that applies counts.
+/// The reason why connections keep the pod's source address. If several reasons apply, the first
+/// one listed is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ground {
     Announced,
     Exempt,
-    /// `masquerade: false` alone is also how a site leaves masquerading to ip-masq-agent, so only kube-proxy is overruled.
+    /// The vSwitch only sets `masquerade: false`. Sites also use that setting to leave masquerading
+    /// to ip-masq-agent, so Berth overrides only kube-proxy's masquerading in this case.
     NotMasqueraded,
 }
 
@@ -78,7 +86,8 @@ impl Scope {
         self.ground != Ground::NotMasqueraded
     }
 
-    /// One list of matches for each destination.
+    /// Returns the nftables matches for these connections, as one list of steps for each
+    /// destination network.
     fn matches(&self) -> impl Iterator<Item = Vec<Step>> {
         let is_ipv6 = self.subnet.addr().is_ipv6();
         self.destinations.iter().map(move |to| {
@@ -120,18 +129,21 @@ impl OwnSources {
         sources
     }
 
-    /// Whether Berth overrules other programs' NAT for a new connection between these two.
+    /// Returns true if Berth overrides other programs' source NAT for a new connection from `pod`
+    /// to `to`.
     pub(crate) fn enforces(&self, pod: IpAddr, to: IpAddr) -> bool {
         self.scope_of(pod, to).is_some_and(Scope::is_enforced)
     }
 
-    /// Whether it may enforce something for a running pod that `earlier` did not.
+    /// Returns true if `self` overrides source NAT for a class of connections that `earlier` did
+    /// not cover, which may affect running pods.
     pub(crate) fn enforces_more_than(&self, earlier: &Self) -> bool {
         let mut scopes = self.scopes.keys();
         scopes.any(|scope| scope.is_enforced() && !earlier.scopes.contains_key(scope))
     }
 
-    /// For each family that has such pods, whether it is IPv6.
+    /// Returns the IP families of the pods that keep their source address: `true` for IPv6 and
+    /// `false` for IPv4.
     pub(crate) fn families(&self) -> BTreeSet<bool> {
         self.scopes
             .keys()
@@ -146,7 +158,9 @@ impl OwnSources {
         (!self.peers.is_pod(to)).then_some(scope)
     }
 
-    /// The table needs the sets of the peers. No rule names a pod, so a subnet's second pod changes no chain.
+    /// Adds the chains and sets that preserve and monitor the pods' source addresses. `table` must
+    /// also contain the sets that list the pod ranges. No rule names an individual pod, so only a
+    /// subnet's first pod changes the chains.
     pub(crate) fn add_to(&self, table: &mut Table) {
         if self.scopes.is_empty() {
             return;
@@ -162,7 +176,8 @@ impl OwnSources {
             }));
     }
 
-    /// Ends a chain for all but packets from this node's pods to outside hosts. Hairpins and node ports need their masquerading.
+    /// Builds rules that end the chain for every packet except those from a local pod to an outside
+    /// host. Hairpin and NodePort connections must still be masqueraded.
     fn skip_others(&self) -> Vec<Rule> {
         let links = [
             !Field::InputName.is_named(POD_LINKS),
@@ -178,7 +193,8 @@ impl OwnSources {
         rules
     }
 
-    /// At this hook IPVS too has chosen its backend.
+    /// Builds the NAT chain that preserves the pods' source addresses. It runs at postrouting,
+    /// where IPVS has also chosen its backend, so the real destination is known.
     fn keep(&self) -> Chain {
         let mut rules = self.skip_others();
         for scope in self.scopes.keys() {

@@ -1,4 +1,5 @@
-//! The nftables back end of NetworkPolicies: from a node's policy state to the tables of the node and of its pods. Pure.
+//! Enforces NetworkPolicies with nftables. This module turns a node's policy state into nftables
+//! tables for the node and for its pods. Building the tables does no I/O.
 
 mod blocks;
 mod cache;
@@ -20,41 +21,48 @@ use berth_proto::v1::PolicyPod;
 use crate::kernel::nftables::{ManagedTable, Set};
 use crate::{Attachment, Error, PolicyMode};
 
-/// Seen from the pod.
+/// The direction of traffic, from the pod's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Direction {
     Ingress,
     Egress,
 }
 
-/// The node's policy state, with its peer sets in the kernel's form.
+/// The node's NetworkPolicy state, with its sets of peers converted to nftables sets.
 #[derive(Debug, Default)]
 pub struct Policies {
-    /// None until the servers or an earlier run have said it.
+    /// The policy state. It is `None` until it has been received from the servers or restored from
+    /// an earlier agent process.
     state: Option<NodeState>,
-    /// Running pods that Kubernetes has deleted, and whether they were isolated for ingress and for egress.
+    /// The pods that are still running although Kubernetes has deleted them. The two flags tell
+    /// whether the pod was isolated for ingress and for egress.
     deleted: HashMap<PolicyPod, (bool, bool)>,
-    /// What the node has worked out by itself, for pods of which `state` knows less.
+    /// The rules that this node has computed itself, for pods whose rules in `state` are missing or
+    /// older.
     local: HashMap<PolicyPod, PodPolicy>,
-    /// For IPv4 and for IPv6.
+    /// Maps the ID of each peer set to its IPv4 and IPv6 nftables sets.
     sets: BTreeMap<u64, [Set; 2]>,
-    /// The address blocks of each group of rules in `state` and `local`.
+    /// The IP blocks (CIDRs) of each rule group in `state` and `local`, converted to nftables sets.
     blocks: HashMap<RuleGroupId, Arc<[Blocks]>>,
     cache: cache::Cache,
-    /// Chains and sets are named by a hash of their content. A random key keeps one tenant from aiming at another's name.
+    /// Hashes the content of chains and sets to form their names. The key is random, so that one
+    /// tenant cannot craft rules whose name collides with another tenant's.
     hasher: RandomState,
-    /// Packets with its mark were judged there.
+    /// True if the eBPF fast path is in use. Packets that carry its mark have already been checked
+    /// against the policies.
     has_fast_path: bool,
 }
 
-/// The rules of one pod. None = everything passes.
+/// The NetworkPolicy rules that apply to one pod. `None` means that all traffic in that direction
+/// is allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Isolation<'a> {
     pub ingress: Option<&'a Rules>,
     pub egress: Option<&'a Rules>,
 }
 
-/// See `PodFact.unconfined` in facts.proto.
+/// The text in a pod's `unconfined` reason that identifies the pod as a virtual machine. See
+/// `PodFact.unconfined` in facts.proto.
 const VIRTUAL_MACHINE: &str = "virtual machine";
 
 static NO_RULES: Rules = Rules { groups: Vec::new() };
@@ -107,7 +115,8 @@ impl Policies {
         self.state.as_ref()?.sets.get(&id)
     }
 
-    /// Converts only the sets that have changed.
+    /// Replaces the policy state, and converts only the peer sets that have changed. `running`
+    /// lists the pods that are running on this node, so that deleted pods keep their isolation.
     pub fn set(&mut self, state: NodeState, running: Vec<PolicyPod>) {
         let absent = running
             .into_iter()
@@ -135,7 +144,8 @@ impl Policies {
         &self.local
     }
 
-    /// Keeps only those that the state does not supersede.
+    /// Replaces the rules that this node has computed itself. Entries are dropped if the state from
+    /// the servers already supersedes them.
     pub fn set_local(&mut self, mut local: HashMap<PolicyPod, PodPolicy>) {
         if let Some(state) = &self.state {
             local.retain(|_, local| !state.supersedes(local));
@@ -144,7 +154,7 @@ impl Policies {
         self.convert_blocks();
     }
 
-    /// Whether the servers have yet to send this pod's rules.
+    /// Returns true if the node is still waiting for the servers to send this pod's rules.
     pub fn awaits_rules(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
         let is_unknown = self.state.as_ref().map_or(starts_closed, |state| {
             !state.settings.exempt
@@ -154,7 +164,8 @@ impl Policies {
         is_unknown || self.local.contains_key(pod)
     }
 
-    /// Whether the pod has no rule at all in a direction, or one whose peers the node lacks.
+    /// Returns true if the pod is isolated in some direction without any rule that allows traffic,
+    /// or if one of its rules refers to a peer set that the node does not have.
     pub fn is_closed(&self, pod: &PolicyPod, starts_closed: bool) -> bool {
         let Isolation { ingress, egress } = self.isolation(pod, starts_closed);
         ingress.into_iter().chain(egress).any(|rules| {
@@ -162,31 +173,36 @@ impl Policies {
         })
     }
 
-    /// The servers' first.
+    /// Returns the known rules of a pod: first those sent by the servers, then those computed on
+    /// this node.
     fn rules_of(&self, pod: &PolicyPod) -> impl Iterator<Item = &PodPolicy> + use<'_> {
         let sent = self.state.as_ref().and_then(|state| state.rules_of(pod));
         sent.into_iter().chain(self.local.get(pod))
     }
 
-    /// Whether any pod of the cluster may be isolated, so that others rely on source addresses.
+    /// Returns true if any pod in the cluster may be isolated by a NetworkPolicy. Other nodes then
+    /// rely on packets having genuine source addresses.
     pub fn exist(&self) -> bool {
         self.state.as_ref().is_none_or(NodeState::has_policies)
             || !self.local.values().all(PodPolicy::is_open)
     }
 
-    /// Why a filter inside this pod would not bind it.
+    /// Returns the reason why a packet filter inside this pod's network namespace could be bypassed
+    /// by the pod, or `None` if it cannot.
     pub fn unconfined(&self, pod: &PolicyPod) -> Option<&str> {
         let PodPolicy { unconfined, .. } = self.rules_of(pod).next()?;
         Some(unconfined.as_str()).filter(|reason| !reason.is_empty())
     }
 
-    /// Whether the kernel of the pod's namespace does not route its packets.
+    /// Returns true if the pod is a virtual machine. Its packets are then not routed by the kernel
+    /// in the pod's network namespace.
     pub fn is_virtual_machine(&self, pod: &PolicyPod) -> bool {
         self.unconfined(pod)
             .is_some_and(|cause| cause.contains(VIRTUAL_MACHINE))
     }
 
-    /// One of the attachment's links, with its pod's rules. A container that is no pod has none.
+    /// Describes the attachment's interface called `name`, together with the policy rules of its
+    /// pod. A container that is not a Kubernetes pod has no rules.
     pub fn link(&self, attachment: &Attachment, name: String) -> Link<'_> {
         let pod = attachment.request.policy_pod();
         let isolation = pod.map(|pod| self.isolation(&pod, attachment.starts_closed));
@@ -197,7 +213,9 @@ impl Policies {
         }
     }
 
-    /// `starts_closed` decides while there is no state: switching policies on must not cut off the pods that already run.
+    /// Returns the NetworkPolicy rules that apply to `pod`. While no policy state is known,
+    /// `starts_closed` decides whether all traffic is blocked or allowed. This is set per pod,
+    /// because enabling policies must not cut off pods that are already running.
     pub fn isolation(&self, pod: &PolicyPod, starts_closed: bool) -> Isolation<'_> {
         let settings = self.state.as_ref().map(|state| &state.settings);
         if settings.is_some_and(|settings| settings.exempt) {
@@ -212,7 +230,9 @@ impl Policies {
         let Some(settings) = settings else {
             return Isolation::closed(starts_closed, starts_closed);
         };
-        // A pod that no policy selected may finish its shutdown.
+        // The pod has no rules, so block each direction in which its namespace has policies. The
+        // exception is a deleted pod that was not isolated before, so that it can finish shutting
+        // down.
         let (ingress, egress) = self.deleted.get(pod).copied().unwrap_or((true, true));
         Isolation::closed(
             ingress && settings.ingress_namespaces.contains(&pod.namespace),
@@ -221,7 +241,8 @@ impl Policies {
     }
 }
 
-/// Deletes the node's table. Those inside pods go with their pods.
+/// Deletes the node's NetworkPolicy table. The tables inside pods are deleted together with their
+/// pods.
 pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([id()])
 }

@@ -1,4 +1,5 @@
-//! The map from the overlay's addresses to their nodes. It follows the kernel's routes, and an address that it lacks takes those.
+//! Maintains the eBPF map from overlay addresses to their nodes. The map mirrors the kernel's
+//! routes. Packets for an address that is not in the map use the kernel's routes instead.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,12 +15,13 @@ use crate::{Error, Mac, Uplink};
 pub struct Routes {
     map: Map<Ipv6Addr, RouteValue>,
     uplink: Uplink,
-    /// How the tunnel reaches each node, as far as that was looked up.
+    /// Caches how tunnel packets reach each node address that has been looked up so far.
     tunnels: BTreeMap<IpAddr, RoutePath>,
 }
 
 impl Routes {
-    /// None if the programs are not loaded.
+    /// Opens the pinned eBPF map of routes. Returns `None` if the fast path's programs are not
+    /// loaded.
     pub fn open(bpf_dir: &FilePath, uplink: &Uplink) -> Option<Self> {
         Some(Self {
             map: ROUTES
@@ -30,7 +32,8 @@ impl Routes {
         })
     }
 
-    /// None = the address is on no other node.
+    /// Sets the next hop for `address`. If `hop` is `None`, the address is not on any other node,
+    /// and its entry is removed.
     pub fn set(
         &mut self,
         kernel: &mut Kernel,
@@ -38,7 +41,8 @@ impl Routes {
         hop: Option<Hop>,
     ) -> Result<(), Error> {
         let (key, route) = (mapped(address), hop.map(|hop| self.encode(kernel, hop)));
-        // An address that does not fit must not keep its old node.
+        // If the new entry does not fit into the map, remove the old one, so that packets are not
+        // sent to the address's previous node.
         match route {
             Some(route)
                 if self.map.get(&key) == Some(route) || self.map.insert(&key, &route).is_ok() =>
@@ -49,7 +53,7 @@ impl Routes {
         }
     }
 
-    /// Removes all other addresses.
+    /// Removes the entries of all addresses for which `is_wanted` returns false.
     pub fn retain(&mut self, is_wanted: impl Fn(IpAddr) -> bool) -> Result<(), Error> {
         let obsolete = self.map.keys().filter(|key| !is_wanted(key.to_canonical()));
         let obsolete = Vec::from_iter(obsolete);
@@ -66,11 +70,14 @@ impl Routes {
     }
 }
 
-/// Over IPv6 the tunnel needs a UDP checksum, which only the driver can leave to the network card.
+/// Decides whether the eBPF programs or the kernel's VXLAN driver encapsulate packets for `node`.
+/// The programs do so only for an IPv4 node that is reached through the uplink. Over IPv6 the
+/// tunnel needs a UDP checksum, and only the driver can offload that to the network card.
 fn tunnel(kernel: &mut Kernel, uplink: &Uplink, node: IpAddr) -> RoutePath {
     let way = kernel
         .way_to(node)
         .filter(|way| node.is_ipv4() && way.link == uplink.link.index);
-    // Also for a neighbour: the kernel then picks the next hop, so a new route holds at once.
+    // Use the routed variant even for a directly connected node. The kernel then chooses the next
+    // hop, so a route change takes effect immediately.
     way.map_or(RoutePath::Device, |_| RoutePath::TunnelRouted)
 }

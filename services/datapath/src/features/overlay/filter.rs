@@ -1,4 +1,5 @@
-//! The overlay's nftables table: it keeps forged packets out of the tunnel, and translated connections on their way. Pure.
+//! Builds the overlay's nftables table. The table keeps forged packets out of the tunnel, and makes
+//! the packets of NAT connections take the right path. This module does no I/O.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -14,15 +15,16 @@ use crate::pods::links::POD_GROUP;
 use crate::pods::netfilter::{DNAT, INVALID, NEW, POD_LINKS, REPLY};
 use crate::{PodRanges, Transport};
 
-/// For IPv4 and for IPv6.
+/// The names of the IPv4 and IPv6 sets that hold the nodes' tunnel endpoint addresses.
 const NODES: [&str; 2] = ["nodes4", "nodes6"];
-/// Also the addresses that the tunnel does not use.
+/// The names of the IPv4 and IPv6 sets that hold all node addresses, including those that are not
+/// tunnel endpoints.
 const NODE_ADDRESSES: [&str; 2] = ["node_addresses4", "node_addresses6"];
 const STATICS: [&str; 2] = ["statics4", "statics6"];
 const STATIC_SENDERS: [&str; 2] = ["static_senders4", "static_senders6"];
 const FENCED_SENDERS: [&str; 2] = ["fenced_senders4", "fenced_senders6"];
 const ETHERNET: u16 = 1;
-/// RTN_UNICAST
+/// The kernel's route type `RTN_UNICAST`.
 const UNICAST: u32 = 1;
 
 pub fn id() -> TableId {
@@ -51,7 +53,8 @@ pub fn table(state: &ClusterState, plan: &Plan, port: u16) -> Table {
             )
             .collect(),
         chains: vec![
-            // Behind DNAT, so that a Service cannot lead to the tunnel's port.
+            // Priority -90 makes this chain run after DNAT, so that a Service cannot be used to
+            // reach the tunnel's UDP port.
             Chain::filter("prerouting", Hook::Prerouting, -90, prerouting(&to_port)),
             Chain::regular("answer", answers()),
             Chain::regular("to_port", strangers()),
@@ -99,7 +102,8 @@ fn sets(state: &ClusterState, is_ipv6: bool) -> [Set; 4] {
     ]
 }
 
-/// The key of an address that this node sends through the tunnel.
+/// Builds the set key that identifies packets from `address` that `node` sends through the tunnel.
+/// The key consists of the address and the node's tunnel MAC.
 fn sender(address: IpAddr, node: &Peer) -> Option<Vec<u8>> {
     let mac = node.tunnel_mac()?;
     Some([&octets(address)[..], &mac.0, &[0; 2]].concat())
@@ -121,7 +125,8 @@ fn fenced_senders(state: &ClusterState, is_ipv6: bool) -> Set {
     }
 }
 
-/// Every packet passes it, so it compares link groups and not names.
+/// Builds the rules of the prerouting chain. Every packet passes through them, so they compare
+/// numeric link groups instead of interface names.
 fn prerouting(to_port: &[Step]) -> Vec<Rule> {
     vec![
         Rule::from([
@@ -139,8 +144,10 @@ fn prerouting(to_port: &[Step]) -> Vec<Rule> {
     ]
 }
 
-/// A node that called a node port or a host port did so outside the tunnel, and expects the answer there. Answers to other hosts get no
-/// mark, because another program's rule may compare the whole mark.
+/// Builds the rules that mark NodePort and host port replies to other nodes, so that they bypass
+/// the tunnel. The other node sent its request outside the tunnel, and expects the reply the same
+/// way. Replies to other hosts are not marked, because another program's rule may compare the whole
+/// mark.
 fn answers() -> Vec<Rule> {
     let to_node = [false, true].map(|is_ipv6| {
         let is_node = Field::Destination { is_ipv6 }.is_in(NODE_ADDRESSES[usize::from(is_ipv6)]);
@@ -153,13 +160,16 @@ fn comes_from(group: u32) -> Step {
     Field::InputGroup.is(&group.to_ne_bytes())
 }
 
-/// Only Berth's VNI: the host may have other VXLAN devices on this port.
+/// Builds the rules that drop VXLAN packets from hosts that are not cluster nodes. They drop only
+/// packets with Berth's VNI, because the host may have other VXLAN devices on the same port.
 fn strangers() -> Vec<Rule> {
     let nodes = [false, true].map(|is_ipv6| {
         let is_node = Field::Source { is_ipv6 }.is_in(NODES[usize::from(is_ipv6)]);
         Rule::from([Step::family(is_ipv6), is_node, Step::Accept])
     });
-    // Guests on a bridge may have a tunnel of their own. What crosses to another link could be masqueraded, and pass for this node's.
+    // Accept VXLAN packets that stay on their incoming interface, because guests on a bridge may
+    // run their own tunnel. Packets that cross to another interface are not accepted, because
+    // masquerading could make them appear to come from this node.
     let guests = [false, true].map(|is_ipv6| {
         Rule::from([
             Step::family(is_ipv6),
@@ -178,7 +188,9 @@ fn strangers() -> Vec<Rule> {
     nodes.into_iter().chain(guests).chain([others]).collect()
 }
 
-/// By port alone: with UDP segmentation, one packet here becomes several with VNIs of their own.
+/// Builds the rules that drop a pod's packets to the tunnel's UDP port, unless the destination is a
+/// pod. They ignore the VNI, because UDP segmentation can later split one packet into several with
+/// different VNIs.
 fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
     let drop = [Step::Count, Step::Drop];
     let tunnels = [false, true].map(|is_ipv6| {
@@ -188,7 +200,9 @@ fn from_pod(ranges: &PodRanges, to_port: &[Step]) -> Vec<Rule> {
     tunnels.map(Rule::from).into()
 }
 
-/// A node that is cut off from the servers may not know that its pod has lost a static address.
+/// Builds the rules that drop tunnel packets whose source is a fenced address, or a static address
+/// that belongs to a different node. A node that is cut off from the servers may not know that its
+/// pod has lost its static address.
 fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     let moved = [false, true].map(|is_ipv6| {
         let (source, at) = (Field::Source { is_ipv6 }, usize::from(is_ipv6));
@@ -215,7 +229,8 @@ fn from_tunnel(has_fences: bool) -> Vec<Rule> {
     moved.into_iter().chain(fenced).collect()
 }
 
-/// Other nodes' pods can answer only pods and the nodes' own addresses through the tunnel.
+/// Builds the rules that masquerade packets from non-pod addresses to pods on other nodes. Those
+/// pods can reply through the tunnel only to pods and to the nodes' own addresses.
 fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
     let mut rules = vec![Rule::from([comes_from(POD_GROUP), Step::Accept])];
     for is_ipv6 in [false, true] {
@@ -226,7 +241,9 @@ fn masquerades(ranges: &PodRanges) -> Vec<Rule> {
             rules.push(steps.into());
         }
     }
-    // kube-proxy does not masquerade a pod that calls another node's node port, but the answer must return by that node.
+    // Also masquerade DNAT connections that arrive through the tunnel and are forwarded away from
+    // this node's pods. kube-proxy does not masquerade a pod's connection to another node's
+    // NodePort, but the reply must return through that node.
     let passing = Rule::from([
         comes_from(DEVICE_GROUP),
         Field::ConnectionStatus.has_any(DNAT),

@@ -1,4 +1,5 @@
-//! The routes, rules and neighbours that lead to other nodes' pods. Pure.
+//! Computes the routes, routing rules and neighbour entries that lead to pods on other nodes. This
+//! module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv6Addr};
@@ -19,50 +20,60 @@ use crate::{
     DEVICE, GATEWAY_IPV4, Mac, NodeNetworks, OverlaySettings, PodRanges, Settings, Uplink,
 };
 
-/// One route for each address of another node. Only pods use it.
+/// The routing table that has one route for each address of every other node. Only packets from
+/// pods use it.
 pub const NODE_TABLE: u32 = 97_001;
-/// Priorities of rules.
+/// The priority of the routing rules that match packets to the overlay's subnets.
 pub const TO_PODS: u32 = 970;
+/// The priority of the routing rules that match packets from the overlay's subnets.
 const FROM_PODS: u32 = 972;
-/// Behind any other route to the subnet, such as that of a bridge whose pods still run.
+/// The metric of a subnet's `unreachable` route. It is high, so that any other route to the subnet
+/// takes precedence, such as that of a bridge whose pods are still running.
 const UNREACHABLE_METRIC: u32 = 9_900;
 
 /// How packets reach another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Path {
-    /// In VXLAN, to the device that has this MAC.
+    /// Encapsulated in VXLAN, and addressed to the remote VXLAN device with this MAC address.
     Tunnel(Mac),
-    /// As they are, on the uplink.
+    /// Sent through the uplink without encapsulation.
     Direct,
 }
 
+/// The next hop for packets to another node's pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hop {
     pub path: Path,
     pub link: u32,
-    /// Where its packets are sent on the uplink.
+    /// The other node's address on the underlying network, to which the packets are sent.
     pub node: IpAddr,
     gateway: IpAddr,
 }
 
-/// For IPv4 and for IPv6.
+/// The next hops to one node: IPv4 at index 0 and IPv6 at index 1.
 pub type Hops = [Option<Hop>; 2];
 
-/// The node as the plan needs it.
+/// The state of this node's own network that the overlay's plan depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Underlay {
     pub uplink: Uplink,
     pub networks: NodeNetworks,
-    /// The other plugin is looked for only while a subnet has no pods.
+    /// What is known about another CNI plugin on this node. It is detected only while one of
+    /// Berth's subnets has no pods.
     pub other_plugin: OtherPlugin,
-    /// None = the kernel cannot make it.
+    /// The VXLAN device, or `None` if the kernel cannot create it.
     pub device: Option<Link>,
-    /// See [`early_priorities`].
+    /// The additional rule priorities for IPv4 and IPv6 that put the overlay's rules ahead of a
+    /// VPN's. See [`early_priorities`].
     pub early_priorities: [Option<u32>; 2],
 }
 
-/// NetBird and wg-quick look up the main table before the overlay's rules, and would find only its `unreachable` route. So the rules are
-/// repeated just before theirs. For IPv4 and for IPv6.
+/// Returns the priorities, for IPv4 and IPv6, at which the overlay's routing rules must be
+/// repeated.
+///
+/// NetBird and wg-quick add a rule that looks up the main table before the overlay's rules. That
+/// lookup would find only the overlay's `unreachable` route. So the overlay's rules are repeated
+/// just before such a rule.
 pub fn early_priorities(rules: &[ForeignRule]) -> [Option<u32>; 2] {
     [false, true].map(|is_ipv6| {
         let first = rules
@@ -75,23 +86,27 @@ pub fn early_priorities(rules: &[ForeignRule]) -> [Option<u32>; 2] {
     })
 }
 
-/// Everything but the routes to single pods, which [`Plan::route`] gives one by one.
+/// The desired kernel state of the overlay. It leaves out the routes to individual pods, which
+/// [`Plan::route`] builds on demand.
 #[derive(Debug)]
 pub struct Plan {
     pub subnets: Vec<IpNet>,
     pub ranges: PodRanges,
     pub transit: Transit,
     pub hops: BTreeMap<NodeId, Hops>,
-    /// No route leads to these addresses on these nodes.
+    /// The fenced addresses, each with the node that must no longer use it. No route is created for
+    /// these pairs.
     pub fenced: BTreeSet<(IpAddr, NodeId)>,
     pub items: Items,
 }
 
-/// The subnets that the overlay carries. One that has the node's own address is a mistake, unless its settings show that it is meant.
+/// Returns the subnets that the overlay carries. A subnet that contains the node's own address is
+/// left out as a misconfiguration, unless it has explicit settings for outside hosts.
 fn subnets(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Vec<IpNet> {
     let uplink = &underlay.uplink;
     let mut subnets = ranges::overlay_subnets(state, settings);
-    // The rules and the routes to warm addresses would divert the other plugin's packets.
+    // Skip a subnet that has no Berth pods yet and overlaps another CNI plugin's range. Berth's
+    // rules, and its routes to pre-allocated addresses, would divert that plugin's packets.
     subnets.retain(|subnet| {
         !is_unused(state, *subnet) || underlay.other_plugin.overlap(*subnet).is_none()
     });
@@ -102,7 +117,7 @@ fn subnets(state: &ClusterState, settings: &Settings, underlay: &Underlay) -> Ve
     subnets
 }
 
-/// Whether Berth has no pod in the subnet, on any node.
+/// Returns true if Berth has no pod in the subnet on any node.
 pub fn is_unused(state: &ClusterState, subnet: IpNet) -> bool {
     state.subnets.get(&subnet).is_none_or(Vec::is_empty)
 }
@@ -128,7 +143,9 @@ impl Plan {
         if let Some(device) = &underlay.device {
             plan.add_device(device, &underlay.uplink);
         }
-        // The kernel has one neighbour for each address, so only its latest heir is reached.
+        // If several nodes have the same address, keep only the one with the highest tunnel epoch,
+        // which is the node that took the address over last. The kernel can store only one
+        // neighbour entry per address.
         let mut epochs = BTreeMap::new();
         for peer in state
             .nodes
@@ -152,13 +169,14 @@ impl Plan {
         plan
     }
 
-    /// None if the address is on this node, on none, fenced, or not the overlay's.
+    /// Returns the next hop for `address` on `node`. Returns `None` if the node is this one or is
+    /// unreachable, or if the address is fenced or does not belong to the overlay.
     pub fn hop(&self, address: IpAddr, node: NodeId) -> Option<Hop> {
         let hop = self.hops.get(&node)?[usize::from(address.is_ipv6())];
         hop.filter(|_| self.ranges.is_pod(address) && !self.fenced.contains(&(address, node)))
     }
 
-    /// To the node that has the address now.
+    /// Returns the next hop to the node that currently has `address`.
     pub fn hop_of(&self, state: &ClusterState, address: IpAddr) -> Option<Hop> {
         self.hop(address, state.location(address)?.node)
     }
@@ -167,10 +185,11 @@ impl Plan {
         Some(self.hop(address, node)?.route(address, POD_TABLE, METRIC))
     }
 
-    /// The routes to these addresses, one node's after another's.
+    /// Returns the routes to the given addresses, grouped by node.
     ///
-    /// For each new IPv4 route, the kernel searches a list of all gateways on its link, the newest first. In this order, only a node's first route
-    /// makes it search far.
+    /// The order matters for speed. For each new IPv4 route, the kernel searches a list of all
+    /// gateways on the interface, newest first. With the routes grouped by node, only each node's
+    /// first route needs a long search.
     pub fn routes_by_node(
         &self,
         locations: impl Iterator<Item = (IpAddr, Location)>,
@@ -210,13 +229,16 @@ impl Plan {
             forwarding(&mut self.items, is_ipv6, &uplink.link);
         }
         if uplink.is_strict {
-            // Another node reaches a node port by the uplink, while the way back from the pod seems to be the tunnel.
+            // Use loose reverse-path filtering on the uplink. Another node's request to a NodePort
+            // arrives on the uplink, while the route back from the pod points to the tunnel.
             self.items
                 .insert(set("ipv4/conf", uplink.name(), "rp_filter", "2"));
         }
     }
 
-    /// A pod that is not masqueraded calls a node's second card directly, while the way back to it is the overlay.
+    /// Switches the node's other network cards to loose reverse-path filtering if pod addresses are
+    /// routable from outside. A pod that is not masqueraded reaches a node's second card directly,
+    /// while the route back to the pod uses the overlay.
     fn loosen_cards(&mut self, state: &ClusterState, underlay: &Underlay) {
         let mut settings = self
             .subnets
@@ -233,7 +255,8 @@ impl Plan {
         }
     }
 
-    /// What selects the packets of the subnet's pods. It must miss the node's own, or the tunnel's packets would enter the tunnel.
+    /// Returns the source prefixes that match packets from the subnet's pods. They must not match
+    /// the node's own address, or the outer VXLAN packets would be routed into the tunnel again.
     fn sources(&self, subnet: IpNet, state: &ClusterState, underlay: &Underlay) -> Vec<IpNet> {
         let has_node = underlay
             .networks
@@ -253,7 +276,9 @@ impl Plan {
         if is_ipv6_outside || self.has_family(true) {
             enable_ipv6(&mut self.items, device);
         }
-        // The node's own packets enter the tunnel with its address, and other nodes' probes ask for the gateway's.
+        // Give the VXLAN device the node's addresses, which the node's own packets use as their
+        // source in the tunnel. Also add the pods' gateway address, because other nodes'
+        // connectivity probes ask for it.
         let own = uplink.addresses.iter().copied();
         let own: Vec<IpAddr> = own.filter(|ip| self.has_family(ip.is_ipv6())).collect();
         for address in own.into_iter().chain([GATEWAY_IPV4.into()]) {
@@ -273,7 +298,8 @@ impl Plan {
         let Some(&own) = underlay.uplink.addresses.first() else {
             return;
         };
-        // A replaced machine may have left its address to this one.
+        // Skip a peer that has one of this node's addresses. It may be the machine that this node
+        // replaced.
         if peer
             .addresses
             .iter()
@@ -294,7 +320,8 @@ impl Plan {
                 .copied()
                 .find(|ip| ip.is_ipv6() == is_ipv6);
             let near = inner.filter(|ip| may_be_direct && underlay.uplink.is_on_link(*ip));
-            // Probes need a way to the peer before the overlay has its first subnet.
+            // Create a hop even if the overlay has no subnet yet, because connectivity probes
+            // already need a path to the peer.
             let is_for_probes = self.subnets.is_empty() && is_ipv6 == own.is_ipv6();
             match near {
                 _ if !self.has_family(is_ipv6) && !is_for_probes => None,
@@ -319,7 +346,8 @@ impl Plan {
         self.hops.insert(id, hops);
     }
 
-    /// `inner`: the node's address in the pods' family.
+    /// Adds the FDB entry, neighbour entry and route for reaching `node` through the tunnel, and
+    /// returns the hop. `inner` is that node's address in the pods' IP family.
     fn add_tunnel(
         &mut self,
         link: u32,
@@ -328,7 +356,8 @@ impl Plan {
         is_ipv6: bool,
         inner: Option<IpAddr>,
     ) -> Hop {
-        // Only a key for the neighbour entry. IPv4 routes can have an IPv6 gateway.
+        // The gateway address only serves as the key of the neighbour entry. An IPv6 link-local
+        // address also works for IPv4 pods, because IPv4 routes can have an IPv6 gateway.
         let gateway = match node.is_ipv4() && !is_ipv6 {
             true => node,
             false => link_local(mac),
@@ -342,7 +371,8 @@ impl Plan {
         };
         self.items.insert(Item::Fdb { link, mac, node });
         self.items.insert(Item::Neighbour { link, address, mac });
-        // The nodes' network may drop a pod's address, so pods answer other nodes through the tunnel.
+        // Route the pods' replies to the other node through the tunnel, because the underlying
+        // network may drop packets with a pod's source address.
         self.items
             .extend(inner.map(|inner| hop.route(inner, NODE_TABLE, node_metric(inner))));
         hop
@@ -361,8 +391,12 @@ impl Hop {
     }
 }
 
-/// The kernel hashes IPv4 next hops by link and metric, but not by gateway, so varied metrics keep its lists short. Pods' routes
-/// cannot have them: a move must replace a route of the same metric, and a node's pods share one next hop.
+/// Returns the metric of the route to a node, which for IPv4 varies with the node's address. The
+/// kernel hashes IPv4 next hops by interface and metric but not by gateway, so varied metrics keep
+/// its hash chains short.
+///
+/// Routes to pods cannot use varied metrics. When an address moves, its new route must have the
+/// same metric to replace the old one. Also, all pods of a node share one next hop.
 fn node_metric(node: IpAddr) -> u32 {
     match node {
         IpAddr::V4(address) => METRIC + 1 + address.to_bits() % 256,

@@ -1,4 +1,4 @@
-//! Asks the kernel where it sends the packets for other nodes' pods.
+//! Reads from the kernel how it routes packets for pods on other nodes.
 
 use std::net::IpAddr;
 
@@ -10,7 +10,9 @@ use crate::model::cluster::ClusterState;
 use crate::pods::plan::POD_TABLE;
 
 impl Overlay {
-    /// The pods' addresses whose routes can stay, sorted, and all other routes. Keeping every route would take 20 MB in a large cluster.
+    /// Reads the overlay's routes from the kernel. Returns the sorted pod addresses whose routes
+    /// need no change, and all other routes in full. Storing only the addresses saves memory: all
+    /// routes of a large cluster would take 20 MB.
     pub(super) fn read_routes(
         &mut self,
         state: &ClusterState,
@@ -29,7 +31,9 @@ impl Overlay {
         Ok((routed, others))
     }
 
-    /// Whether packets for this address miss the link that leads to its node. A node to which no link leads is reported otherwise.
+    /// Returns true if the kernel does not route `address` through the interface that leads to its
+    /// node. Returns false if the overlay has no path to that node at all, because that problem is
+    /// reported separately.
     pub fn is_unrouted(&mut self, state: &ClusterState, address: IpAddr) -> bool {
         let hop = self
             .applied

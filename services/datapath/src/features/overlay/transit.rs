@@ -1,4 +1,6 @@
-//! Packets from outside hosts that this node passes on to other nodes' pods. They keep their source, so the answers do not return here. Pure.
+//! Builds the nftables rules for packets from outside hosts that this node forwards to pods on
+//! other nodes. These packets keep their source address, so the replies do not return through this
+//! node. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,11 +13,14 @@ use crate::kernel::nftables::{Field, Rule, Step};
 use crate::pods::netfilter::{DNAT, LOCAL, NEW, POD_LINKS};
 use crate::{ClusterState, DEVICE, Outside, PodRanges};
 
+/// Describes the traffic from outside hosts that this node forwards to other nodes' pods without
+/// masquerading.
 #[derive(Debug)]
 pub struct Transit {
-    /// For each subnet, the links whose hosts the pod's node can answer by itself. Callers on other links are masqueraded.
+    /// Maps each subnet to the interfaces whose hosts the pod's own node can reply to directly.
+    /// Clients on any other interface are masqueraded.
     links: BTreeMap<IpNet, BTreeSet<String>>,
-    /// The shared subnets whose other hosts are behind a router.
+    /// The subnets that pods share with other hosts, where those hosts are behind a router.
     remote: Vec<IpNet>,
     bridges: Bridges,
 }
@@ -46,17 +51,22 @@ impl Transit {
         }
     }
 
-    /// For new and invalid packets, behind DNAT.
+    /// Builds the prerouting rules for new and invalid packets. They run after DNAT.
     ///
-    /// Conntrack sees one direction and calls most of it invalid, which kube-proxy drops. Here `notrack` affects only those packets.
-    /// Before conntrack it would also break the connections that an earlier release or another program translates.
+    /// Conntrack sees only one direction of a forwarded connection, so it classifies most of its
+    /// packets as invalid, and kube-proxy drops those. The rules use `notrack` to prevent this.
+    /// Because they run after conntrack, `notrack` affects only the invalid packets. If it ran
+    /// before conntrack, it would also break connections that an earlier release or another program
+    /// translates.
     pub fn prerouting(&self, ranges: &PodRanges) -> Vec<Rule> {
         let mut rules = vec![Rule::from([
             Field::ConnectionStatus.has_any(DNAT),
             Step::Accept,
         ])];
         rules.extend(self.bridges.skip());
-        // These have no `unreachable` route, and the router may send an unused address's packets straight back.
+        // Drop packets for non-pod addresses in these subnets if they would leave through the
+        // interface on which they arrived. The subnets have no `unreachable` route, and the router
+        // may send packets for an unused address straight back to this node.
         rules.extend(self.remote.iter().map(|subnet| {
             let is_ipv6 = subnet.addr().is_ipv6();
             Rule::from([
@@ -85,12 +95,15 @@ impl Transit {
         rules
     }
 
-    /// For the NAT chain, ahead of its masquerading. They go by the dialed address, because IPVS sets no status on what it translates.
+    /// Builds the rules that exempt forwarded packets from masquerading. They belong in the NAT
+    /// chain, ahead of the masquerading rules. They match the connection's original destination,
+    /// because IPVS does not set the DNAT status on connections that it translates.
     pub fn exemptions(&self, ranges: &PodRanges) -> Vec<Rule> {
         let mut rules = Vec::new();
         for (subnet, links) in &self.links {
             let is_ipv6 = subnet.addr().is_ipv6();
-            // A bridged frame has no input link here. Nor have the node's own packets.
+            // Exempt bridged frames, which have no input interface at this hook. The node's own
+            // packets have none either, so exclude those by their local source address.
             let mut bridged = vec![Field::InputIndex.is(&[0; 4])];
             bridged.extend(ranges.matches_in(*subnet, Field::OriginalDestination { is_ipv6 }));
             bridged.extend([
@@ -99,7 +112,8 @@ impl Transit {
                 Step::Accept,
             ]);
             rules.push(bridged.into());
-            // From the tunnel, if the sending node has not heard of a move yet.
+            // Include the VXLAN device. A packet for another node's pod arrives there if the
+            // sending node has not yet learned that the address moved.
             for link in links.iter().map(String::as_str).chain([DEVICE]) {
                 let mut steps = vec![Field::InputName.is_named(link)];
                 steps.extend(ranges.matches_in(*subnet, Field::OriginalDestination { is_ipv6 }));

@@ -1,4 +1,4 @@
-//! Finds other programs' rules that change the source of pods' packets.
+//! Finds the netfilter rules of other programs that change the source address of pod packets.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,9 +18,12 @@ use crate::kernel::nftables::{Family, RecordedFlow};
 use crate::model::attachment::MAIN_PREFIX;
 use crate::{Host, PodRanges};
 
-/// By this comment the administrator says that a rule is wanted.
+/// The comment that an administrator puts on a netfilter rule to show that its source translation
+/// is intentional.
 pub const ALLOW_COMMENT: &str = "berth-allow";
-/// Statements and targets. NAT chains are read only at the hook where they change the source.
+/// The nftables statements and iptables targets that can change a packet's source address. Some of
+/// them can also change the destination, but NAT chains are read only at postrouting, where they
+/// change the source.
 const TRANSLATIONS: [&str; 7] = [
     "masq",
     "nat",
@@ -30,21 +33,26 @@ const TRANSLATIONS: [&str; 7] = [
     "SNPT",
     SET_SOURCE,
 ];
+/// The netfilter priority at which iptables-legacy performs source NAT.
 const LEGACY_NAT_PRIORITY: i32 = 100;
-/// More would not fit into a message.
+/// The maximum number of possibly responsible rules to report. More would make the message too
+/// long.
 const SUSPECTS_MAX: usize = 3;
 
-/// A rule that changes the source.
+/// A netfilter rule that changes the source address of packets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Translator {
-    /// Its table, chain and number, in words.
+    /// A readable description of where the rule is: its table, chain and number.
     pub place: String,
     pub is_allowed: bool,
-    /// All conditions on the way to it are understood.
+    /// True if Berth could evaluate all conditions that lead to the rule, so the rule definitely
+    /// applies.
     pub is_certain: bool,
 }
 
-/// The rule that has translated this packet, or else those that may have. NAT chains behind `last_priority` have had no say.
+/// Returns the rule that translated the source of `call`. If no rule definitely did, returns the
+/// rules that may have. NAT chains with a priority above `last_priority` are ignored, because they
+/// did not run for this connection.
 pub fn of_call(
     host: &Host,
     call: &RecordedFlow,
@@ -63,7 +71,7 @@ pub fn of_call(
         search.add_legacy("nat");
     }
     if call.source.is_ipv6() {
-        // For SNPT.
+        // Also search the `mangle` table, which is where the IPv6 target `SNPT` is used.
         search.add_legacy("mangle");
     }
     if let Some(first) = search.find(&packets, Doubt::Acquits)?.into_iter().next() {
@@ -74,7 +82,8 @@ pub fn of_call(
     Ok(suspects)
 }
 
-/// The nftables rules that translate some packets from these pods, all of one family, to outside hosts.
+/// Returns the nftables rules that definitely translate the source of some packets from `pods` to
+/// outside hosts. All pods must have the same IP family.
 pub fn of_pods(
     host: &Host,
     pods: &BTreeSet<IpAddr>,
@@ -111,7 +120,8 @@ fn first_packets(pods: impl IntoIterator<Item = IpAddr>) -> Packets {
         .with(Field::State, Values::of([NEW]))
 }
 
-/// What a condition that is not understood means for the rules behind it.
+/// How to treat a translating rule whose conditions Berth cannot evaluate: either assume that it
+/// does not apply, or that it may.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Doubt {
     Acquits,
@@ -121,7 +131,7 @@ enum Doubt {
 struct Search<'a> {
     reader: RuleReader<'a>,
     bases: Vec<BaseChain>,
-    /// The places of the rules that have [`ALLOW_COMMENT`].
+    /// The locations of the rules that carry the comment [`ALLOW_COMMENT`].
     allowed: BTreeSet<String>,
 }
 
@@ -131,7 +141,8 @@ impl<'a> Search<'a> {
         let mut bases = reader.nftables_chains()?;
         bases
             .retain(|base| is_on_the_way(base) && (!base.is_nat || base.priority <= last_priority));
-        // Among equal priorities the newest chain runs first.
+        // Sort the chains into execution order. Among chains with the same priority, the kernel
+        // runs the newest first.
         bases.reverse();
         bases.sort_by_key(|base| base.priority);
         let allowed = BTreeSet::new();
@@ -142,7 +153,8 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Without the program iptables-legacy, the rule may still be found in nftables.
+    /// Adds the base chains of an iptables-legacy table to the search. Errors, such as a missing
+    /// iptables-legacy binary, are ignored, because the rule may still be found in nftables.
     fn add_legacy(&mut self, table: &str) {
         let bases = self.reader.legacy_chains(&[table]).unwrap_or_default();
         self.bases.extend(bases.into_iter().filter(is_on_the_way));
@@ -190,7 +202,8 @@ fn is_on_the_way(base: &BaseChain) -> bool {
         || !base.is_nat && !matches!(base.hook, Hook::Input | Hook::Output)
 }
 
-/// A translation becomes the rule's only effect, and is named by the rule's place.
+/// Rewrites a rule so that its only effect is its source translation, if it has one. That effect is
+/// labelled with `place`, so that the evaluation result identifies the rule.
 fn labelled(rule: Rule, place: &str) -> Rule {
     let mut kept = Vec::new();
     let mut steps = rule.into_iter().peekable();
@@ -200,7 +213,8 @@ fn labelled(rule: Rule, place: &str) -> Rule {
                 kept.extend([Step::unknown(place), Step::Verdict(Verdict::Accept)]);
                 break;
             }
-            // `notrack`, which stateless NAT has, is no condition.
+            // Remove `notrack` together with the `PerPacket` step that follows it. Stateless NAT
+            // rules contain `notrack`, and it must not count as an unknown condition.
             Step::Effect(Effect::Track) => drop(steps.next_if_eq(&Step::PerPacket)),
             Step::Effect(_) => {}
             other => kept.push(other),
@@ -221,7 +235,8 @@ impl Doubt {
         };
         let leads_on = |step: &Step| matches!(step, Step::Effect(_)) || step.next_chain().is_some();
         if self == Self::Suspects {
-            // An earlier chain may have set any mark.
+            // Treat conditions on the packet mark as unknown, because an earlier chain may have set
+            // any mark.
             for step in rule.iter_mut().filter(|step| matches!(step, Step::Mark(_))) {
                 *step = Step::PerFlow;
             }

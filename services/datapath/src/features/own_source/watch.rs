@@ -1,4 +1,4 @@
-//! Reports the rules that take a pod's own address from its packets.
+//! Reports netfilter rules that translate the source address of pods that should keep their own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,31 +13,38 @@ use crate::kernel::nftables::{Nftables, RecordedFlow};
 use crate::pods::netfilter;
 use crate::{Host, Problem};
 
-/// For a sighting whose rule is not certain. A crashing pod tries only every five minutes.
+/// How long a translated connection is reported if the responsible rule is not known for certain.
+/// This exceeds five minutes, because a pod in CrashLoopBackOff retries only that often.
 const REMEMBERED_FOR: Duration = Duration::from_secs(360);
-/// For one that no rule explains. Most likely the rule was removed just after the packet.
+/// How long a translated connection is reported if no rule explains it. The time is short because
+/// the rule was most likely removed just after the packet passed.
 const UNEXPLAINED_FOR: Duration = Duration::from_secs(15);
 
-/// Watches the calling thread's network namespace.
+/// Detects unwanted source NAT of pod traffic in the calling thread's network namespace.
 #[derive(Debug, Default)]
 pub struct SourceWatch {
-    /// The kernel's records at the last round, with their packets.
+    /// The translated connections that the kernel had recorded at the last check, with their packet
+    /// counts.
     records: BTreeSet<(RecordedFlow, u64)>,
     seen: BTreeMap<Scope, Sighting>,
-    /// From the rules alone: no record shows untracked packets, or what happens at a link's egress.
+    /// The translating rules that were found by reading the rule set, without an observed
+    /// connection. The kernel's records miss untracked packets, and translations at an interface's
+    /// egress hook.
     foreseen: BTreeMap<Scope, Translator>,
 }
 
 #[derive(Debug)]
 struct Sighting {
-    /// The first one, so that the message stays the same.
+    /// The first translated connection that was observed. Later ones do not replace it, so that the
+    /// problem's message stays the same.
     call: RecordedFlow,
     suspects: Vec<Translator>,
     last_at: Instant,
 }
 
 impl SourceWatch {
-    /// One round. Blocks.
+    /// Reads the node's rules and the recorded connections, and returns a problem for each class of
+    /// pod traffic whose source is translated. This call blocks.
     pub fn check(&mut self, host: &Host, sources: &OwnSources) -> Vec<Problem> {
         self.seen.retain(|scope, seen| {
             sources.scope_of(seen.call.source, seen.call.destination) == Some(scope)
@@ -52,7 +59,8 @@ impl SourceWatch {
             self.read_rules(host, sources),
             self.read_records(host, sources),
         ] {
-            // A table may vanish while it is read.
+            // Only log an error, because a table may be deleted while it is being read. The next
+            // check tries again.
             if let Err(reason) = outcome {
                 debug!(%reason, "cannot check whether the node translates the pods' addresses; retrying");
             }
@@ -105,7 +113,9 @@ impl SourceWatch {
         Ok(())
     }
 
-    /// A fault goes before a note, and then what was seen before what was read.
+    /// Returns the problem to report for one class of connections. An unwanted translation takes
+    /// precedence over an allowed one. After that, an observed connection takes precedence over a
+    /// rule that was only read.
     fn problem(&self, scope: &Scope) -> Option<Problem> {
         let seen = self.seen.get(scope).map(|seen| {
             let pod = seen.call.source;
@@ -145,7 +155,8 @@ fn suspects(host: &Host, scope: &Scope, call: &RecordedFlow) -> io::Result<Vec<T
     translators::of_call(host, call, last_priority)
 }
 
-/// The servers find the subnet among the message's words.
+/// Builds the problem report for a source translation. The subnet must appear as a separate word in
+/// the message, because the servers parse it from there.
 fn describe(scope: &Scope, evidence: &str, rules: &[Translator]) -> Problem {
     let Scope {
         subnet, vswitch, ..

@@ -1,4 +1,5 @@
-//! The address blocks of the rules in the kernel's form. A long list is converted once, and not for each pod or ADD.
+//! Converts the IP blocks (CIDRs) of policy rules into nftables sets. The result is cached, so that
+//! a long list is converted once and not again for each pod or CNI ADD.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -12,14 +13,15 @@ use ipnet::IpNet;
 use super::Policies;
 use crate::kernel::nftables::Set;
 
-/// The blocks of one group that have the same ports. They share a set, so a long list costs one lookup.
+/// The IP blocks in one rule group that allow the same ports. They share one nftables set, so even
+/// a long list needs only one lookup per packet.
 #[derive(Clone, Debug)]
 pub struct Blocks {
-    /// A hash of the prefixes.
+    /// A hash of the CIDRs in `cidrs`.
     pub id: u64,
     pub cidrs: Arc<[IpNet]>,
     pub ports: Vec<PortRange>,
-    /// For IPv4 and for IPv6.
+    /// The CIDRs as nftables sets: IPv4 at index 0 and IPv6 at index 1.
     pub(super) sets: [Set; 2],
 }
 
@@ -29,7 +31,8 @@ impl Policies {
         groups.flat_map(|blocks| blocks.to_vec()).collect()
     }
 
-    /// Converts the groups that are new, and forgets those that no pod has.
+    /// Converts the IP blocks of new rule groups, and discards those of groups that no pod uses any
+    /// more.
     pub(super) fn convert_blocks(&mut self) {
         let sent = self.state.iter().flat_map(|state| state.pods.values());
         let mut blocks = HashMap::new();
@@ -55,7 +58,8 @@ impl Policies {
     }
 }
 
-/// Servers of earlier releases send a rule for each block.
+/// Groups the CIDRs of a rule group by their list of ports. This is needed because servers of
+/// earlier releases send a separate rule for each CIDR.
 fn by_ports(group: &RuleGroup) -> Vec<(&[PortRange], Vec<IpNet>)> {
     let mut blocks: Vec<(&[PortRange], Vec<IpNet>)> = Vec::new();
     for PeerRule { peer, ports } in &group.rules {

@@ -1,4 +1,5 @@
-//! The chains of the rule lists in use. A full node has hundreds, and a pod's start changes only a few.
+//! Caches the nftables chains that were built for the policy rule lists in use. A full node has
+//! hundreds of these chains, and starting a pod changes only a few of them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,12 +9,12 @@ use berth_policy::Rules;
 use super::{Direction, Policies, rules};
 use crate::kernel::nftables::{Chain, Set};
 
-/// One list in one direction.
+/// The nftables chains and sets for one list of policy rules in one direction.
 #[derive(Debug)]
 pub struct Compiled {
-    /// For requests and for replies.
+    /// The chain for request packets, followed by the chain for reply packets.
     pub chains: [Chain; 2],
-    /// The sets of its address blocks.
+    /// The nftables sets that hold the rules' IP blocks.
     pub blocks: Vec<Set>,
 }
 
@@ -27,7 +28,7 @@ struct Entry {
 }
 
 impl Cache {
-    /// Forgets what was not used since the last call.
+    /// Removes the cache entries that have not been used since the last call.
     pub fn sweep(&mut self) {
         let entries = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
         entries.retain(|_, entry| std::mem::take(&mut entry.is_used));
@@ -52,7 +53,8 @@ impl Policies {
         Arc::clone(&entry.compiled)
     }
 
-    /// All that the chains depend on.
+    /// Builds the cache key from everything that the chains depend on: the direction, the rule
+    /// groups, and the shape of each peer set.
     fn cache_key(&self, direction: Direction, list: &Rules) -> Vec<u8> {
         let mut key = vec![direction as u8];
         key.extend(list.groups.len().to_le_bytes());

@@ -1,4 +1,5 @@
-//! How the kernel records denied packets: a counter for all, and small sets that count them by addresses and port.
+//! Records the packets that NetworkPolicies deny. The kernel keeps a total count, and small
+//! nftables sets that count the packets by address and port.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,14 +8,14 @@ use super::{Direction, id};
 use crate::features::counter::{CountedFlow, FlowCounter, FlowSets};
 use crate::kernel::nftables::{Nftables, RECENT_FOR_MS, RECENT_MAX, Rule, Step};
 
-/// What the kernel has denied since the last reading.
+/// The packets that NetworkPolicies have denied since the last reading.
 #[derive(Debug, Default)]
 pub struct Denials {
-    /// What the destinations' policies have denied.
+    /// The packets denied by the destination pod's ingress policies.
     pub ingress: DeniedPackets,
-    /// What the sources' policies have denied.
+    /// The packets denied by the source pod's egress policies.
     pub egress: DeniedPackets,
-    /// The node only audits, so the packets have passed.
+    /// True if the node is in audit mode, so the packets were counted but not dropped.
     pub is_audited: bool,
 }
 
@@ -23,11 +24,11 @@ pub struct Denials {
 pub struct DeniedPackets {
     pub total: u64,
     pub flows: Vec<CountedFlow>,
-    /// The packets that a full set had no room for.
+    /// The number of denied packets that are missing from `flows` because an nftables set was full.
     pub missed: u64,
 }
 
-/// One table's counters at the last reading.
+/// The values that one policy table's denial counters had at the last reading.
 #[derive(Debug, Default)]
 pub struct Counters(BTreeMap<Direction, (u64, FlowCounter)>);
 
@@ -44,7 +45,8 @@ pub fn sets(direction: Direction) -> FlowSets {
     }
 }
 
-/// The first rule counts all packets.
+/// Builds the rules that record denied packets. The first rule counts all packets, and the others
+/// count them by address and port.
 pub fn rules(direction: Direction) -> Vec<Rule> {
     let steps = [vec![Step::Count]]
         .into_iter()
@@ -53,7 +55,7 @@ pub fn rules(direction: Direction) -> Vec<Rule> {
 }
 
 impl DeniedPackets {
-    /// Moves the other's packets here.
+    /// Adds the counts and flows of `other` to `self`, and resets `other`.
     pub(crate) fn append(&mut self, other: &mut Self) {
         let other = std::mem::take(other);
         self.total = self.total.saturating_add(other.total);
@@ -63,13 +65,15 @@ impl DeniedPackets {
 }
 
 impl Counters {
-    /// Adds what the table has counted since the last call.
+    /// Reads the table's counters, and adds the packets that were denied since the last call to
+    /// `into`.
     pub fn read(&mut self, nftables: &mut Nftables, into: &mut Denials) -> io::Result<()> {
         for direction in Direction::BOTH {
             let rules = nftables.rules(&id(), Some(&chain(direction)))?;
             let total = rules.first().and_then(|rule| rule.packets()).unwrap_or(0);
             let (last_total, counter) = self.0.entry(direction).or_default();
-            // A counter that has fallen was made anew.
+            // If the counter is lower than at the last reading, it has been recreated, so its whole
+            // value is new.
             let packets = total.checked_sub(*last_total).unwrap_or(total);
             *last_total = total;
             if packets == 0 && counter.is_empty() || rules.is_empty() {

@@ -1,4 +1,5 @@
-//! One pod's list of rules as nftables matches, and the sets that they look into.
+//! Converts a pod's list of NetworkPolicy rules into nftables rules, and builds the sets that those
+//! rules use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,23 +12,25 @@ use super::Policies;
 use crate::kernel::nftables::{Element, Field, Key, Rule, Set, SetKind, Step};
 use crate::kernel::octets;
 
-/// Where a packet has the peer's address, and the port that the connection was opened to.
+/// Specifies which packet fields hold the peer's address and the connection's server port. They
+/// differ between ingress and egress, and between requests and replies.
 #[derive(Clone, Copy)]
 pub struct Layout {
     pub peer_is_source: bool,
     pub port: Field,
 }
 
-/// The sets of a table, by their names.
+/// The sets of an nftables table, keyed by name.
 pub type Sets = BTreeMap<String, Set>;
 
-/// A peer's address in one family, as a set has it.
+/// A lookup of the peer's address in the nftables set of one IP family.
 struct Lookup {
     is_ipv6: bool,
     set: Set,
 }
 
-/// Each rule returns for an allowed packet. The sets that they use are added to `sets`.
+/// Converts `list` into nftables rules that each `return` when they match an allowed packet. The
+/// sets that the rules use are added to `sets`.
 pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Sets) -> Vec<Rule> {
     let mut matches = Vec::new();
     for PeerRule { peer, ports } in list.iter() {
@@ -51,7 +54,9 @@ pub fn allowing(policies: &Policies, list: &Rules, layout: Layout, sets: &mut Se
     matches.into_iter().map(returning).collect()
 }
 
-/// [`allowing`] gives the same rules while this stays the same for each peer set. 0 = no rule looks into it.
+/// Classifies a peer set: 0 if it is empty, 1 if its keys include a port, and 2 otherwise.
+/// [`allowing`] produces the same rules as long as this value stays the same for every peer set. No
+/// rule refers to an empty set.
 pub fn shape(set: &Set) -> u8 {
     match set.key {
         _ if set.elements.is_empty() => 0,
@@ -70,7 +75,9 @@ impl Layout {
 }
 
 impl Lookup {
-    /// None for an empty set, so a cluster with one family has no rules for the other.
+    /// Returns the alternative matches for packets whose peer is in the set and whose port is in
+    /// `ports`. Returns no matches for an empty set, so a single-stack cluster has no rules for the
+    /// other IP family.
     fn matches(self, ports: &[PortRange], layout: Layout, sets: &mut Sets) -> Vec<Vec<Step>> {
         let Self { is_ipv6, set } = self;
         if set.elements.is_empty() {
@@ -101,7 +108,9 @@ fn protocol(range: &PortRange) -> Option<Step> {
     Some(Field::Protocol.is(&[number?]))
 }
 
-/// Alternatives. A range that is none matches nothing.
+/// Returns one list of nftables steps for each port range. A packet is allowed if it matches any of
+/// the lists. An invalid range is skipped, so it matches nothing, whereas an empty `ports` matches
+/// every packet.
 fn port_matches(ports: &[PortRange], port: Field) -> Vec<Vec<Step>> {
     let steps = |range: &PortRange| {
         let (first, last) = (range.first.try_into().ok()?, range.last.try_into().ok()?);
@@ -113,7 +122,8 @@ fn port_matches(ports: &[PortRange], port: Field) -> Vec<Vec<Step>> {
     }
 }
 
-/// For IPv4 and for IPv6. They are hash sets: the kernel changes an interval set far more slowly.
+/// Converts a peer set into one IPv4 and one IPv6 nftables set. These are hash sets, because the
+/// kernel is far slower at updating interval sets.
 pub fn peer_sets(id: u64, peers: &PeerSet) -> [Set; 2] {
     let element = |member: &Member| {
         let mut key = octets(member.address);

@@ -1,4 +1,5 @@
-//! The rules inside a pod whose packets bypass the node. They keep it from sending with another's address, and past its filter.
+//! Builds the nftables rules inside a pod whose packets bypass the node's network stack. The rules
+//! keep the pod from spoofing its source address, and from bypassing its NetworkPolicy filter.
 
 use std::net::IpAddr;
 
@@ -10,7 +11,7 @@ const IPV4: u16 = 0x0800;
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
 
-/// A pod's interface whose packets bypass the node.
+/// A pod's interface whose packets do not pass through the node's network stack.
 pub struct Interface {
     pub name: String,
     pub addresses: Vec<IpAddr>,
@@ -21,7 +22,9 @@ pub fn id_in_pod() -> TableId {
     TableId::new(Family::Netdev, &id().name)
 }
 
-/// It sees the frames of packet sockets too, which every container with the default NET_RAW can open.
+/// Builds the `netdev` table that checks the frames leaving these interfaces. A `netdev` table also
+/// sees frames from packet sockets, which any container can open with the default `NET_RAW`
+/// capability.
 pub fn in_pod(interfaces: &[Interface]) -> Table {
     let chain = |one: &Interface| {
         let hook = Hook::Egress(one.name.clone());
@@ -40,7 +43,8 @@ fn frame_rules(interface: &Interface) -> Vec<Rule> {
         Field::Source { is_ipv6: false },
         Field::Source { is_ipv6: true },
     );
-    // Neighbour discovery also sends from :: and from link-local addresses.
+    // Always allow the source `::` and link-local sources, because IPv6 neighbour discovery uses
+    // them.
     let mut own = vec![(IPV6, ipv6.is(&[0; 16])), (IPV6, ipv6.is(&[0xfe, 0x80]))];
     let mut rules = Vec::new();
     for &address in &interface.addresses {
@@ -56,7 +60,8 @@ fn frame_rules(interface: &Interface) -> Vec<Rule> {
             ]));
         }
     }
-    // Only a packet that the kernel has routed has passed the egress rules.
+    // If the pod has egress rules, accept only packets that the kernel has routed. Other packets,
+    // such as those from packet sockets, have not passed those rules.
     let is_routed = Some(Step::HasRoute).filter(|_| interface.has_egress_rules);
     for (kind, is_own) in own {
         let steps = [frame(kind), is_own].into_iter().chain(is_routed.clone());
