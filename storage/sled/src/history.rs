@@ -1,7 +1,9 @@
-//! The history: records in revision order, compressed into blocks of append-only files, found again by opaque posting keys.
+//! The history store. It keeps records in revision order, compressed in blocks inside append-only
+//! files, and finds them by opaque index keys.
 //!
-//! Knows nothing of what a record means: its body and its keys are bytes, its chain is 32 bytes to compare.
-//! One thread writes ([`HistoryWriter`]), any thread reads ([`HistoryReader`]). `OVERVIEW.md` says how it is stored, and why.
+//! It does not interpret records: their bodies and keys are bytes, and their chain hashes are only
+//! compared. One thread writes ([`HistoryWriter`]), and any thread may read ([`HistoryReader`]).
+//! `OVERVIEW.md` describes the file format and the reasons for it.
 
 mod block;
 mod files;
@@ -29,93 +31,104 @@ pub use scan::{Scan, Term};
 pub use source::HistorySource;
 pub use writer::HistoryWriter;
 
-/// The longest posting key.
+/// The maximum length of a record's index key.
 pub const KEY_BYTES_MAX: usize = 300;
 
-/// The most records of one page.
+/// The most records that one page of query results may hold.
 pub const PAGE_RECORDS_MAX: usize = 10_000;
 
-/// A page ends once its bodies reach this, so that nobody can ask for all memory.
+/// A page of query results ends once its record bodies reach this size, so that no query can use up
+/// all memory.
 pub const PAGE_BYTES_MAX: usize = 4 << 20;
 
-/// One event group, as far as a store has to know it.
+/// One record of the history. It holds the events of one ledger revision as opaque bytes, with the
+/// metadata that the store needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Gap-free, from 1.
+    /// The record's sequence number. Revisions start at 1 and are consecutive, unless some are
+    /// explicitly skipped.
     pub revision: u64,
-    /// The raft index that made it; several records may share one. Never falls.
+    /// The index of the raft entry that produced this record. Several records may share an index,
+    /// and it never decreases.
     pub index: u64,
-    /// The replicated wall clock, in ms since 1970.
+    /// The record's time, from the wall clock that is replicated through raft, in milliseconds
+    /// since 1970.
     pub wall_ms: u64,
-    /// The hash chain's value after this record.
+    /// The running hash of the history up to and including this record.
     pub chain: [u8; 32],
-    /// What it is found by; at most [`KEY_BYTES_MAX`] bytes each. Kept as a set: sorted, without repeats.
+    /// The index keys by which queries find this record, each at most [`KEY_BYTES_MAX`] bytes long.
+    /// The store sorts them and removes duplicates.
     pub keys: Vec<Vec<u8>>,
-    /// The record itself.
+    /// The record's content, which the store does not interpret.
     pub body: Bytes,
 }
 
-/// How far the durable history reaches.
+/// The position up to which the history is durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Through {
-    /// The newest durable revision; 0 = none.
+    /// The newest durable revision, or 0 if the history is empty.
     pub revision: u64,
-    /// Every record of every raft index up to here is durable: the raft log may be compacted to it.
+    /// The raft index up to which all records are durable. The raft log may be compacted up to this
+    /// index.
     pub index: u64,
-    /// The chain's value after `revision`.
+    /// The running hash of the history up to and including `revision`.
     pub chain: [u8; 32],
 }
 
-/// In which order a query answers.
+/// The order in which a query returns its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// By rising revision.
+    /// In ascending order of revision.
     OldestFirst,
-    /// By falling revision.
+    /// In descending order of revision.
     #[default]
     NewestFirst,
 }
 
-/// Which records, in which order, how many. All bounds are inclusive.
+/// The bounds, order and limit of a history query. All bounds are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Query {
     pub first_revision: u64,
-    /// Up to this revision.
+    /// The highest revision to return.
     pub last_revision: u64,
-    /// From this wall time on, in ms.
+    /// The earliest record time to return, in milliseconds since 1970.
     pub first_wall_ms: u64,
-    /// Up to this wall time, in ms.
+    /// The latest record time to return, in milliseconds since 1970.
     pub last_wall_ms: u64,
-    /// Oldest or newest first.
+    /// Whether the oldest or the newest records are returned first.
     pub order: Order,
-    /// At most this many, and never more than [`PAGE_RECORDS_MAX`].
+    /// The most records to return. Values above [`PAGE_RECORDS_MAX`] are capped.
     pub limit: usize,
 }
 
-/// A query's answer, or its beginning.
+/// One page of a history query's results.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// What was found, in the order asked for.
+    /// The matching records, in the requested order.
     pub records: Vec<Record>,
-    /// The revision from which to go on: the next query's `first_revision` (oldest first) or `last_revision` (newest first).
+    /// The revision at which the next page starts, or `None` if the results are complete. Pass it
+    /// as the next query's `first_revision` (oldest first) or `last_revision` (newest first).
     pub next: Option<u64>,
 }
 
-/// Revisions this replica does not have (yet): see [`HistoryWriter::jump`] and [`HistoryWriter::import`].
+/// A range of revisions that this replica is missing, because it was restored from a snapshot.
+/// [`HistoryWriter::jump`] creates a gap, and [`HistoryWriter::import`] fills it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// The first missing revision.
     pub first: u64,
     /// The last missing revision.
     pub last: u64,
-    /// The chain's value after `last`; what is imported must end in it.
+    /// The history's running hash at revision `last`. The last record imported into the gap must
+    /// have this hash.
     pub chain: [u8; 32],
 }
 
-/// Revisions that never were: whoever numbers the records skipped them. Nothing is missing there.
+/// A range of revision numbers that were skipped and never used, for example by a recovery. Unlike
+/// in a [`Gap`], no records are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Void {
-    /// The first revision that never was.
+    /// The first revision number that was skipped.
     pub first: u64,
     pub last: u64,
 }
@@ -123,7 +136,7 @@ pub struct Void {
 // === impl Query ===
 
 impl Default for Query {
-    /// Everything, newest first, a hundred at a time.
+    /// Returns a query for all records, newest first, with 100 records per page.
     fn default() -> Self {
         Self {
             first_revision: 0,
@@ -136,18 +149,19 @@ impl Default for Query {
     }
 }
 
-/// Makes an empty history, durable on return. [`crate::Directory`] does it for a replica.
+/// Creates an empty, standalone history at `path`, durable on return. A replica's history is
+/// created by [`crate::Directory`] instead.
 ///
 /// # Errors
-/// The disk's own.
+/// Returns an IO error if the files cannot be written.
 pub fn create(path: &Path) -> Result<(), Error> {
     create_for(Uuid::nil(), path)
 }
 
-/// Opens a history that [`create`] made.
+/// Opens a history that was created by [`create`].
 ///
 /// # Errors
-/// `Damaged`, or the disk's own.
+/// Returns `Damaged` if the history is corrupt, or an IO error.
 pub fn open(
     path: &Path,
     options: DatabaseOptions,

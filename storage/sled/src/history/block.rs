@@ -1,7 +1,8 @@
-//! A block: consecutive records that are compressed together.
+//! A block is a run of consecutive history records that are compressed together.
 //!
-//! Each commit adds a frame to the open block, compressed with the block's earlier records as the dictionary. So small
-//! commits compress as well as large ones, and nothing is written twice.
+//! Each commit adds a frame to the current block, compressed with the block's earlier records as
+//! the dictionary. Small commits therefore compress as well as large ones, and no record is written
+//! twice.
 
 use super::Record;
 use super::files::{BLOCKS, Files, Position};
@@ -10,17 +11,21 @@ use crate::encoding::{Input, put_sized, put_varint};
 use bytes::Bytes;
 use lz4_flex::block::{decompress_size_prepended, decompress_size_prepended_with_dict};
 
-/// The frame that begins a block.
+/// The kind byte of a frame that starts a new block.
 pub(super) const KIND_FIRST: u8 = b'b';
-/// A frame that continues it.
+/// The kind byte of a frame that adds records to the current block.
 pub(super) const KIND_MORE: u8 = b'm';
-/// Before compression. A query that needs one record reads one block, and LZ4 looks no further back.
+/// The uncompressed size at which a block is closed. Blocks are small because a query must read a
+/// whole block to get one record. Larger ones would not compress better, since LZ4 looks back only
+/// 64 KiB.
 pub(super) const BLOCK_BYTES: usize = 64 * 1024;
 
-/// Which keys make a record wanted; none = all records are.
+/// A predicate on index keys. A record is returned if any of its keys matches. `None` selects all
+/// records.
 type KeyFilter<'a> = Option<&'a dyn Fn(&[u8]) -> bool>;
 
-/// What is known of a block without reading it.
+/// The metadata of one block of records, kept in memory: its revision range, its time range and its
+/// location in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Block {
     pub(super) first: u64,
@@ -31,23 +36,25 @@ pub(super) struct Block {
     pub(super) end: u64,
 }
 
-/// Revision, index and wall time of the record before. A block stores the differences, which repeat.
+/// The revision, raft index and time of the previous record in a block. Each record stores only its
+/// differences from these, which repeat often and so compress well.
 #[derive(Debug, Default)]
 pub(super) struct Previous([u64; 3]);
 
-/// Reads the frames of one block in order.
+/// Decodes the frames of one block, in order.
 #[derive(Default)]
 pub(super) struct Decoder {
     plain: Vec<u8>,
-    /// The last frame. It joins `plain` only if another follows.
+    /// The decompressed content of the latest frame. It is appended to `plain`, the dictionary,
+    /// only if another frame follows.
     last: Bytes,
     previous: Previous,
-    /// Also of the records that were left out.
+    /// The revisions of all records decoded so far, including those that the filter skipped.
     revisions: Vec<u64>,
 }
 
 impl Block {
-    /// One that will begin with this record.
+    /// Creates the metadata of a block that starts with `record`, at file position `start`.
     pub(super) fn new(record: &Record, start: Position) -> Self {
         Self {
             first: record.revision,
@@ -65,7 +72,8 @@ impl Block {
         self.wall_max_ms = self.wall_max_ms.max(record.wall_ms);
     }
 
-    /// All its records, or only those with a wanted key.
+    /// Reads the block from disk, and returns the records that have a key matching `filter`, or all
+    /// records if it is `None`.
     pub(super) fn read(&self, files: &Files, filter: KeyFilter<'_>) -> Result<Vec<Record>, Error> {
         let unreadable = || files.unreadable(self.start.volume, BLOCKS);
         let bytes = files.read(BLOCKS, self.start, self.end)?;
@@ -120,7 +128,8 @@ impl Previous {
         self.0 = numbers;
         put_varint(out, record.keys.len() as u64);
         record.keys.iter().for_each(|key| put_sized(out, key));
-        // A hash does not compress, so one that ends the body is not stored again.
+        // Do not store the chain hash separately if the body already ends with it. A hash does not
+        // compress, so this saves space.
         let is_apart = !record.body.ends_with(&record.chain);
         out.push(is_apart.into());
         put_sized(out, &record.body);
@@ -129,7 +138,8 @@ impl Previous {
         }
     }
 
-    /// The inner none: it has no wanted key, and is not worth allocating.
+    /// Decodes the next record. Returns `None` if the input is invalid. Returns `Some(None)` if no
+    /// key matches the filter, which avoids allocating the record.
     fn decode(
         &mut self,
         input: &mut Input<'_>,
@@ -161,7 +171,8 @@ impl Previous {
                 keys: (0..count)
                     .filter_map(|_| keys.sized().map(<[u8]>::to_vec))
                     .collect(),
-                // A slice would keep a whole block in memory for each record of a page.
+                // With a filter, copy the body. A slice would keep the whole decompressed block in
+                // memory for each record returned.
                 body: filter
                     .map_or_else(|| plain.slice_ref(body), |_| Bytes::copy_from_slice(body)),
             }
@@ -170,7 +181,8 @@ impl Previous {
 }
 
 impl Decoder {
-    /// The records of the block's next frame.
+    /// Decompresses the block's next frame, and returns its records that match `filter`. Returns
+    /// `None` if the frame is invalid.
     pub(super) fn decode(&mut self, payload: &[u8], filter: KeyFilter<'_>) -> Option<Vec<Record>> {
         self.plain.extend_from_slice(&self.last);
         let plain = match &self.plain[..] {

@@ -1,4 +1,5 @@
-//! The files of a history, and the checksummed frames that they consist of.
+//! Reads and writes the history's files, which consist of checksummed frames. The history is split
+//! into numbered volumes, each with a file of records and, once it is full, an index file.
 
 use crate::Error;
 use crate::checksum::{frame, unframe};
@@ -9,26 +10,26 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use uuid::Uuid;
 
-/// The extension of a volume's records.
+/// The file extension for the records of a volume (one numbered part of the history).
 pub(super) const BLOCKS: &str = "blocks";
-/// The extension of a full volume's index.
+/// The file extension for the index of a volume. The index is written when the volume is full.
 pub(super) const INDEX: &str = "index";
 
-/// A history's folder.
+/// The folder that holds a history's files, and the id of the data directory that they belong to.
 #[derive(Clone, Debug)]
 pub(super) struct Files {
     pub(super) path: PathBuf,
     pub(super) store: Uuid,
 }
 
-/// A place in a volume's file.
+/// A position in the history's files: a volume number, and a byte offset in that volume's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Position {
     pub(super) volume: u64,
     pub(super) offset: u64,
 }
 
-/// A frame that matches its checksum.
+/// A frame that was read from a history file and has a valid checksum.
 pub(super) struct Frame<'a> {
     pub(super) kind: u8,
     pub(super) payload: &'a [u8],
@@ -54,7 +55,8 @@ impl Files {
         self.path.join(format!("{volume:08}.{extension}"))
     }
 
-    /// The numbers of all volumes, rising.
+    /// Lists the history's volumes (its numbered data files), and returns their numbers in
+    /// ascending order.
     pub(super) fn volumes(&self) -> Result<Vec<u64>, Error> {
         let mut volumes = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(Error::io("list", &self.path))? {
@@ -67,9 +69,11 @@ impl Files {
         Ok(volumes)
     }
 
-    /// Makes a whole file appear at once, durably.
+    /// Creates a file with the given content atomically, through a temporary file and a rename. It
+    /// is durable on return.
     pub(super) fn create(&self, volume: u64, extension: &str, bytes: &[u8]) -> Result<File, Error> {
-        // First, so that a lack of descriptors changes nothing.
+        // Open the folder first, so that running out of file descriptors fails before anything has
+        // changed.
         let folder = File::open(&self.path).map_err(Error::io("open", &self.path))?;
         let draft = self.path.join("draft");
         let mut file = File::create(&draft).map_err(Error::io("create", &draft))?;
@@ -80,7 +84,8 @@ impl Files {
         Ok(file)
     }
 
-    /// The index goes first: the next start finds a volume by its blocks, and finishes the removal.
+    /// Deletes both files of a volume. The index is deleted first, because the next start finds
+    /// volumes by their data files, and finishes removing any old one that has no index.
     pub(super) fn remove(&self, volume: u64) -> Result<(), Error> {
         for path in [INDEX, BLOCKS].map(|extension| self.name(volume, extension)) {
             match fs::remove_file(&path) {
@@ -91,7 +96,8 @@ impl Files {
         Ok(())
     }
 
-    /// Opens the file for each read, so that a long history needs no more descriptors than a short one.
+    /// Reads the bytes from `start` to offset `end` of a volume's file. The file is opened for each
+    /// read, so that the number of open descriptors does not grow with the history.
     pub(super) fn read(
         &self,
         extension: &str,
@@ -115,13 +121,15 @@ impl Files {
         Ok(metadata.len())
     }
 
-    /// Adds a frame to `out`, which will be written at `start`.
+    /// Appends a checksummed frame to the buffer `out`. `start` is the file position at which the
+    /// buffer will be written.
     pub(super) fn put(&self, out: &mut Vec<u8>, start: Position, kind: u8, payload: &[u8]) {
         let key = self.key(start.after(out.len()));
         put_sized(out, &frame(kind, &key, payload));
     }
 
-    /// The frames of what was read at `start`, up to the first that is not whole.
+    /// Iterates over the frames in `bytes`, which were read from file position `start`. Stops at
+    /// the first frame that is truncated or has a wrong checksum.
     pub(super) fn frames<'a>(
         &self,
         bytes: &'a [u8],
@@ -143,7 +151,8 @@ impl Files {
         })
     }
 
-    /// The checksum covers this, so a frame is valid only in its own store, volume and place.
+    /// Returns the store id, volume number and offset that are mixed into a frame's checksum. A
+    /// frame is therefore only valid at the place where it was written.
     fn key(&self, position: Position) -> [u8; 32] {
         let mut key = [0; 32];
         key[..16].copy_from_slice(self.store.as_bytes());

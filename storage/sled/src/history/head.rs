@@ -1,19 +1,22 @@
-//! The frame that ends every commit: how far the history reaches, and what it lacks.
+//! The head frame, which ends every commit of the history. It records how far the history reaches,
+//! and which revisions it does not contain.
 
 use super::{Gap, Through, Void};
 use crate::encoding::{Input, put_sized, put_u64s, put_varint};
 
 pub(super) const KIND_HEAD: u8 = b'h';
 
+/// The history's metadata as of one commit: its newest and oldest revision, and the ranges in
+/// between that have no records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Rises with each commit.
+    /// The commit's sequence number, which increases with each commit.
     pub(super) sequence: u64,
     pub(super) through: Through,
-    /// The oldest revision kept.
+    /// The oldest revision that retention has not deleted.
     pub(super) floor: u64,
     pub(super) gaps: Vec<Gap>,
-    /// Revisions that never were, oldest first.
+    /// The ranges of revision numbers that were skipped and never used, oldest first.
     pub(super) voids: Vec<Void>,
 }
 
@@ -30,7 +33,8 @@ impl Default for Head {
 }
 
 impl Head {
-    /// Leaves the chain out if it is `known`: that of the commit's last record.
+    /// Encodes the head. `known` is the chain hash of the commit's last record. If the head's hash
+    /// is the same, it is omitted to save space.
     pub(super) fn encode(&self, known: Option<[u8; 32]>) -> Vec<u8> {
         let Through {
             revision,
@@ -76,7 +80,8 @@ impl Head {
         }
     }
 
-    /// Each revision from the floor on must be in exactly one of the stored ranges, gaps and voids.
+    /// Checks that each revision from the oldest retained one to the newest lies in exactly one of
+    /// the `stored` ranges, the gaps, or the skipped ranges (`voids`).
     pub(super) fn check_coverage(
         &self,
         stored: impl Iterator<Item = (u64, u64)>,

@@ -1,14 +1,18 @@
-//! Filling a history that has a hole: a replica that was restored from a snapshot knows where the chain stands, not how it came there.
+//! Creates and fills gaps in the history. A replica that is restored from a snapshot gets the
+//! history's latest revision and hash, but not the records that led there, and must import them
+//! from other replicas.
 
 use super::writer::settle_keys;
 use super::{Gap, HistoryWriter, Record, Through, Void};
 use crate::Error;
 
 impl HistoryWriter {
-    /// Goes on after `to` without the records up to it, because a snapshot put the replica there. Durable on return.
+    /// Advances the history to the position `to`, because the replica has installed a snapshot. The
+    /// skipped revisions are recorded as a gap. Durable on return.
     ///
     /// # Errors
-    /// `Misuse` for a place behind the present one or with uncommitted records; `Damaged` if the chain differs at the same revision.
+    /// Returns `Misuse` if `to` is before the current position or there are uncommitted records.
+    /// Returns `Damaged` if the revision is the same but the hash differs.
     pub fn jump(&mut self, to: Through) -> Result<(), Error> {
         self.guarded(|writer| writer.jump_to(to))
     }
@@ -39,10 +43,11 @@ impl HistoryWriter {
         self.store()
     }
 
-    /// The revisions behind the newest, up to the one before `next`, never were. Durable on return.
+    /// Skips revision numbers, so that the next record has revision `next`. The skipped numbers are
+    /// recorded as never used. Durable on return.
     ///
     /// # Errors
-    /// `Misuse` if `next` is not above what follows by itself, or with uncommitted records.
+    /// Returns `Misuse` if no revision would be skipped, or if there are uncommitted records.
     pub fn skip_to(&mut self, next: u64) -> Result<(), Error> {
         self.guarded(|writer| writer.skip(next))
     }
@@ -63,10 +68,11 @@ impl HistoryWriter {
         self.store()
     }
 
-    /// The beginning of a gap, up to the revision before `next`, never was. Durable on return.
+    /// Marks the start of a gap, from `first` up to but not including `next`, as revision numbers
+    /// that were never used. Durable on return.
     ///
     /// # Errors
-    /// `Misuse` if no gap begins at `first`, or it does not reach to `next`.
+    /// Returns `Misuse` if no gap starts at `first`, or if `next` is not inside that gap.
     pub fn import_void(&mut self, first: u64, next: u64) -> Result<(), Error> {
         self.guarded(|writer| writer.void(first, next))
     }
@@ -89,11 +95,14 @@ impl HistoryWriter {
         self.store()
     }
 
-    /// Fills the beginning of a gap: consecutive records from [`Gap::first`] on. Durable on return; the gap shrinks, so that a
-    /// broken transfer goes on where it stopped. If the sender's floor is higher, call [`HistoryWriter::drop_before`] first.
+    /// Fills the start of a gap with consecutive records, beginning at [`Gap::first`]. Durable on
+    /// return. The gap shrinks accordingly, so an interrupted transfer can resume. If the sending
+    /// replica has already deleted the gap's first revisions, call [`HistoryWriter::drop_before`]
+    /// first.
     ///
     /// # Errors
-    /// `Misuse` if they do not begin a gap or reach over its end; `Damaged` if the last one does not join the chain.
+    /// Returns `Misuse` if the records are not consecutive, do not start a gap, or extend past its
+    /// end. Returns `Damaged` if the record that closes the gap has the wrong hash.
     pub fn import(&mut self, records: Vec<Record>) -> Result<(), Error> {
         self.guarded(|writer| writer.fill(records))
     }

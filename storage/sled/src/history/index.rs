@@ -1,6 +1,8 @@
-//! Which blocks of a volume have a key. A hash may belong to several keys: that costs a read and hides nothing.
+//! The index of a full history volume, which maps key hashes to the blocks that contain the key. A
+//! hash collision only causes an unnecessary read; it never hides a record.
 //!
-//! The file has pages of sorted postings, then a summary of pages and blocks, then the summary's offset.
+//! The index file consists of pages of sorted postings (pairs of hash and block number), then a
+//! summary of the pages and blocks, and finally the summary's offset.
 
 use super::block::Block;
 use super::files::{Files, INDEX, Position};
@@ -11,36 +13,43 @@ use std::sync::{Mutex, PoisonError};
 
 const KIND_PAGE: u8 = b'p';
 const KIND_SUMMARY: u8 = b's';
-/// About 1 KiB. A lookup reads one page of each volume.
+/// The number of index entries per page, which makes a page about 1 KiB. Looking up a key reads one
+/// page from each volume's index.
 const PAGE_POSTINGS: usize = 256;
-/// Reading so many pages in vain is cheaper than opening the file again.
+/// Two needed index pages are fetched with a single read if they are at most this many pages apart.
+/// Reading the pages in between is cheaper than opening the file again.
 const SKIPPED_PAGES_MAX: usize = 16;
+/// How many recent key lookups each volume's index caches.
 const RECENT_LOOKUPS: usize = 16;
+/// The size of the trailer at the end of an index file, which holds the summary's offset.
 const TRAILER_BYTES: u64 = 8;
 
-/// A key's hash in the upper half, a block's number within its volume in the lower.
+/// An index entry that states that a block contains a key. The upper 32 bits are the key's hash,
+/// and the lower 32 bits are the block's number within its volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Posting(u64);
 
-/// What stays in memory of a full volume's index.
+/// The in-memory summary of a full volume's index. The index pages themselves stay on disk.
 #[derive(Debug)]
 pub(super) struct Index {
     pub(super) volume: u64,
-    /// The first revision of each block, by its number.
+    /// The first revision of each block in the volume, indexed by block number.
     firsts: Vec<u64>,
-    /// The lowest and highest revision of the volume.
+    /// The lowest and the highest revision in the volume.
     pub(super) revisions: (u64, u64),
-    /// Likewise its wall times.
+    /// The earliest and the latest record time in the volume, in milliseconds since 1970.
     pub(super) wall_ms: (u64, u64),
-    /// The last lookups. Some keys are asked for with every query, and are in hardly any volume.
+    /// A cache of the most recent lookups, as pairs of key hash and result. It helps because some
+    /// keys are looked up with every query, although few volumes contain them.
     recent: Mutex<VecDeque<(u64, Vec<u64>)>>,
-    /// The first hash of each page.
+    /// The first key hash on each index page, used to find the page for a hash.
     fences: Vec<u64>,
-    /// Where each page begins, and the last one ends.
+    /// The file offset at which each index page starts, followed by the end offset of the last
+    /// page.
     offsets: Vec<u64>,
 }
 
-/// Stored, so it must never change.
+/// Returns the hash of an index key. Hashes are stored on disk, so this function must never change.
 pub(super) fn hash(key: &[u8]) -> u64 {
     crc32c::crc32c(key).into()
 }
@@ -60,7 +69,8 @@ impl Posting {
 }
 
 impl Index {
-    /// Durable on return.
+    /// Writes the index file of a full volume, and returns its in-memory summary. The file is
+    /// durable on return.
     pub(super) fn write(
         files: &Files,
         volume: u64,
@@ -129,7 +139,8 @@ impl Index {
         }
     }
 
-    /// The first revisions of the blocks that may have a key with this hash.
+    /// Looks up a key hash, and returns the first revision of each block in this volume that may
+    /// contain the key.
     pub(super) fn find(&self, files: &Files, hash: u64) -> Result<Vec<u64>, Error> {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let known = recent.iter().position(|(asked, _)| *asked == hash);
@@ -146,7 +157,8 @@ impl Index {
         Ok(found)
     }
 
-    /// As [`Index::find`] for sorted hashes: pairs of a hash and a first revision.
+    /// Looks up several key hashes, which must be sorted. Returns a pair of the hash and the
+    /// block's first revision for each block that may contain one of the keys.
     pub(super) fn find_all(&self, files: &Files, hashes: &[u64]) -> Result<Vec<(u64, u64)>, Error> {
         let mut pages: Vec<usize> = Vec::new();
         for hash in hashes {

@@ -1,7 +1,8 @@
-//! The history of release 0.1.0, a sled database.
+//! Support for the history of release 0.1.0, which is a sled database.
 //!
-//! A start copies what it has beyond the files. After that each commit also goes to it, so that the older program can take
-//! the directory over again, until [`HistoryWriter::remove_legacy`].
+//! At startup, any records that only this database has are copied into the current history files.
+//! After that, each commit is also written to the database, so that a rollback to release 0.1.0
+//! remains possible. This ends with [`HistoryWriter::remove_legacy`].
 
 mod format;
 #[cfg(test)]
@@ -16,22 +17,28 @@ use format::{LegacyHead, Segment};
 use std::path::Path;
 use uuid::Uuid;
 
-/// 1 GiB of records. No retention runs here, and the older program reads all of them at its start.
+/// The most unindexed segments that are added to the old-format history, which is 1 GiB of records.
+/// A limit is needed because no retention runs on that database, and release 0.1.0 reads all these
+/// segments when it starts.
 const SEGMENTS_MAX: usize = 16_384;
-/// The records of one commit, which take a few MiB.
+/// How many records are copied per commit when converting the old-format history. That many records
+/// take a few MiB.
 const COMMIT_RECORDS: usize = 16_384;
 
+/// The history in the format of release 0.1.0, which is a sled database.
 #[derive(Debug)]
 pub(super) struct Legacy {
     database: Database,
     head: LegacyHead,
-    /// The last segment. Each commit writes it again until it is full.
+    /// The records of the last, unfinished segment. Each commit rewrites that segment until it is
+    /// full.
     open: Vec<Record>,
     open_bytes: usize,
 }
 
 impl HistoryWriter {
-    /// Copies what the database at `path` has beyond this history, and keeps it up to date from then on.
+    /// Opens the old-format history (release 0.1.0) at `path`, and copies its newer records into
+    /// this history. From then on, each commit is also written to the old-format history.
     pub(crate) fn adopt(
         &mut self,
         store: Uuid,
@@ -48,10 +55,11 @@ impl HistoryWriter {
         Ok(())
     }
 
-    /// Removes the history that was kept for release 0.1.0, if there is one. That release refuses the directory afterwards.
+    /// Deletes the copy of the history that was kept for a rollback to release 0.1.0, if there is
+    /// one. That release can no longer open the data directory afterwards.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Returns an IO error if the files cannot be changed.
     pub fn remove_legacy(&mut self) -> Result<(), Error> {
         let Some(path) = self
             .legacy
@@ -76,12 +84,13 @@ impl Legacy {
         })
     }
 
-    /// Its head, if no segment is missing.
+    /// Checks that no segment of the old-format history is missing, and returns the history's
+    /// metadata.
     pub(super) fn checked_head(&self) -> Result<Head, Error> {
         self.segments().map(|_| self.head.common.clone())
     }
 
-    /// Hands over every record from revision `first` on.
+    /// Calls `take` with each record from revision `first` on, in order.
     pub(super) fn read<E: From<Error>>(
         &self,
         first: u64,
@@ -110,7 +119,9 @@ impl Legacy {
         Ok(segments)
     }
 
-    /// Every commit on the way is a valid history, so a copy that a crash cut short goes on where it was.
+    /// Copies the records that `writer` does not have yet from the old-format history. Each
+    /// intermediate commit leaves a valid history, so a copy that is interrupted by a crash resumes
+    /// where it stopped.
     fn copy_to(&self, writer: &mut HistoryWriter) -> Result<(), Error> {
         let head = &self.head.common;
         let segments = self.segments()?;
@@ -136,7 +147,8 @@ impl Legacy {
         writer.store()
     }
 
-    /// Copies the gaps and voids that come next.
+    /// Copies any gaps and skipped revision ranges that directly follow the newest revision in
+    /// `writer`.
     fn copy_holes(&self, writer: &mut HistoryWriter) {
         let (from, to) = (&self.head.common, &mut writer.head);
         loop {
@@ -161,7 +173,9 @@ impl Legacy {
         }
     }
 
-    /// Appends what the files have beyond it, durably. It waits at a gap, which the older program would fetch by itself.
+    /// Brings the old-format history up to date by durably appending the newer records from
+    /// `reader`. Stops at the first missing revision; after a rollback, release 0.1.0 would fetch
+    /// the rest itself.
     pub(super) fn follow(&mut self, reader: &HistoryReader) -> Result<(), Error> {
         while self.head.unindexed.len() < SEGMENTS_MAX {
             let next = self.head.common.through.revision + 1;

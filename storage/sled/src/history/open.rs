@@ -1,4 +1,4 @@
-//! Making a history, and reading one back without trusting it.
+//! Creates a history, or opens an existing one and verifies that it is intact.
 
 use super::files::{Files, INDEX};
 use super::head::Head;
@@ -12,7 +12,8 @@ use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// The caller syncs the folder above.
+/// Creates an empty history for the data directory with the id `store`. The caller must sync the
+/// parent folder.
 pub(crate) fn create_for(store: Uuid, path: &Path) -> Result<(), Error> {
     std::fs::create_dir_all(path).map_err(Error::io("create", path))?;
     Witness::create(path)?;
@@ -47,7 +48,8 @@ pub(crate) fn open_for(
     let stored = state.blocks.values().map(|block| (block.first, block.last));
     head.check_coverage(stored)
         .map_err(|what| files.damaged(what))?;
-    // Only a history that proved whole is changed.
+    // Clean up after a crash only now that the history has passed all checks, so that a damaged
+    // history is never modified.
     volume.settle()?;
     half_removed
         .into_iter()

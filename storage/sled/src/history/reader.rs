@@ -1,4 +1,4 @@
-//! Queries, from any thread.
+//! Queries on the history. They may run on any thread.
 
 use super::block::Block;
 use super::index::{Index, hash};
@@ -9,10 +9,11 @@ use crate::Error;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Blocks taken per look at the shared state.
+/// How many blocks a query selects each time it locks the state that it shares with the writer.
 const BLOCKS_PER_LOOK: usize = 64;
 
-/// Reads committed records. Cheap to clone; never waits for the writer's disk work. Blocks its thread while it reads the disk.
+/// Reads the history's committed records. It is cheap to clone. A query blocks its own thread while
+/// it reads the disk, but never waits for the writer's disk IO.
 #[derive(Clone, Debug)]
 pub struct HistoryReader {
     pub(super) shared: Arc<Shared>,
@@ -25,7 +26,8 @@ impl HistoryReader {
         Self { shared }
     }
 
-    /// The history's size, as the retention counts it.
+    /// Returns the history's size on disk as retention estimates it: the size of the blocks, plus
+    /// an allowance for the index.
     pub fn size_bytes(&self) -> u64 {
         let state = self.shared.state();
         let blocks = state.blocks.values();
@@ -33,35 +35,40 @@ impl HistoryReader {
         bytes + bytes / super::retention::INDEX_PARTS
     }
 
-    /// How far the durable history reaches.
+    /// Returns the position up to which the history is durable.
     pub fn through(&self) -> Through {
         self.shared.state().head.through
     }
 
-    /// The oldest revision that retention keeps; 1 if nothing was dropped. What is missing above it is in [`HistoryReader::gaps`].
+    /// Returns the oldest revision that retention has not deleted, or 1 if nothing was deleted.
+    /// Later revisions may still be missing; see [`HistoryReader::gaps`].
     pub fn floor(&self) -> u64 {
         self.shared.state().head.floor
     }
 
-    /// What this replica has yet to fetch, oldest first. An answer about these revisions is incomplete.
+    /// Returns the revision ranges that this replica still has to fetch from other replicas, oldest
+    /// first. Query results for these ranges are incomplete.
     pub fn gaps(&self) -> Vec<Gap> {
         self.shared.state().head.gaps.clone()
     }
 
-    /// Revisions that never were, oldest first. Nothing is missing there.
+    /// Returns the ranges of revision numbers that were skipped and never used, oldest first. No
+    /// records are missing there.
     pub fn voids(&self) -> Vec<Void> {
         self.shared.state().head.voids.clone()
     }
 
-    /// Records that carry a posting key.
+    /// Returns a page of the records that have the index key `key` and lie within the query's
+    /// bounds.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn by_key(&self, key: &[u8], query: &Query) -> Result<Page, Error> {
         let hash = hash(key);
         let (mut found, indexes) = self.candidates(hash, query);
         let mut collector = Collector::new(query);
-        // A volume is searched only if the blocks that come before all of its own have not filled the page.
+        // Visit the volumes in the query's order. Before searching a volume's index, read the
+        // candidate blocks that come before that volume, and stop if they already fill the page.
         for index in indexes.iter().map(Some).chain([None]) {
             let later = index.map(|index| found.split_off(&query.rank_of(index)));
             let due = std::mem::replace(&mut found, later.unwrap_or_default());
@@ -83,10 +90,11 @@ impl HistoryReader {
         Ok(collector.page)
     }
 
-    /// All records within bounds: for watching from a revision, and for sending them to another replica.
+    /// Returns a page of all records within the query's bounds. Used to watch from a revision, and
+    /// to send records to another replica.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn range(&self, query: &Query) -> Result<Page, Error> {
         let mut collector = Collector::new(query);
         let mut rest = *query;
@@ -100,10 +108,10 @@ impl HistoryReader {
         }
     }
 
-    /// One record, if it is kept and not in a gap.
+    /// Returns the record with this revision, or `None` if the history does not have it.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn record(&self, revision: u64) -> Result<Option<Record>, Error> {
         let query = Query {
             first_revision: revision,
@@ -114,10 +122,11 @@ impl HistoryReader {
         Ok(self.range(&query)?.records.pop())
     }
 
-    /// The newest revision whose wall time is at or before `wall_ms`: the state at that moment.
+    /// Returns the newest revision whose time is at or before `wall_ms`, which identifies the state
+    /// at that moment. Returns `None` if there is no such record.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn revision_at(&self, wall_ms: u64) -> Result<Option<u64>, Error> {
         let query = Query {
             last_revision: self.shared.state().last_revision_by(wall_ms),
@@ -132,11 +141,14 @@ impl HistoryReader {
             .map(|record| record.revision))
     }
 
-    /// The revisions whose wall time is before that of the record before them. It reads only the first and the last block and those
-    /// that overlap in time, so it misses a step that lies within another block's span.
+    /// Returns the revisions at which the clock went backwards, meaning that a record's time is
+    /// earlier than the previous record's.
+    ///
+    /// Reads only the first block, the last block, and neighbouring blocks whose time ranges
+    /// overlap. A step back that lies entirely inside any other block is missed.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn steps_back(&self) -> Result<BTreeSet<u64>, Error> {
         let state = self.shared.state();
         let ends = [
@@ -162,17 +174,19 @@ impl HistoryReader {
         Ok(steps)
     }
 
-    /// The last revision of the newest block in which no record has this key; 0 = every block has it.
+    /// Returns the last revision of the newest block in which no record has the index key `key`.
+    /// Returns 0 if every block has the key.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     pub fn last_without(&self, key: &[u8]) -> Result<u64, Error> {
         let hash = hash(key);
         let all = Query {
             order: Order::OldestFirst,
             ..Query::default()
         };
-        // Before the lookup, so that a block that is committed meanwhile does not count as one without the key.
+        // Read the newest revision before the lookup. Otherwise a block committed during the lookup
+        // would appear to lack the key.
         let newest = self.through().revision;
         let (mut having, indexes) = self.candidates(hash, &all);
         for index in indexes {
@@ -185,11 +199,15 @@ impl HistoryReader {
         Ok(lacking.map_or(0, |(_, block)| block.last))
     }
 
-    /// The ranks of the newest volume's blocks that may hold a key, and the other volumes within bounds, in the query's order.
+    /// Returns two places to look for a key hash, both in the query's order: the sort keys (see
+    /// `rank`) of the newest volume's blocks that may contain it, and the indexes of the full
+    /// volumes within the query's bounds.
     fn candidates(&self, hash: u64, query: &Query) -> (BTreeSet<u64>, Vec<Arc<Index>>) {
-        // Both under one lock, because a volume may get its index at any moment.
+        // Read the newest volume's postings and the list of indexes under one lock, because the
+        // newest volume may become full and indexed at any moment.
         let state = self.shared.state();
-        // The newest volume's postings are unsorted, so a query that ends before it is spared the scan.
+        // The newest volume's index entries are unsorted and must be scanned linearly. Skip that
+        // scan if the query ends before this volume.
         let is_reached = |first: &u64| *first <= query.last_revision;
         let postings = if state.firsts.iter().any(is_reached) {
             state.postings.as_slice()
@@ -215,7 +233,8 @@ impl HistoryReader {
             .collect()
     }
 
-    /// The next blocks within bounds, in the query's order.
+    /// Returns the first `BLOCKS_PER_LOOK` blocks that overlap the query's bounds, in the query's
+    /// order.
     pub(super) fn next_blocks(&self, query: &Query) -> Vec<Block> {
         let state = self.shared.state();
         let first = query.first_revision.max(state.head.floor);
@@ -234,7 +253,8 @@ impl HistoryReader {
         }
     }
 
-    /// Adds matching records of blocks, in order, and says whether the page is full.
+    /// Reads the blocks in order, and adds their matching records to the page. Returns true if the
+    /// page is full.
     fn fill<'a>(
         &self,
         blocks: impl Iterator<Item = &'a Block>,
@@ -269,7 +289,7 @@ impl HistoryReader {
     }
 }
 
-/// A page being filled.
+/// Collects the records of one page of results, and enforces the page's limits.
 struct Collector {
     page: Page,
     bytes: usize,
@@ -287,7 +307,8 @@ impl Collector {
         }
     }
 
-    /// Adds one record and says whether the page is full now.
+    /// Adds a record to the page, and returns true if the page is now full. In that case, also sets
+    /// the revision at which the next page starts.
     fn add(&mut self, record: &Record, query: &Query, floor: u64) -> bool {
         self.bytes += record.body.len();
         self.page.records.push(record.clone());
@@ -307,7 +328,8 @@ impl Collector {
 // === impl Query ===
 
 impl Query {
-    /// Ranks rise in the query's order. The rank of a rank is its revision.
+    /// Maps a revision to a sort key (its rank) that ascends in the query's order. The function is
+    /// its own inverse, so it also maps a rank back to its revision.
     fn rank(&self, revision: u64) -> u64 {
         match self.order {
             Order::OldestFirst => revision,
@@ -315,7 +337,8 @@ impl Query {
         }
     }
 
-    /// Where a volume begins. Fetched revisions make volumes overlap.
+    /// Returns the sort key of the first revision that the query would reach in this volume.
+    /// Volumes can overlap, because records that fill a gap are appended to the newest volume.
     fn rank_of(&self, index: &Index) -> u64 {
         self.rank(index.revisions.0)
             .min(self.rank(index.revisions.1))

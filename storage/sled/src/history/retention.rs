@@ -1,23 +1,28 @@
-//! Giving up the oldest records.
+//! Retention: deletes the history's oldest records.
 
 use super::HistoryWriter;
 use super::block::Block;
 use crate::Error;
 
-/// The index adds about one part in so many to a block.
+/// Used to estimate the history's size on disk: the index adds about one twelfth to the size of the
+/// blocks.
 pub(super) const INDEX_PARTS: u64 = 12;
 
 impl HistoryWriter {
-    /// Gives up everything below `revision`, durably. The disk gets the room back a whole volume at a time.
+    /// Deletes all records below `revision`, durably. Disk space is only freed when a whole volume
+    /// (a data file with its index) lies below that revision.
     ///
     /// # Errors
-    /// `Misuse` for a revision above what there is; the disk's own.
+    /// Returns `Misuse` if `revision` is beyond the next revision to be written, or an IO error.
     pub fn drop_before(&mut self, revision: u64) -> Result<(), Error> {
         self.guarded(|writer| writer.raise_floor(revision))
     }
 
-    /// The floor that a retention wants, for [`HistoryWriter::drop_before`]: what is more than `bytes_max` goes, and up to
-    /// `by_age` blocks that are wholly older than `wall_ms`. The newest block stays. While a gap is being filled nothing goes.
+    /// Returns the oldest revision that retention should keep, for [`HistoryWriter::drop_before`].
+    ///
+    /// The oldest blocks are dropped until the history fits into `bytes_max`. Up to `by_age` blocks
+    /// are dropped for being entirely older than `wall_ms`. The newest block is always kept, and
+    /// nothing is dropped while the history has a gap.
     pub fn floor_of(&self, wall_ms: u64, by_age: usize, bytes_max: u64) -> u64 {
         let state = self.shared.state();
         if !state.head.gaps.is_empty() {
@@ -39,7 +44,8 @@ impl HistoryWriter {
         behind(too_much).max(behind(too_old))
     }
 
-    /// How many blocks are kept, each of about 64 KiB before compression.
+    /// Returns the number of blocks in the history. Each holds about 64 KiB of records before
+    /// compression.
     pub fn blocks(&self) -> usize {
         self.shared.state().blocks.len()
     }

@@ -1,4 +1,5 @@
-//! Reads the records of many keys in one pass, oldest first, so that keys share index pages and blocks.
+//! Scans the history for many keys in one pass, oldest first, so that each index page and block is
+//! read only once.
 
 use super::block::Block;
 use super::index::{Index, hash};
@@ -8,27 +9,31 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A pass over a range of revisions in short steps, between which its caller may stop.
+/// A pass over a range of the history's revisions. It proceeds in short steps, so that the caller
+/// can stop between them.
 pub trait Scan {
-    /// The next records, possibly none although more follow.
+    /// Does one step of the scan, and returns the records that it found. An empty result does not
+    /// mean that the scan is finished; check `position`.
     ///
     /// # Errors
-    /// `Damaged`, or the disk's own.
+    /// Returns `Damaged` if the history is corrupt, or an IO error.
     fn step(&mut self) -> Result<Vec<Record>, Error>;
 
-    /// The lowest revision that a later step may return; none = the pass is over.
+    /// Returns the lowest revision that a later step may return, or `None` if the scan is finished.
     fn position(&self) -> Option<u64>;
 
-    /// Changes up to which wall time a [`Term`], by its place in the list, is looked for.
+    /// Changes the end of the time range in which a [`Term`] is searched. The term is identified by
+    /// its position in the scan's list of terms.
     fn set_last_wall_ms(&mut self, _term: usize, _last_wall_ms: u64) {}
 }
 
-/// Something to look for in the index.
+/// A search term for an index scan: a set of keys, and the time range in which to look for them.
 #[derive(Clone, Debug)]
 pub struct Term {
-    /// A record needs one of them.
+    /// A record matches the term if it has any of these index keys.
     pub keys: Vec<Vec<u8>>,
-    /// Only saves work: a block that is read gives its records of other times too.
+    /// The time range of interest. It is only used to skip blocks, so matching records from outside
+    /// the range may be returned too.
     pub wall_ms: RangeInclusive<u64>,
 }
 
@@ -39,7 +44,7 @@ impl Term {
 }
 
 impl HistoryReader {
-    /// Finds the records of all terms through the index.
+    /// Starts a scan that uses the index to find the records that match any of the terms.
     pub fn index_scan(&self, revisions: RangeInclusive<u64>, terms: Vec<Term>) -> impl Scan {
         let mut hashes = Vec::new();
         for (number, term) in terms.iter().enumerate() {
@@ -58,7 +63,8 @@ impl HistoryReader {
         scan
     }
 
-    /// Reads every block from a wall time on, and gives the records with a wanted key.
+    /// Starts a scan that reads every block from `first_wall_ms` on, without using the index. It
+    /// returns the records that have a key for which `is_wanted` is true.
     pub fn full_scan(
         &self,
         revisions: RangeInclusive<u64>,
@@ -124,23 +130,28 @@ struct IndexScan<'a> {
     reader: &'a HistoryReader,
     revisions: RangeInclusive<u64>,
     terms: Vec<Term>,
-    /// Each key's hash with its term's number, sorted.
+    /// The hash of each searched key, paired with the position of its term in `terms`. Sorted by
+    /// hash.
     hashes: Vec<(u64, usize)>,
-    /// Those not searched yet, the oldest last.
+    /// The indexes of the volumes that have not been searched yet. The oldest is last, so that it
+    /// is popped first.
     volumes: Vec<Arc<Index>>,
-    /// The terms that a block may have, by its first revision.
+    /// The blocks still to be read. Maps each block's first revision to the terms that the block
+    /// may match.
     due: BTreeMap<u64, Vec<usize>>,
 }
 
 impl IndexScan<'_> {
     fn begin(&mut self) {
-        // A sieve on the hashes' lowest bits keeps the time under the writer's lock short.
+        // Build a lookup table on the low bits of the searched hashes. It filters index entries
+        // quickly, which keeps the lock that the writer needs held only briefly.
         let mut sieve = vec![false; (self.hashes.len() * 16).next_power_of_two().max(4_096)];
         let mask = sieve.len() - 1;
         for (hash, _) in &self.hashes {
             sieve[*hash as usize & mask] = true;
         }
-        // Both under one lock, because a volume may get its index at any moment.
+        // Read the newest volume's postings and the list of indexes under one lock, because the
+        // newest volume may become full and indexed at any moment.
         let state = self.reader.shared.state();
         let newest: Vec<_> = state
             .postings
@@ -157,7 +168,8 @@ impl IndexScan<'_> {
         self.add_due(newest);
     }
 
-    /// Takes pairs of a hash and a block's first revision.
+    /// Queues blocks for reading, together with the terms that they may match. Each posting is a
+    /// pair of a key hash and a block's first revision.
     fn add_due(&mut self, postings: Vec<(u64, u64)>) {
         for (hash, first) in postings {
             let from = self.hashes.partition_point(|(other, _)| *other < hash);
@@ -195,7 +207,8 @@ impl IndexScan<'_> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        // Most keys of a block differ from the wanted ones in length already.
+        // Sort by length first. Most keys in a block differ in length from the searched ones, so
+        // the comparisons rarely need to look at the bytes.
         keys.sort_unstable_by_key(|key| (key.len(), *key));
         let is_wanted = |key: &[u8]| {
             keys.binary_search_by(|other| (other.len(), *other).cmp(&(key.len(), key)))

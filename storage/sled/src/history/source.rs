@@ -1,4 +1,5 @@
-//! A history that is only read once, in the format that it has: the source of a recovery, whose disk may be full.
+//! Reads a history once, in whichever format it has, without converting it. A recovery uses this
+//! for its source directory, whose disk may be full.
 
 use super::head::Head;
 use super::legacy::Legacy;
@@ -7,6 +8,7 @@ use crate::{DatabaseOptions, Error};
 use std::path::Path;
 use uuid::Uuid;
 
+/// A history opened for reading, either in the current format or in that of release 0.1.0.
 #[derive(Debug)]
 pub struct HistorySource {
     head: Head,
@@ -40,25 +42,25 @@ impl HistorySource {
         })
     }
 
-    /// How far it reaches.
+    /// Returns the position up to which the history is durable.
     pub fn through(&self) -> Through {
         self.head.through
     }
 
-    /// The oldest revision that it keeps.
+    /// Returns the oldest revision that retention has not deleted.
     pub fn floor(&self) -> u64 {
         self.head.floor
     }
 
-    /// What it lacks.
+    /// Returns the revision ranges that are missing from the history.
     pub fn gaps(&self) -> &[Gap] {
         &self.head.gaps
     }
 
-    /// Hands over every record from revision `first` on, in order.
+    /// Calls `take` with each record from revision `first` on, in order.
     ///
     /// # Errors
-    /// `Damaged`, the disk's own, and those of `take`.
+    /// Returns `Damaged` if the history is corrupt, an IO error, or the first error of `take`.
     pub fn read<E: From<Error>>(
         &self,
         first: u64,

@@ -1,4 +1,4 @@
-//! What writer and readers share: everything that is known without reading the disk.
+//! The in-memory state that the history's writer shares with its readers.
 
 use super::Record;
 use super::block::Block;
@@ -10,20 +10,22 @@ use crate::Error;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-/// Decoded blocks kept: a reader that pages through one block decodes it once.
+/// How many decoded blocks are cached, so that a reader that pages through a block decodes it only
+/// once.
 const CACHE_BLOCKS: usize = 8;
 
-/// What is committed.
+/// The in-memory metadata of all committed records, which queries use to decide what to read from
+/// disk.
 #[derive(Debug, Default)]
 pub(super) struct HistoryState {
     pub(super) head: Head,
-    /// Every block that reaches the floor, by first revision.
+    /// All blocks that still contain retained records, keyed by their first revision.
     pub(super) blocks: BTreeMap<u64, Block>,
-    /// Of the full volumes.
+    /// The indexes of the full volumes (the older data files, which no longer grow).
     pub(super) indexes: Vec<Arc<Index>>,
-    /// Of the newest volume, unsorted.
+    /// The index entries of the newest volume, which has no index file yet. They are not sorted.
     pub(super) postings: Vec<Posting>,
-    /// The first revision of each block of the newest volume, by its number.
+    /// The first revision of each block in the newest volume, indexed by block number.
     pub(super) firsts: Vec<u64>,
 }
 
@@ -45,7 +47,8 @@ impl Shared {
         }
     }
 
-    /// Never held while the disk is read.
+    /// Locks the state for reading. Never hold this lock while reading from disk, because that
+    /// would block the writer.
     pub(super) fn state(&self) -> RwLockReadGuard<'_, HistoryState> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -54,7 +57,8 @@ impl Shared {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A block's records; none if retention has dropped it.
+    /// Returns a block's records, from the cache if possible. The result is empty if retention has
+    /// deleted the block's file.
     pub(super) fn records(&self, block: &Block) -> Result<Arc<[Record]>, Error> {
         let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, records)) = cache().iter().find(|(cached, _)| cached == block) {
@@ -69,8 +73,11 @@ impl Shared {
         Ok(records)
     }
 
-    /// Reads something that ends at revision `last`, whose file retention may remove meanwhile.
-    /// Only damage stops the store: a query must not, just because the process is out of descriptors.
+    /// Runs `read`, which reads data that ends at revision `last`. If it fails because retention
+    /// has deleted that data in the meantime, returns an empty result.
+    ///
+    /// Only a `Damaged` error stops the store. Other errors, such as running out of file
+    /// descriptors, just fail this query.
     pub(super) fn read_kept<T: Default>(
         &self,
         last: u64,
@@ -84,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// Fails if anything failed before.
+    /// Returns an error if the history has been stopped by an earlier error.
     pub(super) fn check(&self) -> Result<(), Error> {
         match self.first_error.get() {
             None => Ok(()),
@@ -95,7 +102,8 @@ impl Shared {
         }
     }
 
-    /// After this every call fails.
+    /// Records a fatal error, so that every later operation on the history fails. Returns the same
+    /// error.
     pub(super) fn poison(&self, error: Error) -> Error {
         self.first_error.get_or_init(|| error.to_string());
         error
@@ -108,7 +116,9 @@ impl HistoryState {
         (block.last >= revision).then_some(block)
     }
 
-    /// All later revisions have a later wall time. It looks at whole volumes, because a long history has too many blocks to walk.
+    /// Returns a revision after which all records are later than `wall_ms`. This is only an upper
+    /// bound: for full volumes it checks the volume's time range, because a long history has too
+    /// many blocks to check each.
     pub(super) fn last_revision_by(&self, wall_ms: u64) -> u64 {
         let full = self.indexes.iter();
         let in_full = full
@@ -122,11 +132,11 @@ impl HistoryState {
         in_full.chain(in_newest).max().unwrap_or(0)
     }
 
-    /// Shows a commit to readers.
+    /// Makes a commit visible to readers, and forgets the blocks that retention has dropped.
     pub(super) fn publish(&mut self, head: &Head, volume: &mut Volume) {
         self.head.clone_from(head);
         self.postings.append(&mut volume.postings);
-        // The last known block may have grown.
+        // Process the last known block again, because this commit may have added records to it.
         self.firsts.pop();
         for block in &volume.blocks[self.firsts.len()..] {
             self.firsts.push(block.first);

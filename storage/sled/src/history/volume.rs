@@ -1,4 +1,4 @@
-//! The newest volume: the one file that commits append to.
+//! Writes the history's newest volume, which is the only file that commits append to.
 
 use super::Record;
 use super::block::{BLOCK_BYTES, Block, Decoder, KIND_FIRST, KIND_MORE, Previous};
@@ -10,28 +10,30 @@ use lz4_flex::block::compress_prepend_size_with_dict;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
 
+/// The history's newest data file, together with the records that wait for the next commit.
 #[derive(Debug)]
 pub(super) struct Volume {
     files: Files,
     file: File,
-    /// Where the last commit ends.
+    /// The file position at which the last commit ends.
     pub(super) end: Position,
     pub(super) blocks: Vec<Block>,
-    /// Those that readers have not got yet.
+    /// The index entries that have not been published to readers yet.
     pub(super) postings: Vec<Posting>,
-    /// Frames that wait for the commit.
+    /// The encoded frames that the next commit will write.
     unwritten: Vec<u8>,
-    /// The records of the open block; empty if none is open.
+    /// The uncompressed records of the current block. Empty if no block is being filled.
     plain: Vec<u8>,
-    /// How much of `plain` is in frames.
+    /// How many bytes of `plain` have already been compressed into frames.
     framed_bytes: usize,
     previous: Previous,
-    /// Of the last record since the last commit.
+    /// The chain hash of the last record added since the previous commit, if there is one.
     chain: Option<[u8; 32]>,
 }
 
 impl Volume {
-    /// Durable on return. It begins with the head, so the newest volume always has one.
+    /// Creates the file of a new volume, durable on return. The file starts with a copy of the head
+    /// frame (the history's metadata), so that the newest volume always contains one.
     pub(super) fn create(files: &Files, number: u64, head: &Head) -> Result<Self, Error> {
         let (start, mut bytes) = (Position::start_of(number), Vec::new());
         files.put(&mut bytes, start, KIND_HEAD, &head.encode(None));
@@ -39,7 +41,7 @@ impl Volume {
         Ok(Self::new(files, file, start.after(bytes.len())))
     }
 
-    /// Reads it up to its last whole commit, and changes nothing.
+    /// Opens a volume, and reads it up to its last complete commit. Does not modify the file.
     pub(super) fn open(files: &Files, number: u64) -> Result<(Self, Head), Error> {
         let (start, path) = (Position::start_of(number), files.name(number, BLOCKS));
         let bytes = files.read(BLOCKS, start, files.length(number, BLOCKS)?)?;
@@ -88,7 +90,8 @@ impl Volume {
         Head::decode(frames[last].payload, self.chain.take())
     }
 
-    /// Removes a torn commit, and syncs what a killed process had only written.
+    /// Truncates any incomplete commit from the end of the file. Then syncs the file, because a
+    /// killed process may have written data without syncing it.
     pub(super) fn settle(&self) -> Result<(), Error> {
         let settled = self
             .file
@@ -113,7 +116,7 @@ impl Volume {
         self.note(record);
     }
 
-    /// The last block has this record.
+    /// Adds a record to the metadata of the last block, and creates its index entries.
     fn note(&mut self, record: &Record) {
         let number = self.blocks.len() - 1;
         self.blocks[number].add(record);
@@ -122,7 +125,8 @@ impl Volume {
         self.chain = Some(record.chain);
     }
 
-    /// Compresses what is new in the open block.
+    /// Compresses the records that were added to the current block since the last frame, and queues
+    /// them as a new frame.
     fn frame(&mut self) {
         let (earlier, new) = self.plain.split_at(self.framed_bytes);
         let Some(block) = self.blocks.last_mut().filter(|_| !new.is_empty()) else {
@@ -138,7 +142,7 @@ impl Volume {
         self.framed_bytes = self.plain.len();
     }
 
-    /// One write and one sync.
+    /// Appends the pending records and the new head frame to the file, with one write and one sync.
     pub(super) fn commit(&mut self, head: &Head, options: DatabaseOptions) -> Result<(), Error> {
         self.frame();
         let mut bytes = std::mem::take(&mut self.unwritten);

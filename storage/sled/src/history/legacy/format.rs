@@ -1,4 +1,5 @@
-//! The records of release 0.1.0's history. Its index is left as it is: that release indexes new segments by itself.
+//! The record format of the history of release 0.1.0. This code never updates that history's index,
+//! because release 0.1.0 indexes new segments itself.
 
 use crate::Error;
 use crate::checksum::{frame, unframe};
@@ -13,19 +14,20 @@ use std::collections::BTreeMap;
 
 const KIND_HEADER: u8 = b'g';
 const KIND_BODY: u8 = b'b';
-/// Numbers that describe one run of the index.
+/// How many varints describe one run of the old index. It is needed to skip over the index when
+/// decoding the head.
 const RUN_NUMBERS: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct LegacyHead {
     pub(super) common: Head,
-    /// Segments that the index does not cover yet, by first revision.
+    /// The first revision of each segment that the old index does not cover yet.
     pub(super) unindexed: Vec<u64>,
-    /// What the index consists of, as it was stored.
+    /// The encoded description of the old index. It is written back unchanged.
     pub(super) index: Vec<u8>,
 }
 
-/// Consecutive records under one header.
+/// The header of a segment, which is a run of consecutive records in the old-format history.
 pub(super) struct Segment {
     pub(super) first: u64,
     pub(super) last: u64,
@@ -57,7 +59,8 @@ impl LegacyHead {
         };
         let unindexed = input.u64s()?;
         let start = bytes.len() - input.len();
-        // Two lists of runs, the second followed by two counters.
+        // Skip over the index's description: two lists of runs, of which the second is followed by
+        // two counters.
         for counters in [0, 2] {
             let numbers = input.length()?.checked_mul(RUN_NUMBERS)? + counters;
             (0..numbers).try_for_each(|_| input.varint().map(drop))?;
@@ -96,7 +99,7 @@ impl LegacyHead {
 }
 
 impl Segment {
-    /// All, oldest first.
+    /// Reads the headers of all segments, oldest first.
     pub(super) fn list(database: &Database) -> Result<Vec<Self>, Error> {
         let read = |key: sled::IVec| {
             let value = database.value(&key)?.unwrap_or_default();
@@ -115,7 +118,8 @@ impl Segment {
     fn decode(header: &[u8]) -> Option<Self> {
         let mut input = Input::new(header);
         let (first, last) = (input.varint()?, input.varint()?);
-        // Two wall times, two chain values and two flags, which the copy does not need.
+        // Skip two timestamps, two chain hashes and two flags, which are not needed to copy the
+        // records.
         input.varint().and(input.varint()).and(input.bytes(66))?;
         Some(Self {
             first,
@@ -139,7 +143,7 @@ impl Segment {
         })
     }
 
-    /// Adds consecutive records to a batch, as one complete segment.
+    /// Adds consecutive records to the batch as one segment, with its header and its body.
     pub(super) fn put(database: &Database, batch: &mut sled::Batch, records: &[Record]) {
         let (Some(first), Some(last)) = (records.first(), records.last()) else {
             return;
@@ -152,7 +156,8 @@ impl Segment {
         for value in [first.revision, last.revision, earliest, latest] {
             put_varint(&mut header, value);
         }
-        // Zeros stand for a chain before it that is not known. It is complete, and was never merged.
+        // Write the previous chain hash as zeros, which means unknown. Then write the last hash,
+        // and two flags that mark the segment as complete and as never merged.
         header.extend([&[0; 32][..], &last.chain, &[1, 0]].concat());
         put_varint(&mut header, parts.into());
         header.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
@@ -167,7 +172,8 @@ fn key(kind: u8, first: u64) -> [u8; 9] {
     key
 }
 
-/// Postings, then records, each compressed.
+/// Encodes the body of a segment: first the index keys, then the records. Each part is compressed
+/// separately.
 fn encode(records: &[Record]) -> Vec<u8> {
     let mut postings: BTreeMap<&[u8], Vec<usize>> = BTreeMap::new();
     let mut raw = Vec::new();
