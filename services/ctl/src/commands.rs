@@ -1,4 +1,5 @@
-//! The grammar of the command line: options of every command, then a noun and a verb.
+//! Defines the structure of the command line: the global options, followed by a noun (such as
+//! `claim`) and a verb (such as `list`).
 
 mod allocation;
 mod bgp;
@@ -74,24 +75,25 @@ Exit status: 0 success, 1 the request was refused or no server was reachable, 2 
 #[derive(Debug, Parser)]
 #[command(name = "berthctl", version, after_help = EXAMPLES, max_term_width = 110)]
 pub struct Arguments {
-    /// How to reach the cluster.
+    /// The options for connecting to the cluster.
     #[command(flatten)]
     pub connection: Connection,
     /// Output format
     #[arg(short, long, global = true, value_enum, ignore_case = true, default_value_t = Format::Table, help_heading = "Options of every command")]
     pub output: Format,
-    /// What is asked.
+    /// The subcommand to run.
     #[command(subcommand)]
     pub noun: Noun,
 }
 
-/// The whole grammar: [`Arguments`], and the options that all lists share.
+/// Builds the complete clap command: [`Arguments`], plus the options that all list commands share.
 pub fn command() -> clap::Command {
     let command = with_create_and_delete(crate::help::grouped(Arguments::command()));
     listing::with_options(command.mut_subcommands(with_checked_names))
 }
 
-/// An import would report a bad `--zone` or `--cluster` as a fault of each row.
+/// Makes the `import` commands validate `--zone` and `--cluster` while parsing. Otherwise an
+/// invalid value would be reported as an error in every imported row.
 fn with_checked_names(noun: clap::Command) -> clap::Command {
     let name = |text: &str| {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
@@ -110,7 +112,8 @@ fn with_checked_names(noun: clap::Command) -> clap::Command {
     }
 }
 
-/// Whatever can be made or removed takes the verbs `create` and `delete`, beside its own.
+/// Adds `create` and `delete` as aliases of verbs such as `set`, `add` and `remove`, so that the
+/// same two verbs work for every kind of object.
 fn with_create_and_delete(command: clap::Command) -> clap::Command {
     command.mut_subcommands(|noun| {
         let lacks = |verb| noun.find_subcommand(verb).is_none();
@@ -123,7 +126,7 @@ fn with_create_and_delete(command: clap::Command) -> clap::Command {
     })
 }
 
-/// One noun per thing an administrator has in mind.
+/// The top-level subcommands of berthctl. Most are named after the kind of object that they manage.
 #[derive(Debug, Subcommand)]
 pub enum Noun {
     /// Show overall health on one screen: servers, nodes, subnets and warnings. Start here
@@ -140,7 +143,8 @@ pub enum Noun {
     /// Manage groups of cloud nodes with the same ENI settings. For pools of addresses, see vswitch
     #[command(subcommand)]
     Pool(pool::Command),
-    /// Manage PodNetworking rules: where selected pods get addresses. For NetworkPolicies, see trace
+    /// Manage PodNetworking rules: where selected pods get addresses. For NetworkPolicies, see
+    /// trace
     #[command(subcommand)]
     Policy(policy::Command),
     /// List Berth's cloud network interfaces (ENIs), and adopt or delete those that it has lost
@@ -158,7 +162,8 @@ pub enum Noun {
     /// List, explain and release the addresses that pods have now
     #[command(subcommand)]
     Allocation(allocation::Command),
-    /// Explain one pod: its addresses, what it waits for, and what to do. Same as `allocation explain`
+    /// Explain one pod: its addresses, what it waits for, and what to do. Same as
+    /// `allocation explain`
     Explain(allocation::explain::Explain),
     /// Show the history of changes: what changed, when, by whom and why
     History(history::History),
@@ -209,7 +214,8 @@ pub enum Noun {
     Restore(rebuild::restore::Restore),
     /// Rebuild from the last server that has data, without a backup; show which nodes are awaited
     Recover(recover::Recover),
-    /// Print the versions of berthctl, the servers and the agents; show or raise the cluster version
+    /// Print the versions of berthctl, the servers and the agents; show or raise the cluster
+    /// version
     Version(version::Version),
     /// Report nodes, pods and workloads to the servers, for a cluster without berth-operator
     #[command(subcommand)]
@@ -234,10 +240,10 @@ pub enum Noun {
     Finding(finding::Command),
     /// Test the cluster's network with real packets between temporary pods
     Connectivity(connectivity::Connectivity),
-    /// Runs in the pods of `connectivity`
+    /// The server that runs in the test pods of `connectivity`
     #[command(hide = true)]
     ConnectivityServer(connectivity::probe::Server),
-    /// Runs in the pods of `connectivity`
+    /// The client that runs in the test pods of `connectivity`
     #[command(hide = true)]
     ConnectivityClient(connectivity::probe::Client),
 }
@@ -245,7 +251,7 @@ pub enum Noun {
 // === impl Noun ===
 
 impl Noun {
-    /// Runs the command; the answer is not printed yet.
+    /// Runs the subcommand and returns its result, which the caller prints.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self {
             Self::Status(command) => command.run(session).await,

@@ -1,13 +1,16 @@
-//! The administrator's command line: `commands` has one file per command, `output` prints their answers, and
-//! `kubernetes` runs kubectl.
+//! `berthctl`, the administrator's command line. `commands` has one file per command, `output`
+//! prints their results, and `kubernetes` runs kubectl.
 //!
-//! Knows nothing of the ledger's rules, raft or disks: it asks over `berth.v1`, and shows the answer as a table for
-//! people or as JSON for programs. The JSON documents are the API's own messages, written as
-//! `proto/tests/generated/json.rs` says; a field, once shown, keeps its name.
+//! This crate knows nothing of the ledger's rules, Raft or disks. It calls the `berth.v1` API, and
+//! prints the response as a table or as JSON. The JSON documents are the API's own messages,
+//! serialized as `proto/tests/generated/json.rs` describes. A field that has been released must
+//! never be renamed.
 //!
-//! There is no library target: a library would generate code for every derived method, also for those that nobody calls.
+//! The crate has no library target, because a library would generate code for every derived method,
+//! even for unused ones.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// `println!` and `eprintln!` panic if the output pipe is closed. Use `berth_conventions::output`
+// instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod commands;
@@ -39,18 +42,20 @@ use crate::typed::Typed;
 use berth_conventions::output::note;
 use clap::{ArgMatches, FromArgMatches};
 
-// glibc's takes a quarter of the time of `enrich`.
+// Use mimalloc, because `berthctl enrich` spends a quarter of its time in the allocator with
+// glibc's malloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The command was understood, and was refused or could not be done.
+/// The exit status for a valid command that the server refused or that could not be carried out.
 const EXIT_REFUSED: u8 = 1;
+/// The interval at which `--watch` repeats a command.
 const WATCH_EVERY: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
     zone::choose(&context::time_zone());
     completion::answer_shell();
-    // clap itself ends with 2 when the command was not understood.
+    // For an invalid command line, clap exits with status 2.
     let matches = plugin::named(commands::command()).try_get_matches();
     let matches = matches.unwrap_or_else(|error| typed::exit(&error));
     let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -93,7 +98,8 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
     } = parsed(matches);
     let listing = Listing::of(matches);
     let document = match noun {
-        // These must work while the files that a session begins with are missing or wrong.
+        // Run these commands without first opening a session, because they must work even if the
+        // context or certificate files are missing or invalid.
         Noun::Login(login) => login.run().await?,
         Noun::Context(command) => command.run(&connection)?,
         Noun::Completion(command) => command.run()?,
@@ -138,7 +144,8 @@ async fn run(matches: &ArgMatches) -> Result<bool, Error> {
     show(&*document, &listing, output)
 }
 
-/// Prints the answer; whether it is a success.
+/// Prints a command's result, through a pager if appropriate. Returns true if the result counts as
+/// a success.
 fn show(document: &dyn Document, listing: &Listing, output: Format) -> Result<bool, Error> {
     let rendered = listing.render(document, output)?;
     let may_page = listing.pages && matches!(output, Format::Table | Format::Wide);
@@ -150,7 +157,8 @@ fn show(document: &dyn Document, listing: &Listing, output: Format) -> Result<bo
     Ok(document.holds())
 }
 
-/// Prints the answer again whenever it changes, and outlasts a change of the leader.
+/// Implements `--watch`: repeats the command, and prints its result whenever it changes. Transient
+/// errors, such as those during a leader change, are ignored.
 async fn watch(
     matches: &ArgMatches,
     session: &Session,
@@ -159,7 +167,8 @@ async fn watch(
     let (listing, format, mut shown) = (session.listing(), session.format(), None);
     loop {
         let mut rendered = listing.render(&*document, format)?;
-        // The revision moves with every change in the cluster.
+        // Ignore the revision line when comparing results, because the revision increases with
+        // every change in the cluster.
         let lines = rendered
             .text
             .lines()

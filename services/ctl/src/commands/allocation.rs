@@ -1,4 +1,5 @@
-//! Addresses that pods have now.
+//! Implements `berthctl allocation`, which lists, explains and releases the addresses that pods
+//! currently have.
 
 pub mod explain;
 pub mod list;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be asked of allocations.
+/// The subcommands of `berthctl allocation`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),

@@ -1,4 +1,4 @@
-//! `berthctl bgp`: the routers to which nodes announce pod addresses.
+//! Implements `berthctl bgp`, which manages the routers to which nodes announce pod addresses.
 
 mod set;
 mod values;
@@ -24,7 +24,7 @@ SINCE is when the session was established or lost.
 ROUTES is the number of prefixes sent to the router.
 GRACEFUL RESTART shows whether the router keeps them while the agent restarts.";
 
-/// What can be done with BGP peers.
+/// The subcommands of `berthctl bgp`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Set(Box<set::Set>),

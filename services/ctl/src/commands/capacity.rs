@@ -1,4 +1,4 @@
-//! `berthctl capacity`
+//! Implements `berthctl capacity`, which shows how many pods fit on a node of an instance type.
 
 use berth_proto::v1;
 use clap::{Args, ValueEnum};
@@ -38,7 +38,8 @@ pub struct Capacity {
     /// Assume that some ENIs are reserved for eRDMA (elastic RDMA)
     #[arg(long)]
     rdma: bool,
-    /// How many eRDMA interfaces the type supports (EriQuantity); the built-in catalogue does not include this
+    /// How many eRDMA interfaces the type supports (EriQuantity); the built-in catalogue does not
+    /// include this
     #[arg(long, value_name = "COUNT", requires = "rdma")]
     rdma_enis: Option<u32>,
     /// The kubelet's maxPods [default: the value that the cloud sets]
@@ -46,7 +47,8 @@ pub struct Capacity {
     max_pods: Option<u32>,
 }
 
-/// The server's answer, or where there is no server, the same by the built-in catalogue.
+/// Returns the server's response `served`. If no server was reachable, computes the response
+/// locally with `here`, which uses the built-in catalogue of instance types.
 pub fn or_here<T, E: ToString>(
     served: Result<T, berth_client::Error>,
     here: impl FnOnce() -> Result<T, E>,
@@ -64,7 +66,7 @@ pub fn or_here<T, E: ToString>(
     }
 }
 
-/// How the pods of a node get at network interfaces.
+/// How a node provides ENIs to its pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -82,7 +84,7 @@ pub enum Mode {
 // === impl Mode ===
 
 impl Mode {
-    /// Its name on the wire.
+    /// Returns the mode's name in the API.
     pub fn to_wire(self) -> String {
         let name = match self {
             Self::Shared => "shared",
@@ -96,7 +98,7 @@ impl Mode {
 // === impl Capacity ===
 
 impl Capacity {
-    /// Asks any server, or answers by itself.
+    /// Requests the capacity from any server, or computes it locally if no server is reachable.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::CapacityRequest {
             instance_type: self.instance_type,

@@ -1,4 +1,5 @@
-//! `berthctl check`
+//! Implements `berthctl check`, which verifies that the servers' ledgers are consistent, agree with
+//! each other, and match what the nodes report.
 
 mod cloud;
 mod history;
@@ -54,7 +55,8 @@ pub struct Check {
     /// Check only the servers named with --endpoint, not all members
     #[arg(long)]
     only_given: bool,
-    /// Repeat the check until interrupted, comparing each result with the previous one; prints one line per check
+    /// Repeat the check until interrupted, comparing each result with the previous one; prints one
+    /// line per check
     #[arg(long, conflicts_with_all = ["history", "repair"])]
     watch: bool,
     /// The interval between checks with --watch
@@ -66,7 +68,8 @@ pub struct Check {
     /// Also read and replay every server's whole history; takes about a minute per million changes
     #[arg(long, conflicts_with = "repair")]
     history: bool,
-    /// Compare the ledger with the leader's latest scan of the cloud, and suggest a safe action for each difference
+    /// Compare the ledger with the leader's latest scan of the cloud, and suggest a safe action for
+    /// each difference
     #[arg(long, conflicts_with_all = ["history", "repair", "watch"])]
     cloud: bool,
     /// Repair inconsistent and orphaned ledger entries, one at a time; preview with --dry-run first
@@ -79,10 +82,11 @@ pub struct Check {
     change: Change,
 }
 
-/// Whom to ask.
+/// The servers that `berthctl check` should query.
 pub(crate) struct Replicas {
     pub endpoints: Vec<String>,
-    /// Members that have not said yet where clients reach them.
+    /// The names of the cluster members that cannot be queried, because their client endpoint is
+    /// not known yet.
     pub unknown: Vec<String>,
 }
 
@@ -109,7 +113,8 @@ impl Check {
 }
 
 impl Replicas {
-    /// The endpoints given, or those of all members that the cluster knows.
+    /// Determines which servers to check: all members of the cluster, or only the endpoints given
+    /// by the user if `only_given` is true.
     pub async fn of(session: &Session, only_given: bool) -> Result<Self, Error> {
         let given = || Replicas {
             endpoints: session.endpoints().to_vec(),
@@ -138,7 +143,8 @@ impl Replicas {
     }
 }
 
-/// Who answered may be behind and not have heard yet where the others are: those who can be reached are asked, too.
+/// Fills in missing client endpoints in `members` by asking every reachable server. The server that
+/// supplied the list may be lagging, and may not have learned the other members' endpoints yet.
 async fn fill_in(session: &Session, members: &mut [v1::Member]) -> Result<(), Error> {
     if members
         .iter()

@@ -1,4 +1,5 @@
-//! Static addresses: a durable right of one pod to its address, or of several, one at a time.
+//! Implements `berthctl claim`. A claim reserves a static address across restarts, either for one
+//! pod or for several pods that use it in turn.
 
 mod create;
 mod delete;
@@ -19,7 +20,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with claims.
+/// The subcommands of `berthctl claim`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Create(create::Create),

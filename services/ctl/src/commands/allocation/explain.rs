@@ -1,4 +1,4 @@
-//! `berthctl allocation explain`
+//! Implements `berthctl allocation explain`, which shows a pod's addresses or why it has none.
 
 use std::collections::BTreeSet;
 
@@ -45,7 +45,8 @@ impl Explain {
     }
 }
 
-/// Names the other clusters that have such a pod. The explanation is true without them, so a failure names none.
+/// Returns a hint for each other Kubernetes cluster in which a pod with the same name has an
+/// address. The hints are optional, so errors are ignored.
 async fn namesakes(session: &Session, asked: v1::ExplainPodRequest) -> BTreeSet<String> {
     let request = v1::ListAllocationsRequest {
         namespace: asked.namespace,

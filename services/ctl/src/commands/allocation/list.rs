@@ -1,4 +1,4 @@
-//! `berthctl allocation list`
+//! Implements `berthctl allocation list`, which lists the addresses assigned to pods.
 
 use berth_proto::v1;
 use clap::Args;
@@ -44,7 +44,8 @@ impl List {
     }
 }
 
-/// Every allocation that matches, however many pages they take.
+/// Fetches the allocations that match `request`, page by page. Stops early once there are enough
+/// rows for the listing's limit.
 pub async fn all_pages(
     session: &Session,
     request: v1::ListAllocationsRequest,

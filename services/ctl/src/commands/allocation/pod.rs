@@ -1,4 +1,4 @@
-//! A pod as people name it: NAMESPACE/NAME.
+//! Parses a pod name given on the command line as NAMESPACE/NAME.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,9 +6,9 @@ use std::str::FromStr;
 /// A pod's namespace and name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PodName {
-    /// Never empty.
+    /// The pod's namespace, which is never empty.
     pub namespace: String,
-    /// Never empty.
+    /// The pod's name, which is never empty.
     pub name: String,
 }
 

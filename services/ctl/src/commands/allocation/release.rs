@@ -1,4 +1,4 @@
-//! `berthctl allocation release`
+//! Implements `berthctl allocation release`, which frees the addresses of a pod that is gone.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -32,20 +32,22 @@ pub struct Release {
     /// The Kubernetes cluster, if this Berth serves several
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Release even if the agent or Kubernetes still reports the pod. If it is running, two pods may get the same address
+    /// Release even if the agent or Kubernetes still reports the pod. If it is running, two pods
+    /// may get the same address
     #[arg(long)]
     force: bool,
     #[command(flatten)]
     change: Change,
 }
 
-/// How the command line names the allocations to release.
+/// The command-line argument that selects the allocations to release: either an IP address or a
+/// pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Who {
     Address(IpAddr),
-    /// Without a namespace it is sought in all.
+    /// A pod name. If no namespace is given, all namespaces are searched.
     Pod {
-        /// Empty = not said.
+        /// The pod's namespace, or an empty string if none was given.
         namespace: String,
         /// The pod's name, which is never empty.
         name: String,
@@ -55,7 +57,7 @@ pub enum Who {
 // === impl Release ===
 
 impl Release {
-    /// Tells the leader, and shows what they had.
+    /// Asks the leader to release the allocations, and returns the allocations that were released.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let mut request = v1::ReleaseAllocationsRequest {
             change: Some(self.change.to_wire()),
@@ -109,7 +111,8 @@ impl FromStr for Who {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        // No namespace has a dot or a colon, and no pod is called like an address.
+        // Decide whether the argument is an address. This is unambiguous, because a namespace
+        // cannot contain a dot or a colon, and pods are not named like IP addresses.
         let host = text.split('/').next().unwrap_or(text);
         let is_number = |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_digit());
         let is_address =

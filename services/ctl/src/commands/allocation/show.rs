@@ -1,4 +1,4 @@
-//! `berthctl allocation show`
+//! Implements `berthctl allocation show`, which prints the details of one pod's addresses.
 
 use berth_proto::v1;
 use clap::Args;
@@ -23,7 +23,8 @@ pub struct Show {
 // === impl Show ===
 
 impl Show {
-    /// Asks for them; a pod without an address is refused, so that scripts notice.
+    /// Fetches the pod's allocations. Fails if the pod has no address, so that scripts can detect
+    /// that case.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::ListAllocationsRequest {
             namespace: self.pod.namespace.clone(),

@@ -1,4 +1,4 @@
-//! `berthctl bgp set`
+//! Implements `berthctl bgp set`, which creates or changes a BGP peer.
 
 use std::path::PathBuf;
 
@@ -29,7 +29,8 @@ clear a list, and '' or \"default\" to reset another option. The nodes announce 
 pub struct Set {
     /// The peer's name; the peer is created if it does not exist
     name: String,
-    /// The nodes' AS number, such as 65001, AS65001 or 1.10. Give all peers the same, so that routers follow an address that moves
+    /// The nodes' AS number, such as 65001, AS65001 or 1.10. Give all peers the same, so that
+    /// routers follow an address that moves
     #[arg(long, value_name = "ASN", value_parser = values::asn)]
     my_asn: Option<u32>,
     /// The router's AS number; the same as --my-asn for iBGP
@@ -41,7 +42,8 @@ pub struct Set {
     /// The router's TCP port [default: 179]
     #[arg(long, value_name = "PORT", value_parser = or_default(values::port))]
     peer_port: Option<Resettable<u32>>,
-    /// The address to connect from, for a peer with one --node [default: the node's, if that is on the link to the router]
+    /// The address to connect from, for a peer with one --node [default: the node's, if that is on
+    /// the link to the router]
     #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
     source_address: Option<Resettable<String>>,
     /// How long either side may be silent before the session ends [default: 90s]
@@ -60,7 +62,8 @@ pub struct Set {
     #[arg(long = "ebgp-multihop", alias = "ebgp-multi-hop", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     #[arg(value_parser = or_default(boolean::parse))]
     ebgp_multi_hop: Option<Resettable<bool>>,
-    /// Only these nodes connect; repeat the option or separate names with commas. Replaces the current list [default: all nodes]
+    /// Only these nodes connect; repeat the option or separate names with commas. Replaces the
+    /// current list [default: all nodes]
     #[arg(
         long = "node",
         alias = "nodes",
@@ -68,8 +71,8 @@ pub struct Set {
         value_delimiter = ','
     )]
     nodes: Vec<String>,
-    /// The router gets only the routes of these vSwitches; repeat the option or separate names with commas. Replaces the current list
-    /// [default: all with --announce bgp]
+    /// The router gets only the routes of these vSwitches; repeat the option or separate names with
+    /// commas. Replaces the current list [default: all with --announce bgp]
     #[arg(
         long = "vswitch",
         alias = "vswitches",
@@ -77,8 +80,8 @@ pub struct Set {
         value_delimiter = ','
     )]
     vswitches: Vec<String>,
-    /// Communities for all routes, such as 65000:100, large:65000:1:2 or no-export; repeat the option or separate them with commas.
-    /// Replaces the current list
+    /// Communities for all routes, such as 65000:100, large:65000:1:2 or no-export; repeat the
+    /// option or separate them with commas. Replaces the current list
     #[arg(
         long = "community",
         alias = "communities",
@@ -89,7 +92,8 @@ pub struct Set {
     /// The routes' LOCAL_PREF; only for iBGP [default: 100]
     #[arg(long, value_name = "NUMBER", value_parser = or_default(values::number))]
     local_pref: Option<Resettable<u32>>,
-    /// The BGP identifier, as an IPv4 address, for a peer with one --node [default: derived from each node's address]
+    /// The BGP identifier, as an IPv4 address, for a peer with one --node [default: derived from
+    /// each node's address]
     #[arg(long, value_name = "ADDRESS", value_parser = or_default(values::address))]
     router_id: Option<Resettable<String>>,
     /// Ask the router to keep a node's routes while its agent restarts [default: true]
@@ -129,7 +133,8 @@ impl Set {
         Ok(Box::new(peer))
     }
 
-    /// The field and flag of each option that was not given, and whose old value may contradict a new one.
+    /// Returns the API field name and the flag of each omitted option whose existing value may
+    /// conflict with the new settings.
     fn omitted(&self) -> Vec<(&'static str, &'static str)> {
         let all = [
             (
@@ -172,7 +177,8 @@ impl Set {
         }
     }
 
-    /// The API replaces the whole peer, so what was not given is copied from the old one.
+    /// Builds the updated peer. The API replaces the whole peer, so every setting that was not
+    /// given on the command line is copied from `old`.
     fn apply(self, old: v1::BgpPeer, password: Option<String>) -> v1::BgpPeer {
         let names = field_mask::trimmed(&self.nodes);
         v1::BgpPeer {
@@ -209,7 +215,9 @@ impl Set {
     }
 }
 
-/// The servers advise leaving the setting out, but here that keeps it.
+/// If the server rejected an existing setting that the user did not specify, replaces the error's
+/// advice with "add `--FLAG default`". The server's advice is to omit the setting, but in berthctl
+/// an omitted setting keeps its old value.
 fn with_reset_hint(error: berth_client::Error, omitted: &[(&str, &str)]) -> Error {
     let hint = error.refusal().and_then(|refusal| {
         let (field, flag) = omitted.iter().find(|(field, _)| *field == refusal.field)?;
@@ -223,7 +231,8 @@ fn with_reset_hint(error: berth_client::Error, omitted: &[(&str, &str)]) -> Erro
     hint.unwrap_or_else(|| error.into())
 }
 
-/// The servers take any name, because the node may join later.
+/// Prints a warning for each node in `names` that is not registered. The servers accept any name,
+/// because the node may join later.
 async fn warn_of_unknown_nodes(session: &Session, names: Vec<String>) {
     let is_missing = |refusal: &v1::Refusal| refusal.code() == v1::RefusalCode::NotFound;
     for name in names {
@@ -241,7 +250,8 @@ async fn warn_of_unknown_nodes(session: &Session, names: Vec<String>) {
     }
 }
 
-/// For the fields in which the API reads zero or "" as the default.
+/// Returns the value given on the command line, or `old` if the option was omitted. A reset gives
+/// zero or an empty string, so use this only for fields where the API treats that as the default.
 fn given_or<T: Default>(given: Option<Resettable<T>>, old: T) -> T {
     given.map_or(old, |given| given.0.unwrap_or_default())
 }

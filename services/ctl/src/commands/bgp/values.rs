@@ -1,4 +1,5 @@
-//! Reads the values of `berthctl bgp set`. The servers check how they fit together.
+//! Parses the option values of `berthctl bgp set`. The servers check that the values are consistent
+//! with each other.
 
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -10,17 +11,19 @@ use berth_conventions::input;
 
 use crate::error::Error;
 
-/// Far more than any password that the servers take. A pipe may never end.
+/// The maximum number of bytes to read from stdin for a password, because a pipe may never end. It
+/// is far more than the longest password that the servers accept.
 const STDIN_BYTES_MAX: u64 = 4096;
 
-/// In asplain or asdot (RFC 5396), with or without "AS".
+/// Parses an AS number in asplain or asdot notation (RFC 5396), with or without an "AS" prefix.
 pub(super) fn asn(text: &str) -> Result<u32, String> {
     let lower = text.trim().to_lowercase();
     let digits = ["asn", "as"]
         .iter()
         .find_map(|prefix| lower.strip_prefix(*prefix));
     let digits = digits.unwrap_or(&lower).trim_start();
-    // No router pads asdot with zeros, so "65.001" has a thousands separator.
+    // Reject leading zeros in asdot notation. Routers never print them, so the dot in "65.001" is
+    // probably a thousands separator.
     let half = |half: &str| {
         let number = half.parse::<u16>().ok()?;
         (number.to_string() == half).then_some(u32::from(number))
@@ -37,7 +40,8 @@ pub(super) fn asn(text: &str) -> Result<u32, String> {
 }
 
 pub(super) fn address(text: &str) -> Result<String, String> {
-    // The common parser would drop the port.
+    // Reject an address with a port here, because the shared address parser would silently drop the
+    // port.
     if text.trim().parse::<SocketAddr>().is_ok() {
         return Err("write the address without a port; the router's port is --peer-port".into());
     }
@@ -57,7 +61,9 @@ pub(super) fn number(text: &str) -> Result<u32, String> {
         .map_err(|_| format!("write a whole number from 0 to {}", u32::MAX))
 }
 
-/// A bare number counts seconds, as on routers. There 0 turns the timer off, but the API would read it as the default.
+/// Parses a BGP timer into whole seconds. A number without a unit means seconds, as on routers.
+/// Zero is rejected, because it disables the timer on routers but the API would treat it as the
+/// default.
 pub(super) fn seconds(text: &str) -> Result<u32, String> {
     let time = text
         .parse()
@@ -80,7 +86,7 @@ pub(super) fn password(path: &Path) -> Result<String, Error> {
             source,
         })?,
     };
-    // Spaces may be a part of the password.
+    // Trim only newlines, because spaces may be part of the password.
     let password = text.trim_matches('\n');
     let (what, next) = if password.trim().is_empty() {
         (

@@ -1,4 +1,5 @@
-//! `berthctl check --cloud`
+//! Implements `berthctl check --cloud`, which shows the differences between the ledger and the
+//! cloud.
 
 use berth_proto::v1;
 
@@ -6,7 +7,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// Asks the leader what its last look at the cloud showed.
+/// Asks the leader to compare the ledger with its most recent scan of the cloud.
 pub(super) async fn compare(session: &Session) -> Result<Box<dyn Document>, Error> {
     let request = v1::CompareCloudRequest {};
     let compared = session.client().compare_cloud(request).await?;

@@ -1,4 +1,5 @@
-//! Every replica's whole history, read again by the replica itself.
+//! Implements `berthctl check --history`, which makes each server read and verify its entire
+//! history.
 
 use berth_proto::v1;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -7,7 +8,8 @@ use crate::error::Error;
 use crate::output::view::check::HistoryCheck;
 use crate::session::Session;
 
-/// One after the other: each takes a processor.
+/// Verifies the history on each server. The servers are checked one at a time, because each check
+/// keeps a CPU core busy.
 pub(super) async fn verify(
     session: &Session,
     endpoints: &[String],
@@ -33,7 +35,7 @@ async fn of(session: &Session, endpoint: &str) -> Result<v1::VerifyHistoryRespon
     let mut stream = client.verify_history(request).await?;
     let style = ProgressStyle::with_template("{msg} {bar:40} revision {pos} of {len}, {eta} left");
     let bar = ProgressBar::new(0).with_message(endpoint.to_owned());
-    // The template is a constant that is known to parse.
+    // The fallback style is never needed, because the template is a valid constant.
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     loop {
         let message = stream.message().await;
@@ -45,7 +47,8 @@ async fn of(session: &Session, endpoint: &str) -> Result<v1::VerifyHistoryRespon
         bar.set_position(message.revision);
         if message.done {
             bar.finish_and_clear();
-            // A violation ends the reading; the verdict is of the whole history all the same.
+            // Report the history's last revision even if the server stopped early at a violation,
+            // because the result applies to the whole history.
             let revision = message.until_revision;
             return Ok(v1::VerifyHistoryResponse {
                 revision,

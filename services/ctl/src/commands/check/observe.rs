@@ -1,4 +1,4 @@
-//! One look at all replicas.
+//! Runs one pass of `berthctl check`, which queries all servers and compares their answers.
 
 use std::time::{Duration, Instant};
 
@@ -10,19 +10,25 @@ use crate::error::Error;
 use crate::output::view::check::{BgpSessions, CheckReport, Observations};
 use crate::session::Session;
 
-/// How often replicas are asked until they have been seen at one index; under load they seldom stand together.
+/// The maximum number of times that the servers are queried in order to see them all at the same
+/// log index. Under load, they are rarely at the same index at the same time.
 const ROUNDS_MAX: u32 = 40;
-/// Between two rounds.
+/// The pause between two rounds of querying the servers for their ledger digests.
 const PAUSE: Duration = Duration::from_millis(100);
 
 const NO_WARNINGS: &str = "the cluster's warnings are missing from this report, because the servers are too old to list them; upgrade them";
 const REPORTS_PENDING: &str =
     "could not compare all nodes, because the leader is new; run the check again";
-/// The leader gives up on a report after a minute.
+/// The longest time to wait for the agents and the operator to report to a new leader. It is
+/// slightly longer than the minute for which the leader itself waits.
 const REPORTS_WITHIN: Duration = Duration::from_secs(70);
+/// The pause between checks while waiting for the agents and the operator to report to a new
+/// leader.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
-/// A new leader knows none of the nodes' problems. So a check that has found nothing waits for their reports.
+/// Runs the check. If it finds nothing but the leader is new, repeats it until the agents and the
+/// operator have reported, because a new leader does not know about the nodes' problems before
+/// that.
 pub(super) async fn look_when_reported(
     session: &Session,
     replicas: &Replicas,
@@ -44,8 +50,9 @@ pub(super) async fn look_when_reported(
     Ok(report)
 }
 
-/// Asks every replica how it stands and for its digest, again and again until they can be compared; then for one hash of
-/// the history that all have.
+/// Runs the check once. Fetches each server's status and the leader's list of problems, and then
+/// polls the servers' ledger digests until they can be compared. Finally compares their history
+/// hashes at a revision that all of them have.
 pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<CheckReport, Error> {
     let mut seen = Observations::default();
     let endpoints = &replicas.endpoints;
@@ -88,7 +95,8 @@ pub(super) async fn look(session: &Session, replicas: &Replicas) -> Result<Check
     Ok(report)
 }
 
-/// Without the leader's findings the check cannot pass.
+/// Fetches the problems that the leader has detected. If the request fails, that is recorded as a
+/// failure of the check.
 async fn list_findings(session: &Session, seen: &mut Observations) -> v1::ListWarningsResponse {
     let mut listed = match session
         .patient_client()
@@ -123,7 +131,9 @@ fn is_unknown_call(error: &berth_client::Error) -> bool {
     )
 }
 
-/// Older servers lack the call. A session that is down is among the troubles in any case.
+/// Counts the cluster's BGP sessions. Returns `None` if the call fails, as it does on older
+/// servers. That is harmless, because a session that is down is also reported in the leader's list
+/// of problems.
 async fn count_bgp_sessions(session: &Session) -> Option<BgpSessions> {
     let request = v1::ListBgpPeersRequest {
         with_sessions: true,
@@ -132,7 +142,8 @@ async fn count_bgp_sessions(session: &Session) -> Option<BgpSessions> {
     BgpSessions::of(&session.client().list_bgp_peers(request).await.ok()?)
 }
 
-/// A read through a quorum must see at least what any replica had applied before it was asked. Whether there was one.
+/// Performs a quorum read and records its revision. That revision must be at least as high as any
+/// that a server had applied before the read. Returns true if the read succeeded.
 async fn see_freshly(session: &Session, seen: &mut Observations) -> bool {
     let request = v1::ListNodesRequest {
         page_size: 1,
@@ -147,7 +158,8 @@ async fn see_freshly(session: &Session, seen: &mut Observations) -> bool {
     is_answered
 }
 
-/// At the newest revision that all have, all histories have one hash.
+/// Records each server's history hash at the newest revision that all servers have. These hashes
+/// must be equal.
 async fn compare_histories(
     session: &Session,
     endpoints: &[String],
@@ -157,7 +169,8 @@ async fn compare_histories(
     let answers = session
         .each(endpoints, |client| hash(client, newest))
         .await?;
-    // One that does not answer is found out otherwise, or is older than this question.
+    // Skip servers that do not answer. Either they are too old to support this call, or another
+    // part of the check reports them as unreachable.
     let answered = answers.into_iter();
     let answered = answered.filter_map(|(endpoint, answer)| Some((endpoint, answer.ok()?)));
     let (endpoints, through): (Vec<String>, Vec<u64>) = answered

@@ -1,4 +1,5 @@
-//! Finds the errors of servers before 0.5.0, whose findings have no severity and are spread over five calls.
+//! Collects errors from servers older than 0.5.0. These servers report problems without a severity,
+//! and spread them over five API calls.
 
 use berth_proto::v1;
 
@@ -6,14 +7,16 @@ use crate::output::view::check::Observations;
 use crate::output::view::finding::sentence;
 use crate::session::{PAGE_SIZE, Session};
 
-/// Notes the errors, and adds to the list what could not be compared.
+/// Records the errors that the old servers report in `seen`, and adds the parts that could not be
+/// compared to `listed`.
 pub(super) async fn look(
     session: &Session,
     seen: &mut Observations,
     listed: &mut v1::ListWarningsResponse,
 ) {
     see_gateways(session, seen).await;
-    // First, so that the agents' problems are complete if no report is pending.
+    // Ask whether reports are pending before fetching the agents' problems. If none are pending,
+    // the list that is fetched afterwards is complete.
     look_at_troubles(session, seen, listed).await;
     hear_agents(session, seen).await;
     look_at_pods(session, seen).await;
@@ -24,14 +27,15 @@ pub(super) async fn look(
     }
 }
 
-/// Pods that have their bridge's address.
+/// Records an error for each pod that has the address that its node's bridge uses as the gateway.
 async fn see_gateways(session: &Session, seen: &mut Observations) {
     let request = v1::ListVSwitchesRequest {
         page_size: PAGE_SIZE,
         ..Default::default()
     };
     let mut pages = session.client().pages(request);
-    // A leader that went away meanwhile is found out otherwise.
+    // Stop silently on an error. If the leader has become unreachable, another part of the check
+    // reports that.
     while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.vswitches {
             let taken = row.gateways_taken.iter();
@@ -40,17 +44,20 @@ async fn see_gateways(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// Each may name twenty sandboxes, and an answer has room for 4 MiB.
+/// The page size for listing agent sessions. It is small, because each session can list twenty
+/// sandboxes and a response is limited to 4 MiB.
 const SESSIONS_A_PAGE: u32 = 100;
 
-/// What nodes' agents report: addresses that differ from the ledger's, and problems of their networks.
+/// Records the errors that the agents report: addresses that differ from the ledger, and problems
+/// with their node's network.
 async fn hear_agents(session: &Session, seen: &mut Observations) {
     let request = v1::ListSessionsRequest {
         page_size: SESSIONS_A_PAGE,
         ..Default::default()
     };
     let mut pages = session.client().pages(request);
-    // A leader that went away meanwhile is found out otherwise.
+    // Stop silently on an error. If the leader has become unreachable, another part of the check
+    // reports that.
     while let Ok(Some(answer)) = pages.next().await {
         for row in &answer.sessions {
             let differences = row.differences.iter();
@@ -61,7 +68,8 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
                 reason, message, ..
             } in &row.network_problems
             {
-                // A paused node works as it should, and the leader lists it among the warnings.
+                // A paused data path is not an error. The node still works correctly, and the
+                // leader lists the pause as a warning.
                 if reason != "DataPathPaused" {
                     seen.warned(&format!("node {}: {reason}: {message}", row.node));
                 }
@@ -70,7 +78,8 @@ async fn hear_agents(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// Pods that should have a static address and have a dynamic one, and annotations that mean nothing.
+/// Records an error for each pod that has a dynamic address but should have a static one, or that
+/// has an invalid annotation.
 async fn look_at_pods(session: &Session, seen: &mut Observations) {
     let request = v1::ListAllocationsRequest {
         only_with_warnings: true,
@@ -78,7 +87,8 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
     };
     let mut pages = session.client().pages(request);
     while let Ok(Some(answer)) = pages.next().await {
-        // A server that does not know the question lists everything.
+        // A server that does not support `only_with_warnings` lists all allocations, so stop at the
+        // first one without warnings.
         let known = { answer.allocations.iter() }.take_while(|row| !row.warnings.is_empty());
         let warnings: Vec<&String> = known.flat_map(|row| &row.warnings).collect();
         warnings.iter().for_each(|warning| seen.warned(warning));
@@ -88,7 +98,8 @@ async fn look_at_pods(session: &Session, seen: &mut Observations) {
     }
 }
 
-/// The errors among the troubles of those releases, so this list never grows.
+/// The reasons that count as errors in the `ListTroubles` response of servers older than 0.5.0.
+/// Newer servers report a severity themselves, so never add to this list.
 const FAILURES: &[&str] = &[
     "ChangedInCloud",
     "AgentSilent",
@@ -107,7 +118,8 @@ const FAILURES: &[&str] = &[
     "OutsideIgnored",
 ];
 
-/// Notes where the world differs from the ledger, and what the leader could not compare.
+/// Records the errors that the leader found when comparing the ledger with the cluster, and the
+/// parts that it could not compare.
 async fn look_at_troubles(
     session: &Session,
     seen: &mut Observations,
@@ -126,7 +138,8 @@ async fn look_at_troubles(
         FAILURES.contains(&one.reason.as_str()) || one.kind == "Node" && one.reason == "UnknownNode"
     });
     let mut sentences: Vec<String> = failures.map(sentence).collect();
-    // Each user of a duplicate has the same one.
+    // Remove repeated messages. A duplicate address produces the same message for each of its
+    // users.
     sentences.dedup();
     sentences.iter().for_each(|sentence| seen.warned(sentence));
     listed.reports_pending = answer

@@ -1,4 +1,5 @@
-//! Mend what is wrong, or show what would be.
+//! Implements `berthctl check --repair`, which repairs inconsistent ledger entries or previews the
+//! repairs.
 
 use berth_proto::v1;
 
@@ -8,7 +9,8 @@ use crate::output::Document;
 use crate::output::view::check::{Mended, Repairs};
 use crate::session::Session;
 
-/// One change each, with its own request id; what the ledger refuses is shown and the next one is tried.
+/// Asks the server which repairs are needed, and applies each as a separate change unless `dry_run`
+/// is set. A refused repair is recorded in the result, and the remaining ones are still attempted.
 pub(super) async fn repair(
     session: &Session,
     change: &Change,
@@ -22,7 +24,8 @@ pub(super) async fn repair(
         let mut mended = Mended::planned(finding.clone());
         if !dry_run {
             let request = v1::RepairRequest {
-                // One request id is one change: the caller's own would answer the second with the first's result.
+                // Leave the request ID empty, so that each repair gets a new one. If all used the
+                // user's ID, the server would treat the second repair as a retry of the first.
                 change: Some(v1::Change {
                     request_id: String::new(),
                     reason: change.reason_or_default(),

@@ -1,4 +1,4 @@
-//! Look again and again.
+//! Implements `berthctl check --watch`, which repeats the check at a fixed interval.
 
 use std::time::Duration;
 
@@ -9,7 +9,8 @@ use crate::session::Session;
 
 use super::{Replicas, observe};
 
-/// Prints a line for each look; the last is the verdict over all.
+/// Repeats the check and prints one line each time. Stops after `looks` checks or when the output
+/// is closed, and returns a summary of all checks.
 pub(super) async fn watch(
     session: &Session,
     replicas: &Replicas,

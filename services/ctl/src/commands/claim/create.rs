@@ -1,4 +1,4 @@
-//! `berthctl claim create`
+//! Implements `berthctl claim create`, which reserves a static address for a pod or a key.
 
 use berth_conventions::output::note;
 use berth_proto::v1;
@@ -25,21 +25,27 @@ For the pods of a Deployment, use a template: `berthctl claim template set`.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Create {
-    /// The pod (NAMESPACE/NAME), one of its secondary interfaces (NAMESPACE/NAME@INTERFACE), or a key (NAMESPACE/key=KEY)
+    /// The pod (NAMESPACE/NAME), one of its secondary interfaces (NAMESPACE/NAME@INTERFACE), or a
+    /// key (NAMESPACE/key=KEY)
     pod: PodName,
     /// The Kubernetes cluster, if this Berth serves several
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
-    /// The vSwitch to take the address from; if repeated, the first one that can satisfy the request is used
+    /// The vSwitch to take the address from; if repeated, the first one that can satisfy the
+    /// request is used
     #[arg(long = "vswitch", value_name = "NAME", required = true)]
     vswitches: Vec<String>,
-    /// A specific address, or a range to choose from; at most one per IP family [default: any free address]
+    /// A specific address, or a range to choose from; at most one per IP family [default: any free
+    /// address]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
-    /// When to release the address: "keep" (or "never"), "delete" (when the pod is deleted), "scale-down" (when scaling down its StatefulSet removes the pod), or "ttl=10m" (that long after the pod is gone)
+    /// When to release the address: "keep" (or "never"), "delete" (when the pod is deleted),
+    /// "scale-down" (when scaling down its StatefulSet removes the pod), or "ttl=10m" (that long
+    /// after the pod is gone)
     #[arg(long, default_value = "never")]
     policy: String,
-    /// A security group for the ENI that carries the address; may be repeated [default: from the pod's PodNetworking rule or its node's pool]
+    /// A security group for the ENI that carries the address; may be repeated [default: from the
+    /// pod's PodNetworking rule or its node's pool]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     #[command(flatten)]
@@ -80,7 +86,8 @@ impl Create {
     }
 }
 
-/// Warns if the claim's pod runs with another address. The claim exists by now, so a failed look is no error.
+/// Prints a warning if the claim's pod is already running with a different address. Errors are
+/// ignored, because the claim has already been created.
 async fn warn_of_new_address(session: &Session, claim: &v1::Claim) {
     if claim.pod.is_empty() || !claim.holder.is_empty() {
         return;

@@ -1,4 +1,4 @@
-//! `berthctl claim delete`
+//! Implements `berthctl claim delete`, which deletes a claim and frees its static address.
 
 use berth_proto::v1;
 use clap::Args;
@@ -9,7 +9,8 @@ use crate::output::Document;
 use crate::output::view::removal::Done;
 use crate::session::Session;
 
-/// Delete a claim; its address becomes free after the cooling period. Refused while a pod has the address
+/// Delete a claim; its address becomes free after the cooling period. Refused while a pod has the
+/// address
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl claim delete default/shop/db-0 --reason 'shop closed'"
@@ -18,7 +19,8 @@ pub struct Delete {
     /// The claim's name, [CLUSTER/]NAMESPACE/POD
     #[arg(value_parser = super::name::parse)]
     name: String,
-    /// Confirm that the pod that has the address is gone, and delete the claim anyway; recorded in the history
+    /// Confirm that the pod that has the address is gone, and delete the claim anyway; recorded in
+    /// the history
     #[arg(long)]
     override_holder: bool,
     #[command(flatten)]

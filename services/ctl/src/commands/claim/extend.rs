@@ -1,4 +1,5 @@
-//! `berthctl claim extend`
+//! Implements `berthctl claim extend`, which postpones a claim's expiry or changes its release
+//! policy.
 
 use std::time::Duration;
 
@@ -25,7 +26,8 @@ pub struct Extend {
     /// The claim's name, [CLUSTER/]NAMESPACE/POD
     #[arg(value_parser = super::name::parse)]
     name: String,
-    /// Postpone the claim's expiry until at least this long from now, such as 2h or 3d; only for a claim whose TTL is counting down
+    /// Postpone the claim's expiry until at least this long from now, such as 2h or 3d; only for a
+    /// claim whose TTL is counting down
     #[arg(long = "for", value_name = "TIME", value_parser = time::parse_distance, required_unless_present = "policy")]
     lasts: Option<Duration>,
     /// The new release policy: keep (or never), delete, scale-down, or ttl=10m

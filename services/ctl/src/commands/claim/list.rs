@@ -1,4 +1,4 @@
-//! `berthctl claim list`
+//! Implements `berthctl claim list`, which lists the claims on static addresses.
 
 use std::time::Duration;
 

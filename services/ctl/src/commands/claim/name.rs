@@ -1,14 +1,17 @@
-//! A claim as people name it: CLUSTER/NAMESPACE/POD, or NAMESPACE/POD as `claim create` takes it.
+//! Parses claim names on the command line. The full form is CLUSTER/NAMESPACE/POD, and the cluster
+//! may be omitted.
 
-/// The cluster that `claim create` takes without --cluster.
+/// The Kubernetes cluster that is assumed if a name has no cluster part. It is also the default of
+/// `claim create --cluster`.
 pub const CLUSTER_DEFAULT: &str = "default";
 
-/// Completes the name, for clap; what it may consist of the server checks.
+/// Parses a claim name for clap, and adds the default cluster if there is none. The server
+/// validates the characters in the name.
 pub fn parse(text: &str) -> Result<String, String> {
     with_cluster(text).ok_or_else(|| no_claim(text))
 }
 
-/// Like [`parse`], for the name of a claim template.
+/// Parses a claim template's name for clap, and adds the default cluster if there is none.
 pub fn parse_template(text: &str) -> Result<String, String> {
     with_cluster(text).ok_or_else(|| no_template(text))
 }

@@ -1,4 +1,5 @@
-//! `berthctl claim prune`
+//! Implements `berthctl claim prune`, which deletes the claims whose workload or namespace no
+//! longer exists.
 
 use std::collections::HashSet;
 
@@ -36,7 +37,8 @@ pub struct Prune {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by" and your user name]
+    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by"
+    /// and your user name]
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     reason: Option<String>,
 }
@@ -56,7 +58,8 @@ impl Prune {
                     "to delete these claims, run the command with --yes",
                 ));
             }
-            // A workload may have come back while the question was open.
+            // Fetch the orphaned claims again, and keep only those that the user was shown. A
+            // workload may have been re-created while the prompt was waiting.
             let shown: HashSet<_> = found.items.iter().map(|one| one.0.id).collect();
             found = orphans(session, namespace).await?;
             found.items.retain(|one| shown.contains(&one.0.id));
@@ -68,7 +71,8 @@ impl Prune {
         let mut templates = HashSet::new();
         for Orphan(claim) in &found.items {
             let change = Some(change.to_wire());
-            // An interface's name may have a slot's character too.
+            // A '#' in the name marks a slot of a claim template, which is deleted together with
+            // its template. Ignore names with '@', because an interface name may contain '#' too.
             let slot = claim
                 .name
                 .split_once('#')
@@ -105,7 +109,8 @@ pub(super) async fn orphans(session: &Session, namespace: String) -> Result<List
         ..Default::default()
     };
     let all = all_pages(session, request).await?;
-    // Older servers ignore the filter, and list every claim.
+    // Older servers ignore the `orphaned` filter and list every claim. Fail in that case, so that
+    // claims in use are not treated as orphaned.
     if all.items.iter().any(|claim| claim.orphaned_by.is_empty()) {
         return Err(Error::with_remedy(
             "the servers cannot tell which claims are orphaned",
