@@ -1,6 +1,7 @@
-//! The gRPC services for clients. They decode, validate and authorise calls, and decide nothing else.
+//! The gRPC services for clients. They decode, validate and authorise each call, and leave all
+//! other decisions to [`berthd_leader::Backend`].
 //!
-//! Knows nothing of raft, sled or actors: behind it is [`berthd_leader::Backend`] alone.
+//! This module does not use raft, sled or the actors directly.
 
 pub mod entry;
 pub mod gateway;
@@ -44,10 +45,11 @@ pub use sessions::SessionsService;
 use principal::Caller;
 use tonic::{Request, Status};
 
-/// The caller, whom the entry has put into the request, and the message.
+/// Splits a request into its message and the authenticated caller, which the `entry` layer has
+/// stored in its extensions.
 fn taken<T>(mut request: Request<T>) -> Result<(Caller, T), Status> {
     let caller = request.extensions_mut().remove::<Caller>();
-    // Without the entry nobody was checked, so nobody is served.
+    // A request without a caller has bypassed authentication, so refuse it.
     let caller =
         caller.ok_or_else(|| Status::internal("the call bypassed authentication and was rejected; this is a bug in berthd, please report it"))?;
     Ok((caller, request.into_inner()))

@@ -1,8 +1,10 @@
-//! The gRPC services: [`grpc`] for clients, and [`peer`] for the traffic between replicas.
+//! The server's gRPC services: [`grpc`] serves clients, and [`peer`] carries the traffic between
+//! replicas.
 //!
-//! Knows nothing of configuration or of the process.
+//! This crate knows nothing of the server's configuration or of the process that runs it.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
+// berth_conventions::output instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod grpc;

@@ -1,4 +1,5 @@
-//! Opens and renews the sessions of node agents.
+//! Opens and renews the sessions of node agents. A session gives an agent the right to act for its
+//! node, and expires unless the agent keeps renewing it.
 
 mod differences;
 mod lending;
@@ -31,80 +32,95 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The answer to an [`Opening`].
+/// The reply to an agent's request to open its session ([`Opening`]). It describes everything that
+/// the ledger records for the node.
 #[derive(Clone, Debug)]
 pub struct Opened {
     pub node: Arc<Node>,
     pub epoch: SessionEpoch,
     pub has_long_lease: bool,
-    /// What is bound on the node, each with its vSwitch and the name of its claim.
+    /// The node's allocations, each with its vSwitch and the name of its claim.
     pub allocations: Vec<(Arc<Allocation>, Arc<VSwitch>, Option<ClaimName>)>,
-    /// Its pods that the ledger could not adopt after a restore. The agent must keep them too.
+    /// Pods on the node that could not be added to the ledger after a restore. The agent must keep
+    /// them running too.
     pub strays: Vec<Arc<Stray>>,
     pub block: Vec<BlockOrder>,
-    /// The revision at which this was true.
+    /// The ledger revision at which this data was read.
     pub revision: Revision,
     pub lent: Lent,
 }
 
+/// An agent's request to renew its session, with its report about the node.
 #[derive(Clone, Debug)]
 pub struct Renewal {
-    /// The node's name, as registered.
+    /// The name under which the node is registered.
     pub node: NodeName,
-    /// The kernel's boot id.
+    /// The boot ID of the node's kernel, which changes with every reboot.
     pub boot: BootId,
     pub epoch: SessionEpoch,
-    /// Sandboxes that the agent misses, with the binds that it knows of.
+    /// The allocations that the agent knows of, but whose sandboxes it can no longer find on the
+    /// node.
     pub absent: Vec<(AttachmentKey, Generation)>,
-    /// The static binds whose addresses the agent keeps open; none = it is of a release that does not say.
+    /// The static allocations whose addresses the agent currently lets pods use. `None` if the
+    /// agent's version is too old to report this.
     pub open: Option<Vec<Generation>>,
-    /// The binds whose sandboxes the agent sees.
+    /// The allocations whose sandboxes the agent finds on the node.
     pub living: BTreeSet<Generation>,
-    /// Lent addresses that the agent gives back.
+    /// Addresses that were lent to the agent and that it now gives back.
     pub returned: Vec<IpAddr>,
-    /// The revision of the answer that had lent them.
+    /// The ledger revision of the reply in which the `returned` addresses were lent.
     pub returned_at: Revision,
-    /// The boot time at which the node recorded this renewal; 0 = it did not.
+    /// The time, in milliseconds since boot, at which the agent recorded this renewal on its disk.
+    /// 0 if it did not record it.
     pub sent_at_ms: u64,
-    /// Where other nodes reach this one; none = unchanged.
+    /// The addresses at which other nodes reach this node. `None` leaves the stored endpoint
+    /// unchanged.
     pub endpoint: Option<NodeEndpoint>,
     pub fences: Arc<FenceReport>,
 }
 
-/// The answer to a [`Renewal`].
+/// The reply to an agent's session [`Renewal`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Renewed {
-    /// The revision at which the session was open.
+    /// The ledger revision at which the session was confirmed to be open.
     pub revision: Revision,
-    /// Networks have changed their fencing since the agent was told.
+    /// True if a network's fencing mode has changed since the agent opened its session, so that it
+    /// must open the session again.
     pub open_again: bool,
-    /// Binds that the agent keeps open although they have ended. It closes them at once.
+    /// Allocations that have been released, although the agent still lets their pods use the
+    /// addresses. The agent must block them immediately.
     pub ended: Vec<Generation>,
     pub lent: Lent,
-    /// The node's binds whose pods Kubernetes no longer has.
+    /// The node's allocations whose pods no longer exist in Kubernetes. The agent checks whether
+    /// their sandboxes are still there.
     pub doubted: Vec<Arc<Allocation>>,
-    /// What is wrong with the node, in a sentence each.
+    /// Problems with the node for the agent to log, one sentence each.
     pub warnings: Vec<String>,
-    /// For [`NodeSessions::store_later`]: the node's endpoint, uid, clones and tunnelled networks, where the ledger has others.
+    /// Commands that bring the ledger up to date with this renewal: the node's endpoint, its Node
+    /// UID, boots of cloned machines, and its tunnelled networks. The caller passes them to
+    /// [`NodeSessions::store_later`].
     pub changes: Vec<Command>,
-    /// For [`NodeSessions::report_outside`].
+    /// What the node should be doing for traffic with hosts outside the cluster. The caller passes
+    /// this to [`NodeSessions::report_outside`].
     pub expected_outside: Vec<Expected>,
-    /// Of the node's ENIs; none = it is in no pool.
+    /// The MAC addresses of the node's ENIs, or `None` if the node is not in a pool.
     pub eni_macs: Option<Vec<MacAddress>>,
     pub block: Vec<BlockOrder>,
-    /// The nodes that the agent is to probe.
+    /// The nodes that have stopped renewing their sessions, and that this agent should probe.
     pub silent_nodes: Vec<NodeName>,
 }
 
-/// A sandbox that its node's agent must block.
+/// An instruction to a node's agent to block a sandbox's traffic, so that its address can safely
+/// move to another pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlockOrder {
     pub bind: FencedBind,
-    /// The bind's allocation has ended already.
+    /// True if the sandbox's allocation has already been released.
     pub is_released: bool,
 }
 
-/// So many the agent can name as absent at once.
+/// The maximum number of allocations of deleted pods that one renewal reply lists. The agent can
+/// report this many as absent in one renewal.
 const DOUBTED_MAX: usize = 250;
 
 pub struct NodeSessions {
@@ -118,7 +134,8 @@ pub struct NodeSessions {
 }
 
 impl NodeSessions {
-    /// Opens or resumes a session. Both go through the log, behind any end of the session that was proposed earlier.
+    /// Opens a new session for an agent, or resumes its current one. Both go through the raft log,
+    /// so they are ordered after any earlier proposal to end the session.
     pub async fn open(&self, opening: Opening) -> Result<Opened, Failure> {
         let node = opening.node.clone();
         let opened = self.try_open(opening).await;
@@ -167,7 +184,8 @@ impl NodeSessions {
             .reads
             .read(move |ledger| opened(ledger, node, epoch, &reserved))
             .await??;
-        // Machines that share a kernel have one boot id, so the ledger would let both have this session.
+        // Fail if another machine has taken over the node in the meantime. Machines that share a
+        // kernel have the same boot ID, so the ledger would give this session to both.
         if known.node.names_its_machine() && opened.node.identity != known.node.identity {
             let reason = "the node got a new machine ID while this session was opened; the agent tries again".into();
             return Err(Failure::Unavailable { reason });
@@ -177,12 +195,15 @@ impl NodeSessions {
         Ok(opened)
     }
 
-    /// Keeps a session alive. Answered after a leadership round that began when this was received: a leader that was deposed meanwhile
-    /// acknowledges nothing, and its successor gives every session its full time from later on.
+    /// Renews an agent's session and processes its report. Replies only after a quorum has
+    /// confirmed the leadership, in a round that started after the renewal arrived. So a deposed
+    /// leader acknowledges no renewal, and its successor restarts every session's lifetime at a
+    /// later time.
     pub async fn renew(&self, renewal: Renewal) -> Result<Renewed, Failure> {
         self.reads.require_leader()?;
         let epoch = renewal.epoch;
-        // Before the round: from here on no end of the session is decided that the agent does not know of.
+        // Record the renewal before the quorum round. From this point on, the leader cannot decide
+        // to end the session without the agent learning of it.
         let heard = self.sessions.record_renewal(epoch, renewal.sent_at_ms);
         let heard = heard.map_err(|failure| self.with_leader_hint(failure));
         if matches!(heard, Err(Failure::Busy { .. })) {
@@ -263,7 +284,9 @@ impl NodeSessions {
         Ok(renewed)
     }
 
-    /// Warns the agent of a relabelled node, or has it open the session that moves the node. `doubted` must still be all its binds.
+    /// Handles a renewal from a node whose labels have changed. If the node is ready to move,
+    /// refuses the renewal so that the agent opens a new session, which moves the node. Otherwise
+    /// adds a warning. `renewed.doubted` must still list all of the node's allocations.
     fn follow_labels(
         &self,
         node: &NodeName,
@@ -286,27 +309,31 @@ impl NodeSessions {
         Ok(())
     }
 
-    /// None on a follower.
+    /// Returns the time left until the session expires, or `None` on a follower.
     pub fn time_left(&self, epoch: SessionEpoch) -> Option<TimeLeft> {
         self.sessions.left(epoch)
     }
 
-    /// Other machines that use the node name of this boot.
+    /// Returns the other machines that have tried to use the same node name as the machine with
+    /// this boot ID.
     pub fn rivals(&self, speaks: &BootId) -> Vec<Rival> {
         self.sessions.rivals(speaks)
     }
 
-    /// The finding's text, if a second machine has lately used the node's name.
+    /// Returns a message for `berthctl check` if a second machine has recently used this node's
+    /// name.
     pub fn namesake(&self, node: NodeId) -> Option<String> {
         self.sessions.namesake(node)
     }
 
-    /// How long sessions live.
+    /// Returns the configured session lifetime and related timeouts.
     pub fn times(&self) -> Times {
         self.sessions.times()
     }
 
-    /// Why the allocation's pod may still be running, as a clause; `None` if nothing suggests it. The agent's report outweighs Kubernetes'.
+    /// Returns the reason why the allocation's pod may still be running, as a clause for an error
+    /// message, or `None` if nothing suggests that it is. The agent's report takes precedence over
+    /// the state in Kubernetes.
     pub fn sign_of_life(
         &self,
         row: &Allocation,
@@ -396,10 +423,13 @@ fn opened(
     })
 }
 
-/// What a renewal is told, what its agent misses, and its node if that has joined by itself.
+/// The result of reading the ledger for a renewal: the reply, the allocations whose sandboxes the
+/// agent cannot find, and the node's details if it was registered automatically.
 type Found = (Renewed, Vec<Arc<Allocation>>, Option<Joined>);
 
-/// Whether the session is open, and what of that which the agent misses is still bound as it says.
+/// Checks that the renewal's session is open, and builds the reply from the ledger. Also returns
+/// those allocations that the agent reports as absent and that still exist with the same
+/// generation.
 fn renewed(
     ledger: &Ledger,
     renewal: &Renewal,
@@ -446,7 +476,8 @@ fn renewed(
     Ok((renewed, missed.collect(), Joined::of(ledger, node)))
 }
 
-/// The commands that store the clones which the ledger lacks.
+/// Returns `RefuseBoot` commands for the boots of cloned machines that the ledger does not list as
+/// refused yet.
 fn refusals(ledger: &Ledger, node: &NodeName, mut clones: Vec<BootId>) -> Vec<Command> {
     let session = ledger
         .node_named(node)
@@ -474,7 +505,7 @@ fn block_orders(ledger: &Ledger, node: NodeId) -> Vec<BlockOrder> {
     orders.collect()
 }
 
-/// Of these binds, those that are on the node no more.
+/// Returns those generations in `open` that no longer belong to an allocation on the node.
 fn ended(ledger: &Ledger, node: NodeId, open: &[Generation]) -> Vec<Generation> {
     if open.is_empty() {
         return Vec::new(); // most nodes fence nothing

@@ -1,10 +1,12 @@
-//! The servers whose scheduled backups keep failing. Each tells the others, so that the leader's findings name them all.
+//! Tracks the servers whose scheduled backups keep failing. Each server reports this to the others,
+//! so that `berthctl check` on the leader can name all of them.
 
 use berth_domain::id::MemberId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Each such server has the time of its newest backup, in seconds since 1970; 0 = it has none. Clones share their state.
+/// For each server whose backups are failing, the time of its newest backup in seconds since the
+/// Unix epoch, or 0 if it has none. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct StaleBackups(Arc<Mutex<Servers>>);
 

@@ -1,4 +1,5 @@
-//! What the agents find of Terway on their nodes. It is only in memory, because they repeat it while there is something to say.
+//! Stores the agents' reports about Terway, the CNI plugin that Berth can replace, on their nodes.
+//! The reports are only kept in memory, because agents repeat them as long as they find something.
 
 use berth_conventions::annotations::TERWAY_ADDRESSES;
 use berth_domain::Ledger;
@@ -10,17 +11,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Agents report every two seconds.
+/// How long an agent's report about Terway stays valid. Agents repeat it every two seconds.
 const VALID_FOR: Duration = Duration::from_secs(15);
+/// The maximum number of pods that one message names.
 const PODS_NAMED_MAX: usize = 5;
 
 type Reports = BTreeMap<String, (Instant, Arc<TerwayReport>)>;
 
-/// The last report of each node. Clones share them.
+/// The latest report about Terway from each node. Clones share the same reports.
 #[derive(Clone, Default)]
 pub struct TerwayReports(Arc<Mutex<Reports>>);
 
-/// Why this node's agent must not open a session, which would register the node and create ENIs.
+/// Returns the reason why this node's agent must not open a session, given that it has found Terway
+/// on the node. A session would register the node and create ENIs. `is_running` is true if Terway
+/// still runs there.
 pub fn obstacle(ledger: &Ledger, node: &NodeName, is_running: bool) -> Option<String> {
     match (ledger.node_named(node), is_running) {
         (None, true) => Some(not_imported(node.as_str())),
@@ -44,28 +48,33 @@ fn not_imported(node: &str) -> String {
 }
 
 impl TerwayReports {
-    /// Replaces the node's report.
+    /// Stores a node's report about Terway, replacing its previous one.
     pub fn note(&self, node: &NodeName, report: TerwayReport) {
         self.lock()
             .insert(node.to_string(), (Instant::now(), Arc::new(report)));
     }
 
-    /// None = its agent does not run, or has nothing to say.
+    /// Returns the node's latest report about Terway. Returns `None` if there is no recent one,
+    /// because the agent is not running or has found no trace of Terway.
     pub fn of(&self, node: &NodeName) -> Option<Arc<TerwayReport>> {
         let (at, report) = self.lock().get(node.as_str())?.clone();
         (at.elapsed() < VALID_FOR).then_some(report)
     }
 
-    /// A message for each node that has Terway, or pods of it that Berth has not adopted.
+    /// Returns a message for each node that still runs Terway, or that has pods from Terway which
+    /// Berth has not taken over.
     pub fn remains(&self, ledger: &Ledger, facts: &Facts) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
-        // Also of nodes without an agent. A cluster without pools may keep Terway, and use Berth for secondary networks.
+        // Find Terway's pods through their annotations, which also covers nodes without an agent.
+        // Skip this if there are no pools, because such a cluster may keep Terway and use Berth
+        // only for secondary networks.
         if ledger.node_pools().next().is_some() {
             for pod in facts.asking(|fact| fact.annotations.contains_key(TERWAY_ADDRESSES)) {
                 let fact = &pod.fact;
                 let is_running =
                     !fact.addresses.is_empty() && !fact.no_address && !fact.is_terminating;
-                // An adopted pod may have ended since the operator last reported.
+                // Only trust an up-to-date report from the operator. In an older one, a pod that
+                // Berth took over and that has since ended would look like a pod of Terway.
                 let is_current =
                     facts.live_age_ms(&pod.cluster).is_some() || !facts.any_predate(facts.now_ms());
                 if is_running

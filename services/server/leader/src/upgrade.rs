@@ -1,5 +1,6 @@
-//! The leader raises the cluster version once every member has supported a higher one for a while. Until then every member can go
-//! back to the older program.
+//! Raises the cluster version once every member has supported a higher one for a waiting period.
+//! Until then, every member can still be downgraded to the older release. Only the leader does
+//! this.
 
 mod agents;
 
@@ -19,10 +20,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::info;
 
-/// How often the leader looks; a look is one short closure on the raft thread.
+/// How often the leader checks whether the cluster version can be raised. Each check is one short
+/// query on the raft thread.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs in every process, and acts only on the leader.
+/// Raises the cluster version automatically after an upgrade. It runs on every replica, but only
+/// acts on the leader.
 #[derive(Debug)]
 pub struct Raiser {
     backend: Backend,
@@ -30,11 +33,11 @@ pub struct Raiser {
     hold: Hold,
 }
 
-/// What the leader sees at one moment.
+/// A snapshot of the state that decides whether the cluster version can be raised.
 struct Look {
     leads: bool,
     members: Vec<Seen>,
-    /// The nodes that have had an agent; empty if there is no version to rise to.
+    /// The nodes that have ever had an agent. Empty if there is no higher version to raise to.
     nodes: BTreeSet<NodeName>,
 }
 
@@ -50,7 +53,8 @@ impl Raiser {
         }
     }
 
-    /// Until the process ends.
+    /// Checks every second whether the cluster version can be raised, and raises it if so. Never
+    /// returns.
     pub async fn supervise(&self) {
         let mut look = ticker::every(LOOK_EVERY);
         let mut able = None;
@@ -62,7 +66,8 @@ impl Raiser {
         }
     }
 
-    /// One look; what there is to wait for.
+    /// Checks once whether the cluster version can be raised, and raises it if so. Returns a
+    /// description of what the upgrade is still waiting for, or an empty string.
     async fn once(&self, able: &mut Option<(ClusterVersion, Instant)>) -> String {
         let _joining = self.versions.joining().await;
         let Ok(look) = self.backend.reads.read_stale(see).await else {
@@ -87,7 +92,9 @@ impl Raiser {
         }
     }
 
-    /// The version to raise to now; none = there is no higher one.
+    /// Returns the cluster version to raise to now, or `None` if there is no higher one. The error
+    /// describes what must happen first. `able` tracks since when all members have supported that
+    /// version.
     fn due(
         &self,
         look: &Look,
@@ -114,10 +121,10 @@ impl Raiser {
         if left.is_zero() {
             return Ok(Some(to));
         }
-        // Rounded up: "in 0 s" would be wrong for a second.
+        // Round up, so that the message never reads "in 0 s" while there is still time left.
         let mut seconds = left.as_secs() + 1;
         if seconds > 60 {
-            // Each new sentence is logged.
+            // Round to whole minutes, because each change of the message is logged.
             seconds -= seconds % 60;
         }
         Err(Wait::HoldOff { to, seconds })
@@ -130,7 +137,9 @@ impl Raiser {
         Ok(answer.revision)
     }
 
-    /// A program built to rehearse an upgrade tries its own command again and again, which must not reach the log early.
+    /// Only does something in test builds that simulate the next release. Such a build keeps
+    /// proposing a command of the next cluster version, to check that it cannot reach the log
+    /// before the version is raised.
     async fn rehearse(&self) {
         if !has(Planted::NextVersion) || !self.backend.reads.role().leads() {
             return;
@@ -155,7 +164,8 @@ impl Raiser {
     }
 }
 
-/// Raises the cluster version for an administrator, if every member supports it.
+/// Raises the cluster version at an administrator's request, without a waiting period. Fails unless
+/// every member supports that version.
 pub async fn raise_now(
     backend: &Backend,
     proposal: Proposal,

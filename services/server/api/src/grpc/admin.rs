@@ -1,4 +1,5 @@
-//! The calls of administrators and their tools. One file per noun.
+//! The gRPC services for administrators and their tools, such as `berthctl`. Each kind of object
+//! has its own module.
 
 mod allocation;
 mod bgp;
@@ -69,17 +70,18 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
 use tonic::{Request, Response, Status};
 
-/// The administrator's service.
+/// Implements the gRPC services that administrators and their tools call.
 #[derive(Clone)]
 pub struct AdminService {
     backend: Backend,
     membership: Arc<Membership>,
     version: &'static str,
+    /// The locks that serialise partial updates of the same object, indexed by a hash of its name.
     /// See [`AdminService::alone`].
     setting: Arc<[Mutex<()>; SETTING]>,
     forecaster: Forecaster,
     findings: LeaderFindings,
-    /// Held while a query walks over the whole ledger.
+    /// Held while a query scans the whole ledger, so that only one such query runs at a time.
     walking: Arc<Mutex<()>>,
     certificates: OwnCertificates,
     network_policies: NetworkPolicies,
@@ -87,7 +89,8 @@ pub struct AdminService {
     allows_flows_export: bool,
 }
 
-/// Calls that set something at the same time, as long as their names differ.
+/// The number of locks for partial updates. Up to this many objects with different names can be
+/// updated at the same time.
 const SETTING: usize = 64;
 
 // === impl AdminService ===
@@ -118,14 +121,16 @@ impl AdminService {
         }
     }
 
-    /// Who sets some fields of what is there looks first: nobody else sets that meanwhile.
+    /// Locks the object with this name for a partial update. Such an update reads the object before
+    /// it writes it, so no other update of the object may run in between.
     async fn alone(&self, name: &str) -> MutexGuard<'_, ()> {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
-        // Below the length.
+        // The remainder is less than the array's length, so the index is valid.
         self.setting[(hash % SETTING as u64) as usize].lock().await
     }
 
-    /// One command, with who asks and why, answered after its commit.
+    /// Proposes a command with the caller's identity and reason, and returns its revision and
+    /// outcome once it is committed.
     async fn propose(
         &self,
         caller: &Caller,
@@ -138,7 +143,8 @@ impl AdminService {
         Ok((answer.revision, outcome))
     }
 
-    /// Looks at the ledger: as of now, by the leader's word and a quorum's, or, if stale will do, as far as this replica is.
+    /// Runs a query on the ledger. If `stale` is false, this is a linearizable read on the leader.
+    /// If it is true, the query reads whatever this replica has applied so far.
     async fn look<R: Send + 'static>(
         &self,
         stale: bool,
@@ -155,7 +161,8 @@ impl AdminService {
         }
     }
 
-    /// What is to be ended is not there: done, if an earlier try of this request has ended it.
+    /// Handles a deletion whose object does not exist. Succeeds if an earlier attempt of the same
+    /// request deleted it, and fails with `missing` otherwise.
     async fn ended_before(
         &self,
         caller: &Caller,
@@ -174,7 +181,7 @@ impl AdminService {
         }
     }
 
-    /// A command that has nothing to say but its revision.
+    /// Proposes a command, such as a deletion, whose reply contains only the new revision.
     async fn propose_end(
         &self,
         caller: &Caller,
@@ -188,7 +195,8 @@ impl AdminService {
     }
 }
 
-/// Takes the caller off a request and answers it by one of the service's functions, named alike.
+/// Implements a gRPC method by passing the request's caller and message to `$function`, and
+/// wrapping its result in a `Response`.
 macro_rules! answered {
     ($self:ident, $request:ident, $function:path) => {{
         let (caller, request) = super::taken($request)?;

@@ -1,4 +1,5 @@
-//! Compares the addresses that an agent sees in its pods with the ledger, and remembers the differences for diagnostics.
+//! Compares the addresses that an agent finds in its pods with the ledger, and keeps the
+//! differences for diagnostics.
 
 use super::NodeSessions;
 use crate::wall_clock::now_wall_ms;
@@ -11,24 +12,27 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Of one node. With so many, something is wrong with all of them.
+/// The maximum number of differences listed for one node. So many suggest a problem with all of its
+/// pods, so listing more would not help.
 const LISTED_MAX: usize = 20;
 
-/// A sandbox in which an agent sees other addresses than it gave it.
+/// An agent's report of a sandbox whose actual addresses differ from the ones assigned to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The attachment in which the agent saw them.
+    /// The network attachment in which the agent found the difference.
     pub key: AttachmentKey,
-    /// Of the bind that the agent knows of.
+    /// The generation of the allocation, as the agent knows it.
     pub generation: Generation,
-    /// Given, and nowhere in its network namespace.
+    /// Addresses that were assigned to the sandbox, but are on no interface in its network
+    /// namespace.
     pub missing: Vec<IpAddr>,
-    /// On its interface, and not given to it.
+    /// Addresses that are on the sandbox's interface, but were not assigned to it.
     pub others: Vec<IpAddr>,
 }
 
 impl NodeSessions {
-    /// Replaces the differences that this session's agent has reported. The ledger does not change.
+    /// Stores the address differences that this session's agent has reported, replacing its
+    /// previous report. They are kept in memory, and the ledger does not change.
     pub async fn report_differences(&self, node: NodeName, session: SessionEpoch, seen: Vec<Seen>) {
         let differences = match seen.is_empty() {
             true => Vec::new(), // as nearly always: the replica's thread has other things to do
@@ -36,26 +40,31 @@ impl NodeSessions {
                 let compared = self
                     .reads
                     .read_stale(move |ledger, _| compare(ledger, &node, seen));
-                // A replica that is stopping remembers nothing.
+                // The read fails if the replica is shutting down. Store no differences in that
+                // case.
                 compared.await.unwrap_or_default()
             }
         };
         self.sessions.report_differences(session, differences);
     }
 
-    /// All ENIs that a node's agent misses now.
+    /// Stores the list of ENIs that a node's agent currently cannot find on its node, replacing its
+    /// previous report.
     pub fn report_missing_enis(&self, node: &NodeName, missing: MissingEnis) {
         self.sessions.miss_enis(node, missing);
     }
 
-    /// The agent's last report, in sentences; empty on a follower.
+    /// Returns a message for each ENI that the node's agent last reported as missing. Empty on a
+    /// follower.
     pub fn missing_enis(&self, node: &str) -> BTreeMap<EniId, String> {
         NodeName::new(node)
             .map(|node| self.sessions.missing_enis(&node))
             .unwrap_or_default()
     }
 
-    /// What the agent of this session saw last, without the healthy sandboxes; empty on a replica that does not lead.
+    /// Returns the sandboxes whose addresses differ from the ledger, as last reported by this
+    /// session's agent. Missing addresses are ignored for sandboxes that may run their own kernel.
+    /// Empty on a follower.
     pub fn differences(&self, session: SessionEpoch) -> Vec<Difference> {
         let mut all = self.sessions.differences(session);
         all.retain_mut(|one| {
@@ -68,7 +77,9 @@ impl NodeSessions {
         all
     }
 
-    /// gVisor and virtual machines take the addresses off the interface. Facts that are older than the pod cannot tell.
+    /// Returns true if the pod may run its own kernel, as with gVisor or a virtual machine. Such
+    /// runtimes remove the addresses from the sandbox's interface. Also returns true if the
+    /// operator's last report is older than the pod.
     fn may_have_own_kernel(&self, row: &Allocation) -> bool {
         let facts = self.reads.facts();
         match facts.last_of(&row.key.cluster, &row.pod) {
@@ -78,10 +89,12 @@ impl NodeSessions {
     }
 }
 
-/// Of binds that are over nothing is to be said, and other networks' addresses are not ours to know.
+/// Converts an agent's reports into differences from the ledger. Ignores allocations that have
+/// ended, and addresses that Berth does not manage.
 fn compare(ledger: &Ledger, node: &NodeName, seen: Vec<Seen>) -> Vec<Difference> {
     let node = ledger.node_named(node).map(|row| row.id);
-    // What is excluded is somebody's on purpose: a pod may have it beside its own.
+    // Ignore addresses that are excluded from their vSwitch. They are deliberately managed outside
+    // Berth, and a pod may have one in addition to its own.
     let is_ours = |address: &IpAddr| {
         let vswitch = ledger.vswitch_containing(*address);
         let excludes = |row: &VSwitch| row.excluded.iter().any(|range| range.contains(*address));

@@ -1,4 +1,6 @@
-//! Lends addresses to a node's agent, takes them back, and records those that it gave to pods while no leader answered.
+//! Lends warm (pre-allocated) addresses to a node's agent, so that it can start pods while no
+//! leader is reachable. Also takes such addresses back, and records the allocations that the agent
+//! made from them.
 
 use super::NodeSessions;
 use super::report::registered;
@@ -15,38 +17,41 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// What an agent may do while no leader answers.
+/// The addresses lent to an agent, and the data it needs to assign them to pods while no leader is
+/// reachable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lent {
-    /// What it may give to pods.
+    /// The sets of addresses that the agent may assign to pods.
     pub sets: Vec<LentSet>,
-    /// Of the ENIs that these are on.
+    /// Details of the ENIs that carry the lent addresses.
     pub carriers: BTreeMap<EniId, Carrier>,
-    /// The pods that must wait for a leader anyway.
+    /// Identifies the pods that must not get a lent address, and have to wait for a leader.
     pub reserved: Arc<Reserved>,
-    /// Where pods' annotations may make addresses static.
+    /// The Kubernetes clusters in which a pod's annotations can request a static address.
     pub annotated: Vec<ClusterName>,
 }
 
-/// A bind that an agent made by itself.
+/// An allocation that an agent made on its own from a lent address, while no leader was reachable.
 #[derive(Clone, Debug)]
 pub struct GivenBind {
-    /// What the shim had asked.
+    /// The ADD request that the agent received from the CNI plugin.
     pub request: Allocate,
-    /// What the sandbox has, IPv4 first.
+    /// The addresses that the agent assigned to the sandbox, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Since when, by the node's wall clock, ms since 1970.
+    /// The time of the assignment by the node's wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
 }
 
-/// Where a node's agent says that something lives.
+/// The node, vSwitch and ENI that an address reported by an agent belongs to.
 struct Place {
     node: NodeId,
     vswitch: VSwitchId,
     eni: Option<EniId>,
 }
 
-/// The reserved pods of one revision, by the vSwitches of the lent addresses. Every renewal needs them, on the raft thread.
+/// Caches which pods must not get a lent address, for one ledger revision and each set of
+/// vSwitches. Every session renewal needs this data, and computing it each time would slow down the
+/// raft thread.
 #[derive(Default)]
 pub(crate) struct ReservedCache(Mutex<(Revision, ByVSwitches)>);
 
@@ -67,11 +72,12 @@ impl ReservedCache {
 // === impl Lent ===
 
 impl Lent {
-    /// Leaves `annotated` empty, because only the facts know it.
+    /// Reads from the ledger which addresses are lent to the node. The caller must fill in
+    /// `annotated`, which comes from the operator's reports rather than the ledger.
     pub(super) fn of(ledger: &Ledger, node: NodeId, cache: &ReservedCache) -> Self {
         let sets = lending::of_node(ledger, node);
         let vswitches = sets.iter().map(|set| set.vswitch.id).collect();
-        // Who has nothing to give need not know for whom.
+        // If no addresses are lent, the agent does not need the list of pods that must not get one.
         let reserved = if sets.is_empty() {
             Arc::default()
         } else {
@@ -95,7 +101,8 @@ impl Lent {
 }
 
 impl NodeSessions {
-    /// Marks the sets that an administrator or the audit wants back.
+    /// Marks the lent addresses that the agent must give back, because they were recalled for a
+    /// request or the audit has found another user for them.
     pub(super) fn mark_recalled(&self, node: &NodeName, lent: &mut Lent) {
         let named = self.sessions.recalled_addresses();
         for set in &mut lent.sets {
@@ -105,7 +112,8 @@ impl NodeSessions {
         }
     }
 
-    /// Takes back the addresses that were lent at that revision. After a failure, the agent's next renewal repeats it.
+    /// Takes back addresses that were lent to the agent at revision `seen`. If this fails, the
+    /// agent returns them again with its next renewal.
     pub(super) async fn take_returned(
         &self,
         (node, session): (NodeName, SessionEpoch),
@@ -133,7 +141,7 @@ impl NodeSessions {
         Ok(())
     }
 
-    /// Records an ADD that an agent served while no leader answered.
+    /// Records in the ledger an ADD that an agent handled on its own while no leader was reachable.
     pub async fn report_bind(
         &self,
         given: GivenBind,
@@ -193,7 +201,8 @@ impl NodeSessions {
     }
 }
 
-/// The year 9999: what is beyond has no text, and no clock says it.
+/// The latest time that is formatted from an agent's report: the start of the year 9999. Much later
+/// times cannot be written in RFC 3339, and no real clock shows them.
 const WALL_MS_MAX: u64 = 253_370_764_800_000;
 
 fn proposal(
@@ -209,7 +218,8 @@ fn proposal(
     }
 }
 
-/// By the first address: the ledger compares the others.
+/// Finds the vSwitch and ENI of the first address. The ledger later checks that the other addresses
+/// match.
 fn place(ledger: &Ledger, node: NodeId, addresses: &[IpAddr]) -> Result<Place, Failure> {
     let missing = || Refusal::Invalid {
         field: "addresses",
@@ -219,7 +229,8 @@ fn place(ledger: &Ledger, node: NodeId, addresses: &[IpAddr]) -> Result<Place, F
     let vswitch = ledger.vswitch_containing(first).ok_or_else(missing)?.id;
     let eni = match ledger.address_state(first) {
         Some(AddressState::Lent { eni, .. }) => eni,
-        // It was said before.
+        // The agent has reported this allocation before, so take the ENI from the stored
+        // allocation.
         Some(AddressState::Bound { key, .. }) => {
             ledger.allocation(&key).and_then(|row| row.eni.clone())
         }

@@ -1,4 +1,5 @@
-//! What an agent reports about its node's network: the endpoint, which goes into the ledger, and problems, which stay in memory.
+//! Handles an agent's reports about its node's network. The node's endpoint (where other nodes
+//! reach it) is stored in the ledger, and network problems are kept in memory.
 
 use super::NodeSessions;
 use berth_domain::Ledger;
@@ -11,10 +12,12 @@ use berthd_facts::Departure;
 use berthd_replica::request::proposal;
 use std::sync::Arc;
 
-/// By then agents have reported that their policies or Services are too old.
+/// How long a new leader waits for the operator's first report. After this time, agents have
+/// reported on their own that their NetworkPolicies or Services are out of date.
 const OPERATOR_AWAITED_MS: u64 = 60_000;
 
-/// The command that stores a reported endpoint; none if the ledger has it, or cannot have it yet.
+/// Returns the command that stores the endpoint a node has reported. Returns `None` if the ledger
+/// already has it, or if the cluster version is too low to store it.
 pub(super) fn endpoint_change(
     ledger: &Ledger,
     node: NodeId,
@@ -36,8 +39,10 @@ pub(super) fn endpoint_change(
     is_new.then_some(Command::SetNodeEndpoint(SetNodeEndpoint { node, endpoint }))
 }
 
-/// A node gets a new epoch when it takes an address that another machine may have had, or takes it back from a silent one. Every other
-/// node keeps the MAC that all releases derive from its address.
+/// Returns the node's tunnel epoch, which together with its address determines the MAC of its
+/// overlay device. A node gets a new epoch when it takes an address that another machine may have
+/// had, or takes it back from an unresponsive one. All other nodes keep the MAC that every release
+/// derives from the address alone.
 fn tunnel_epoch(
     ledger: &Ledger,
     node: &Node,
@@ -51,7 +56,8 @@ fn tunnel_epoch(
     let is_rival = |other: &Arc<Node>| {
         let theirs = other.endpoint.as_ref().filter(|_| other.id != node.id);
         theirs.is_some_and(|theirs| match theirs.addresses.first() {
-            // A deleted Node's address is withdrawn, so it may have been this one.
+            // The other node has no address, because its Node was deleted. It may have had this
+            // address, so treat it as a conflict if the address is new to this node.
             None => stored.is_none(),
             first => first == address && theirs.tunnel_epoch >= epoch,
         })
@@ -71,7 +77,8 @@ fn tunnel_epoch(
     }
 }
 
-/// Of the ENIs that the node's kernel shows, or soon will. None if it is in no pool.
+/// Returns the MAC addresses of the ENIs that appear, or will soon appear, as interfaces on the
+/// node. Returns `None` if the node is not in a pool.
 pub(super) fn eni_macs(ledger: &Ledger, node: NodeId) -> Option<Vec<MacAddress>> {
     ledger.node(node)?.pool?;
     let enis = ledger
@@ -81,12 +88,15 @@ pub(super) fn eni_macs(ledger: &Ledger, node: NodeId) -> Option<Vec<MacAddress>>
 }
 
 impl NodeSessions {
-    /// Whether a network's pods have a bridge for their gateway; none = no shim has said it yet.
+    /// Returns whether the pods of this network use a bridge as their gateway, or `None` if no CNI
+    /// call has reported that yet.
     pub fn has_bridge(&self, cluster: &str, network: &str) -> Option<bool> {
         self.sessions.has_bridge(cluster, network)
     }
 
-    /// Proposes what a renewal has brought, in the background: it must not wait for the log. If that fails, the next renewal tries again.
+    /// Proposes a command that results from a session renewal in a background task, because the
+    /// renewal must not wait for the raft log. If it fails, the next renewal produces the command
+    /// again.
     pub fn store_later(&self, principal: &Principal, command: Command) {
         let (admission, name) = (Arc::clone(&self.admission), command.name());
         let proposal = proposal(principal, None, None, command);
@@ -97,12 +107,14 @@ impl NodeSessions {
         });
     }
 
-    /// Replaces the problems that the agent of this session reported before.
+    /// Stores the network problems that this session's agent has reported, replacing its previous
+    /// report.
     pub fn report_network_problems(&self, session: SessionEpoch, problems: Vec<NetworkProblem>) {
         self.sessions.report_network_problems(session, problems);
     }
 
-    /// The same for what it does for hosts outside the cluster.
+    /// Stores the agent's report about masquerading, announcements and BGP sessions, together with
+    /// what the ledger expects of it. Replaces its previous report.
     pub fn report_outside(
         &self,
         session: SessionEpoch,
@@ -112,7 +124,8 @@ impl NodeSessions {
         self.sessions.report_outside(session, report, expected);
     }
 
-    /// Whether the node has had an agent, and this leader misses its renewals.
+    /// Returns true if the node has had an agent, but its session has ended or its renewals are
+    /// overdue.
     pub fn is_agent_silent(&self, ledger: &Ledger, node: NodeId) -> bool {
         let Some(session) = ledger.open_session(node) else {
             return ledger.last_session(node).is_some();
@@ -120,7 +133,8 @@ impl NodeSessions {
         self.sessions.misses_renewals(session.epoch)
     }
 
-    /// Whether this leader has had no renewal from the node's agent, and does not miss one yet.
+    /// Returns true if the node has an open session, but this leader has received no renewal yet
+    /// and none is overdue. This is normal just after an election.
     pub fn awaits_agent(&self, ledger: &Ledger, node: NodeId) -> bool {
         let sessions = &self.sessions;
         ledger.open_session(node).is_some_and(|row| {
@@ -128,7 +142,8 @@ impl NodeSessions {
         })
     }
 
-    /// Whether this leader is new, and cannot tell yet if one of the node's problems with a peer is a fault.
+    /// Returns true if this leader is new, and the node reports a problem with another node that is
+    /// not confirmed yet. It is then too early to tell whether that is a real fault.
     pub fn awaits_peer(&self, ledger: &Ledger, node: NodeId) -> bool {
         let is_new = self.sessions.served_ms() < Some(self.times().ttl_ms / 2);
         is_new
@@ -139,12 +154,15 @@ impl NodeSessions {
             })
     }
 
-    /// Whether this leader is new, and still expects the operator's first list.
+    /// Returns true if this leader is new and is still waiting for the operator's first full report
+    /// of the Kubernetes state.
     pub fn awaits_operator(&self) -> bool {
         self.sessions.served_ms() < Some(OPERATOR_AWAITED_MS) && self.reads.facts().is_loading()
     }
 
-    /// A node's problems, on the leader. Those with a peer that may just be off are left out, and so are a deleted Node's.
+    /// Returns the network problems that the node's agent has reported to this leader. Leaves out
+    /// problems with another node that may simply be switched off, and all problems of a deleted
+    /// Node.
     pub fn network_problems(&self, ledger: &Ledger, node: NodeId) -> Vec<Arc<NetworkProblem>> {
         let Some((row, session)) = ledger.node(node).zip(ledger.open_session(node)) else {
             return Vec::new();
@@ -154,14 +172,18 @@ impl NodeSessions {
             let is_confirmed = |peer| self.confirms(ledger, session.epoch, peer) == Some(true);
             problem.peer.as_ref().is_none_or(is_confirmed) && !self.is_deleted(ledger, &row.name)
         });
-        // A pod that is newer than the facts gets its rules with the operator's next list.
+        // While the operator restarts, hide reports of pods that are blocked for lack of
+        // NetworkPolicy rules. Such a pod is newer than the operator's last report, and gets its
+        // rules with the next one.
         problems.retain(|one| {
             one.reason != "PodClosed" || !self.reads.facts().is_operator_restarting()
         });
         problems
     }
 
-    /// Whether a peer has confirmed this session's problem with it; none = the peer is silent or deleted.
+    /// Returns whether the problem that this session reports with the node `peer` is confirmed, by
+    /// that node being alive. Returns `None` if the peer is not renewing its session, or its Node
+    /// is deleted.
     fn confirms(&self, ledger: &Ledger, session: SessionEpoch, peer: &NodeName) -> Option<bool> {
         let epoch = ledger.open_session(ledger.node_named(peer)?.id)?.epoch;
         let is_alive = self.sessions.is_renewing(epoch) && !self.is_deleted(ledger, peer);

@@ -1,4 +1,5 @@
-//! Takes a node's report after a recovery.
+//! Handles the report of running pods that each node sends after a recovery, so that the ledger
+//! regains the allocations it has lost.
 
 use super::NodeSessions;
 use super::node_network::endpoint_change;
@@ -23,37 +24,45 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The operator finds the restored servers about when the agents do. An agent waits 5 s for its answer.
+/// How long a node's report waits for the operator to report its pods. The operator finds the
+/// restored servers at about the same time as the agents do. This must be less than the agent's
+/// timeout of 5 s.
 const FACTS_WITHIN: Duration = Duration::from_secs(3);
+/// How often to check whether the operator's report has arrived.
 const FACTS_POLL: Duration = Duration::from_millis(100);
 
-/// A node's report of everything that runs on it.
+/// A node's report of all sandboxes and addresses on it, sent after a recovery.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub principal: Principal,
     pub trace_id: Option<[u8; 16]>,
-    /// The node's name, as registered.
+    /// The name under which the node is registered.
     pub node: NodeName,
-    /// The identity that the node was registered with, if the agent sends it.
+    /// The identity under which the node was registered, if the agent sends one.
     pub identity: Option<NodeIdentity>,
-    /// The sandboxes that the agent has records of.
+    /// The running sandboxes that the agent has records of.
     pub live: Vec<Live>,
-    /// What else runs there.
+    /// The sandboxes and addresses on the node that the agent has no record of.
     pub unrecorded: Unrecorded,
-    /// Where other nodes reach this one; none = unchanged.
+    /// The addresses at which other nodes reach this node. `None` leaves the stored endpoint
+    /// unchanged.
     pub endpoint: Option<NodeEndpoint>,
-    /// See [`crate::guard::Standing::Ahead`].
+    /// True if the node has seen changes that the ledger lacks. See
+    /// [`crate::guard::Standing::Ahead`].
     pub is_ahead: bool,
 }
 
-/// What an agent has no record of: foreign containers, pods that got their addresses without it, or all pods if its state is lost.
+/// What runs on a node without its agent having a record of it: containers of other plugins, pods
+/// that got their addresses without the agent, or all pods if the agent's state was lost.
 #[derive(Clone, Debug, Default)]
 pub struct Unrecorded {
-    /// Sandboxes that it has read from their links, which do not say the cluster.
+    /// Sandboxes that the agent has reconstructed from their network interfaces. The interfaces do
+    /// not show which cluster a sandbox belongs to.
     pub links: Vec<Live>,
-    /// The other addresses in the node's network namespaces.
+    /// All other addresses that the agent has found in the node's network namespaces.
     pub addresses: BTreeSet<IpAddr>,
-    /// It cannot look into the namespaces, so anything of this boot may be running.
+    /// Set to the current boot ID if the agent cannot inspect the network namespaces. Any
+    /// allocation of this boot may then still be running.
     pub anything_of: Option<BootId>,
 }
 
@@ -69,7 +78,9 @@ impl Unrecorded {
 }
 
 impl Report {
-    /// All sandboxes, with what the backup knows about them. `cluster` is the node's, if an operator has said it.
+    /// Returns all sandboxes that may be running on the node, completed with what the restored
+    /// ledger records about them. `cluster` is the node's Kubernetes cluster, if an operator has
+    /// reported it.
     fn sandboxes(self, ledger: &Ledger, node: NodeId, cluster: Option<ClusterName>) -> Vec<Live> {
         let mut all = self.live;
         let any = || {
@@ -120,7 +131,8 @@ fn is_same_link(one: &AttachmentKey, other: &AttachmentKey) -> bool {
 }
 
 impl NodeSessions {
-    /// Commits a node's report. A new machine under an old name is refused.
+    /// Commits a node's report of its running pods after a recovery. Refuses the report if it comes
+    /// from a different machine than the registered one.
     pub async fn report_node(&self, mut report: Report) -> Result<Answer, Failure> {
         self.reads.require_leader()?;
         self.find_policies(&mut report.live).await?;
@@ -143,7 +155,8 @@ impl NodeSessions {
         self.auditor
             .withhold_unrecorded(name.clone(), unrecorded)
             .await;
-        // First, so that the other nodes never learn of pods on a node that they cannot reach.
+        // Store the node's endpoint before its pods, so that other nodes never learn of pods on a
+        // node that they cannot reach.
         if let Some(command) = endpoint {
             self.admission
                 .propose(proposal(&principal, None, None, command))
@@ -182,7 +195,8 @@ impl NodeSessions {
                 live: Vec::new(),
             });
             let reason = "as many nodes have reported as the agents remember";
-            // After a failure the agent reports again, or the time runs out.
+            // Ignore a failure here. Either the agent reports again, or the recovery ends when its
+            // time limit is reached.
             if self
                 .admission
                 .propose(server_proposal(reason, no_others))
@@ -195,14 +209,17 @@ impl NodeSessions {
         Ok(answer)
     }
 
-    /// Refuses a session whose list would make the agent forget the pods that the ledger lacks.
+    /// Refuses to open a session if the node must first report its pods for a recovery. The
+    /// session's list of allocations would otherwise make the agent forget the pods that the ledger
+    /// lacks.
     pub(super) async fn ask_for_report(&self, node: &Node, is_ahead: bool) -> Result<(), Failure> {
         let id = node.id;
         let own = Refusal::Recovering {
             waiting: 1,
             first: node.name.to_string(),
         };
-        // The caller has just read the node, so this replica is current.
+        // A stale read is enough, because the caller has just read the node with a linearizable
+        // read.
         let refusal = self.reads.read_stale(move |ledger, _| {
             match ledger.recovery().filter(|row| row.is_open()) {
                 Some(open) => Some(open.refusal(|id| Some(ledger.node(id)?.name.clone()))),
@@ -212,7 +229,9 @@ impl NodeSessions {
         refusal.await?.map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
-    /// An agent does not know its claims' release policies, but the pods' annotations may say them.
+    /// Fills in the release policies of the reported claims from their pods' annotations, because
+    /// an agent does not know these policies. Waits up to `FACTS_WITHIN` for the operator to report
+    /// the pods.
     async fn find_policies(&self, all: &mut [Live]) -> Result<(), Failure> {
         let deadline = Instant::now() + FACTS_WITHIN;
         for Live { key, pod, bind, .. } in all {
@@ -246,7 +265,9 @@ impl NodeSessions {
     }
 }
 
-/// A rule's policy is left to the claims' life cycle, because the restored rules may be outdated at this moment.
+/// Returns the release policy that the pod's annotation sets. A policy from a PodNetworking rule is
+/// ignored, because the restored rules may still be out of date. The claim life cycle applies it
+/// later.
 fn annotated_policy(ledger: &Ledger, pod: &Pod, key: &AttachmentKey) -> Option<Policy> {
     let request = AddressRequest::of(pod, &Interface::named(Link::of(key)), ledger);
     match request.asked.policy {
@@ -265,7 +286,8 @@ pub(super) fn registered(
         name: name.to_string(),
     })?;
     match identity {
-        // A report precedes the session that ties a node to its machine, so it must pass wherever an opening does.
+        // Check the identity only if the node is already tied to a machine. The report comes before
+        // the session that makes this tie, so it must be accepted whenever that session would be.
         Some(said) if *said != row.identity && row.names_its_machine() => {
             let known = &row.identity;
             Err(Failure::Refused(Refusal::Invalid {

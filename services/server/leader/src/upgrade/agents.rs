@@ -1,4 +1,4 @@
-//! Which agents an upgrade still waits for.
+//! Determines which nodes' agents must still be upgraded before the cluster version can be raised.
 
 use crate::reads::Reads;
 use berth_domain::Ledger;
@@ -8,7 +8,8 @@ use berthd_facts::Kubelet;
 use berthd_replica::versions::Wait;
 use std::collections::BTreeSet;
 
-/// In lower case, as Kubernetes names them. An ended session counts: the new agent may be failing to start.
+/// Returns the nodes that have ever had an agent, in lower case like Kubernetes node names. Nodes
+/// whose session has ended are included, because their new agent may be failing to start.
 pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
     ledger
         .nodes()
@@ -17,7 +18,7 @@ pub(super) fn nodes(ledger: &Ledger) -> BTreeSet<NodeName> {
         .collect()
 }
 
-/// Passes if each of these nodes has an upgraded agent, or is down.
+/// Returns `Ok` if each of these nodes either has an upgraded agent or is down.
 pub(super) fn check(
     reads: &Reads,
     nodes: &BTreeSet<NodeName>,
@@ -36,7 +37,8 @@ pub(super) fn check(
     }
 }
 
-/// Only on Kubernetes' word: an operator that says nothing may be the part of the upgrade that has failed.
+/// Returns true if Kubernetes reports the node as not ready or deleted. Without a report the node
+/// counts as up, because the operator itself may be the part of the upgrade that has failed.
 fn is_down(reads: &Reads, node: &NodeName, all: &BTreeSet<NodeName>) -> bool {
     let is_ours = |name: &str| NodeName::new(name).is_ok_and(|name| all.contains(&name));
     let mut is_down = false;

@@ -1,4 +1,4 @@
-//! Allocations: list in pages, and release.
+//! Handles the admin calls that list allocations page by page, and that release them.
 
 mod release;
 
@@ -14,7 +14,7 @@ use berthd_diagnostics::mismatches::{self, Mismatch};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// What a list is narrowed to; everything that is set must hold.
+/// The filter for a list of allocations. An allocation must match every field that is set.
 pub(super) struct Filter {
     pub node: Option<NodeName>,
     pub vswitch: Option<VSwitchName>,
@@ -22,7 +22,8 @@ pub(super) struct Filter {
     pub pod: Option<PodName>,
 }
 
-/// Turns on the replica's thread for one page of a narrow filter over many rows; then the caller asks again.
+/// The maximum number of queries on the raft thread that are used to fill one page. A narrow filter
+/// over many rows may not fill the page by then, and the caller continues with the next page.
 const TURNS_MAX: usize = 32;
 
 pub(super) async fn list(
@@ -61,7 +62,7 @@ pub(super) async fn list(
     Ok(page)
 }
 
-/// Those of pods that have something else than Kubernetes says that they should.
+/// Returns one page of the allocations that differ from what their pods request in Kubernetes.
 async fn questionable(
     service: &AdminService,
     (after, size): (Generation, usize),

@@ -1,4 +1,5 @@
-//! Releases addresses when an administrator confirms that their sandboxes are gone, and no other proof comes.
+//! Releases addresses on an administrator's confirmation that their sandboxes are gone. This is for
+//! cases in which no automatic proof will arrive.
 
 use super::super::{AdminService, view};
 use crate::grpc::decode::{self, Decoded, optional_name};
@@ -13,18 +14,18 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Which are meant.
+/// Selects the allocations to release, either by address or by pod.
 enum Wanted {
     Address(IpAddr),
     Pod {
         cluster: Option<ClusterName>,
-        /// None = whichever.
+        /// The pod's namespace. `None` matches any namespace.
         namespace: Option<Namespace>,
         name: PodName,
     },
 }
 
-/// One of them, with what is known of its node.
+/// An allocation to be released, with the name and the open session of its node.
 struct Found {
     row: Arc<Allocation>,
     shown: v1::Allocation,
@@ -46,7 +47,8 @@ pub(in crate::grpc::admin) async fn release(
     })?;
     let found = match found {
         Ok(found) => found,
-        // An earlier try of this request has done it, perhaps.
+        // No allocation matches. Succeed if an earlier attempt of this request has already released
+        // it.
         Err(missing) => {
             let (principal, id) = (&caller.principal, &change.request_id);
             let before = service
@@ -77,7 +79,8 @@ pub(in crate::grpc::admin) async fn release(
     Ok(answer)
 }
 
-/// Each command has an id of its own, the first one the request's.
+/// Derives a request ID for each of the commands that one request produces. The first keeps the
+/// request's ID, and later ones get `.1`, `.2` and so on appended.
 fn numbered(id: &RequestId, number: usize) -> RequestId {
     let own = (number > 0).then(|| RequestId::new(&format!("{id}.{number}")).ok());
     own.flatten().unwrap_or_else(|| id.clone())
@@ -105,7 +108,8 @@ impl Wanted {
         }
     }
 
-    /// At least one.
+    /// Returns the matching allocations. Fails if there are none, or if they belong to several
+    /// different pods.
     fn find(&self, ledger: &Ledger) -> Result<Vec<Found>, Refusal> {
         let rows: Vec<&Arc<Allocation>> = match self {
             Self::Address(address) => ledger.holder(*address).into_iter().collect(),
@@ -157,7 +161,8 @@ impl Wanted {
     }
 }
 
-/// As it can be typed again.
+/// Formats the allocation's pod for an error message, so that the user can enter it to select that
+/// pod.
 fn owner(row: &Allocation) -> String {
     let (cluster, pod) = (&row.key.cluster, &row.pod);
     format!("{}/{} (cluster {cluster})", pod.namespace, pod.name)
@@ -175,7 +180,8 @@ impl Found {
         })
     }
 
-    /// Two pods would have one address if it lived.
+    /// Refuses the release if the pod may still be running, because two pods could then end up with
+    /// the same address.
     fn check(&self, service: &AdminService) -> Result<(), Failure> {
         let witness = service
             .backend
@@ -193,7 +199,8 @@ impl Found {
         }
     }
 
-    /// Of this bind alone.
+    /// Returns the command that releases this allocation. It names the generation, so that it
+    /// cannot release a later allocation of the same attachment.
     fn release(&self) -> Command {
         let row = &self.row;
         Command::Release(Release {
