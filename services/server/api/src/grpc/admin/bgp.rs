@@ -1,4 +1,5 @@
-//! BGP peers: set, delete, list. No answer and no refusal has a password.
+//! Handles the admin calls that set, delete and list BGP peers. A peer's password never appears in
+//! a reply or an error.
 
 use super::AdminService;
 use crate::grpc::decode::{self, Decoded, invalid, name};
@@ -16,7 +17,8 @@ use berthd_watch::network::bgp_peer;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A router that is down gives every node an error, and an answer has room for 4 MiB.
+/// The maximum total size of the error texts in a list of BGP sessions. A router that is down
+/// causes an error on every node, and a reply is limited to 4 MiB.
 const ERRORS_BYTES_MAX: usize = 1 << 20;
 
 pub(super) async fn set(
@@ -104,7 +106,8 @@ async fn find(service: &AdminService, name: BgpPeerName) -> Result<v1::BgpPeer, 
     Ok(found.await?.ok_or(missing)?)
 }
 
-/// The ledger fills in the defaults, and checks whether the fields go together.
+/// Decodes a BGP peer from a request. The ledger later fills in the defaults, and checks that the
+/// fields are consistent.
 fn decoded(said: &v1::BgpPeer) -> Decoded<BgpPeer> {
     let vswitches =
         decode::items(&said.vswitches).map(|text| name("vswitches", text, VSwitchName::new));

@@ -1,4 +1,5 @@
-//! Chooses the addresses for commands that name a range, or need many at a time.
+//! Chooses addresses for commands that specify a range rather than single addresses, or that need
+//! many addresses at once.
 
 use super::AdminService;
 use crate::grpc::decode;
@@ -15,15 +16,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Choices that others may overtake before the caller is told who has the address.
+/// How many times addresses are chosen for a command if concurrent requests keep taking them first.
+/// After that, the caller gets an error that names the address's user.
 const TRIES: u32 = 3;
 
-/// The addresses that a request names.
+/// The addresses that a request allows the server to choose from.
 #[derive(Clone, Debug)]
 pub(super) struct Named {
-    /// Empty = it leaves the choice to the server.
+    /// The requested address ranges. If this is empty, the server may choose any address.
     pub ranges: Vec<AddressRange>,
-    /// The addresses that cool, and that the same claim or template had last.
+    /// Addresses that are in their cooling period (the delay before reuse), but may be chosen
+    /// anyway because the same claim or template used them last.
     pub own_cooling: BTreeSet<IpAddr>,
 }
 
@@ -46,7 +49,8 @@ impl AdminService {
         })
     }
 
-    /// Proposes what is chosen by looking at the ledger, and looks again if somebody was faster.
+    /// Proposes the command that `choose` builds from the current ledger. If a concurrent request
+    /// takes one of its addresses first, chooses again, up to `TRIES` times.
     pub(super) async fn propose_chosen(
         &self,
         caller: &Caller,
@@ -72,13 +76,15 @@ impl AdminService {
     }
 }
 
-/// The ranges of the definitions that the vSwitch was made for; empty = no limit. Its other addresses may be those of a LAN's hosts.
+/// Returns the address ranges from the CNI configurations for which this vSwitch was created
+/// automatically. An empty result means no limit. Addresses outside these ranges may belong to
+/// other hosts on the LAN.
 pub(super) fn defined_ranges(vswitch: &VSwitch) -> Vec<AddressRange> {
     let networks = vswitch.networks().iter().filter(|_| vswitch.is_managed());
     merge(networks.flat_map(|one| one.ranges.clone()).collect())
 }
 
-/// The addresses for one claim.
+/// Chooses the addresses for one claim, one for each IP family of the vSwitch.
 pub(super) fn set(
     ledger: &Ledger,
     vswitch: &VSwitch,
@@ -88,7 +94,9 @@ pub(super) fn set(
     sets(ledger, vswitch, field, named, vec![Vec::new()])
 }
 
-/// Completes these sets with addresses that can be obtained; else the refusal that says what there is.
+/// Completes each set in `partial` with available addresses, so that it has one for each IP family,
+/// and returns all the addresses. If there are too few, returns an error that states how many are
+/// free.
 pub(super) fn sets(
     ledger: &Ledger,
     vswitch: &VSwitch,

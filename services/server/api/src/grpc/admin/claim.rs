@@ -1,4 +1,4 @@
-//! Claims: create, delete, show, list.
+//! Handles the admin calls that create, delete, release, show and list claims.
 
 mod change;
 pub(super) mod egress;
@@ -33,7 +33,8 @@ use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Claims made at once that may overtake one whose address is chosen here.
+/// How many times an address is chosen again for a new claim, when claims that are created
+/// concurrently keep taking the chosen one.
 const OVERTAKEN_MAX: u32 = 32;
 
 pub(super) async fn create(
@@ -59,7 +60,8 @@ pub(super) async fn create(
         give_way::to_declared(service, caller, &change, declared).await?;
     }
     let ranges = repeated.unwrap_or(ranges);
-    // A new ENI may be needed for these.
+    // A running pod can keep its address for the new claim, unless the claim has security groups.
+    // Those may require a new ENI.
     let running = claim.clone();
     let running = security_groups.is_empty().then_some(running);
     let make = |(vswitch, addresses)| {
@@ -79,7 +81,8 @@ pub(super) async fn create(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// In the first vSwitch that has an address, also if others are faster than we.
+/// Creates the claim in the first of `vswitches` that has a suitable address. Retries with another
+/// address or vSwitch if a concurrent request takes the chosen address first.
 async fn propose_somewhere(
     service: &AdminService,
     caller: &Caller,
@@ -113,7 +116,8 @@ async fn propose_somewhere(
             {
                 vswitches.retain(|name| *name != vswitch.name);
             }
-            // What was chosen here others may have chosen at the same time; each time one of them has got it.
+            // A concurrent request has taken the address that was chosen here, so choose again. One
+            // of the competing requests succeeds each time.
             Err(Failure::Refused(Refusal::Taken { .. } | Refusal::AddressInUse { .. }))
                 if is_chosen && overtaken < OVERTAKEN_MAX =>
             {
@@ -128,12 +132,14 @@ fn is_named(ranges: &[AddressRange], address: IpAddr) -> bool {
     { ranges.iter() }.any(|range| range.first == address && range.last == address)
 }
 
-/// Unless single addresses are named.
+/// Returns true if the server has to choose an address, because the request names none or names a
+/// range of several.
 fn leaves_a_choice(ranges: &[AddressRange]) -> bool {
     ranges.is_empty() || ranges.iter().any(|range| range.first != range.last)
 }
 
-/// Whether another vSwitch may have what this one has not.
+/// Returns true if the failure means that this vSwitch has no suitable address, so that another
+/// vSwitch is worth trying.
 fn has_none_left(failure: &Failure) -> bool {
     matches!(
         failure,
@@ -143,7 +149,8 @@ fn has_none_left(failure: &Failure) -> bool {
     )
 }
 
-/// A pod's, one of its interfaces', or a key's.
+/// Builds the name of the claim that the request describes. A claim is for a pod, for one interface
+/// of a pod, or for a key.
 fn named(request: &v1::CreateClaimRequest) -> decode::Decoded<ClaimName> {
     let v1::CreateClaimRequest {
         cluster,
@@ -176,7 +183,7 @@ fn vswitches(request: &v1::CreateClaimRequest) -> decode::Decoded<Vec<VSwitchNam
     Ok(std::iter::once(first).chain(others).collect())
 }
 
-/// What the first try got, if this is a repeat.
+/// If this request is a retry, returns the addresses that its first attempt got.
 async fn earlier(
     service: &AdminService,
     (caller, change): (&Caller, &decode::Change),
@@ -195,7 +202,8 @@ async fn earlier(
     Ok(Some(addresses.into_iter().map(single).collect()))
 }
 
-/// What the claim's pod has at the moment, if that is among what is asked for: it keeps it.
+/// If the claim's pod is already running and its addresses match the requested vSwitches and
+/// ranges, returns those addresses so that the pod keeps them.
 fn of_running(
     ledger: &Ledger,
     claim: &ClaimName,
@@ -208,10 +216,12 @@ fn of_running(
     is_meant.then(|| Ok((vswitch, row.addresses.clone())))
 }
 
-/// Where a claim's addresses are, and which.
+/// The vSwitch and the addresses chosen for a claim, or the reason why none could be chosen.
 type Placed = Result<(Arc<VSwitch>, Vec<IpAddr>), Refusal>;
 
-/// Addresses that are named are taken, and one of a family that is not is chosen. Without any the vSwitch chooses later.
+/// Chooses the vSwitch and the addresses for a new claim. Addresses that the request names are used
+/// as they are, and one is chosen for any other IP family. If the request names none, the list is
+/// usually empty, and the vSwitch's allocator chooses later.
 fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Placed {
     let ranges = &named.ranges;
     let vswitch = place(ledger, names, named)?;
@@ -227,7 +237,9 @@ fn place_with_addresses(ledger: &Ledger, names: &[VSwitchName], named: &Named) -
     Ok((vswitch, addresses))
 }
 
-/// The first that has what is asked for. If none has, one whose refusal says why: of those that the addresses are of, else of all.
+/// Returns the first of the named vSwitches that has the requested addresses available. If none
+/// has, returns the one that will give the most useful error: the first that contains a requested
+/// address, or else the first of all.
 fn place(ledger: &Ledger, names: &[VSwitchName], named: &Named) -> Result<Arc<VSwitch>, Refusal> {
     let ids = pool::ids(ledger, names)?;
     let rows = || ids.iter().filter_map(|id| ledger.vswitch(*id));
@@ -279,7 +291,9 @@ pub(super) async fn delete(
     Ok(answer)
 }
 
-/// The word that a claim's holder is gone. The bind that is seen is named, so that no later one ends.
+/// Releases a claim's address from its current pod, on an administrator's confirmation that this
+/// pod is gone. The command names the allocation's generation, so that it cannot release a later
+/// pod's allocation.
 pub(super) async fn release(
     service: &AdminService,
     caller: &Caller,
@@ -300,7 +314,8 @@ pub(super) async fn release(
         };
         Some(holder)
     });
-    // Without a holder it is done already, perhaps by an earlier try.
+    // If no pod has the address, there is nothing to do. An earlier attempt of this request may
+    // have released it.
     if let Some(holder) = holder.await?.ok_or(missing)? {
         fence_if_silent(service, caller, &change, &holder).await?;
         let command = Command::Release(Release {
@@ -318,7 +333,9 @@ pub(super) async fn release(
     left.map_err(Failure::after_it_was_done)
 }
 
-/// A silent agent blocks the pod when it returns. Until then, the fence lets `check` report a machine that still answers.
+/// Records a fence for the pod that holds the address, if its node's agent has stopped renewing its
+/// session. The agent then blocks the pod when it comes back. Until then, the fence lets
+/// `berthctl check` report the machine if it still responds.
 async fn fence_if_silent(
     service: &AdminService,
     caller: &Caller,
@@ -404,7 +421,8 @@ async fn find(service: &AdminService, claim: ClaimName, stale: bool) -> Result<v
         egress::add_status(egress, status);
     }
     let left = session.and_then(|epoch| service.backend.sessions.time_left(epoch));
-    // An agent that was heard of lately will be again, and keeps its session.
+    // Show when the session expires only if more than half of its lifetime has passed without a
+    // renewal. An agent that renewed recently will do so again.
     if let Some(left) = left.filter(|left| left.heard_ms_ago > left.expires_in_ms) {
         shown.awaits_ms = Some(left.expires_in_ms);
     }

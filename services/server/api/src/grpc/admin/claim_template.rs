@@ -1,4 +1,5 @@
-//! Claim templates: set, delete, show, list; and whether a rolling update would wait for itself.
+//! Handles the admin calls that set, delete, show and list claim templates. Also warns if a
+//! template has too few slots for its workload's rolling update.
 
 mod slots;
 
@@ -18,8 +19,8 @@ use berthd_facts::Facts;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// A Deployment starts so many percent more pods than it has, rounded up, before it ends old ones, unless it says otherwise (Kubernetes,
-/// `spec.strategy.rollingUpdate.maxSurge`).
+/// The default of a Deployment's `spec.strategy.rollingUpdate.maxSurge` in Kubernetes. A rolling
+/// update starts this percentage of extra pods, rounded up, before it stops old ones.
 const SURGE_PERCENT: u32 = 25;
 
 pub(super) async fn set(
@@ -65,7 +66,8 @@ pub(super) async fn set(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// The request that would say it.
+/// Converts an existing claim template into the request that would create it, for use in a partial
+/// update.
 fn as_said(there: v1::ClaimTemplate) -> v1::SetClaimTemplateRequest {
     v1::SetClaimTemplateRequest {
         workload: there.workload,
@@ -80,7 +82,8 @@ fn as_said(there: v1::ClaimTemplate) -> v1::SetClaimTemplateRequest {
     }
 }
 
-/// All but the vSwitch, whose name is looked up.
+/// Decodes the claim template from the request. Its vSwitch ID is left at 0, because the caller
+/// must look up the vSwitch's name in the ledger.
 fn template(request: &v1::SetClaimTemplateRequest) -> Decoded<ClaimTemplate> {
     let v1::SetClaimTemplateRequest {
         cluster, namespace, ..
@@ -122,7 +125,9 @@ fn workload_name(text: &str, has_labels: bool) -> Decoded<WorkloadName> {
     name("workload", &clean, WorkloadName::new)
 }
 
-/// Releases up to 0.5.0 stored the workload as it was typed. Another spelling of it is no change.
+/// Returns the workload name to store, keeping the existing spelling if it names the same workload.
+/// Releases up to 0.5.0 stored the name as the user typed it, and a different spelling must not
+/// count as a change.
 fn stored_spelling(ledger: &Ledger, template: &ClaimTemplate) -> WorkloadName {
     let known = ledger
         .claim_template(&template.name)
@@ -206,7 +211,8 @@ async fn find(
     Ok(warned(service.backend.reads.facts(), &row, shown))
 }
 
-/// Only the leader knows how many pods there are to be; another replica warns of nothing.
+/// Adds a warning to the template if it has too few slots for its workload. Only the leader has the
+/// workload's replica count, so other replicas add no warning.
 fn warned(facts: &Facts, row: &ClaimTemplate, shown: v1::ClaimTemplate) -> v1::ClaimTemplate {
     let name = &row.name;
     let replicas = facts.replicas(&name.cluster, &name.namespace, row.workload.as_str());
@@ -217,7 +223,9 @@ fn warned(facts: &Facts, row: &ClaimTemplate, shown: v1::ClaimTemplate) -> v1::C
     }
 }
 
-/// A rolling update starts new pods before it ends old ones. Without a slot for them it would wait for itself.
+/// Returns a warning if the template has fewer slots than its workload has replicas, or too few for
+/// a rolling update. An update starts new pods before it stops old ones, so it would stall without
+/// spare slots.
 fn warning(row: &ClaimTemplate, replicas: u32) -> Option<String> {
     let ClaimTemplate {
         workload, slots, ..

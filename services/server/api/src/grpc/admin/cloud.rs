@@ -1,4 +1,5 @@
-//! The status of the leader's cloud calls, its audit, and the return of all ENIs.
+//! Handles the admin calls that show the status of the leader's cloud calls, compare the cloud with
+//! the ledger, and return all ENIs to the cloud.
 
 use super::AdminService;
 use crate::grpc::decode;
@@ -11,9 +12,10 @@ use berthd_allocator::cloud::state::Observation;
 use berthd_allocator::term::Trouble;
 use berthd_replica::failure::Failure;
 
-/// More are not listed: a thousand nodes wait for the same thing.
+/// The maximum number of problems listed in the cloud status. When there are more, they usually
+/// have the same cause on many nodes.
 const TROUBLES_MAX: usize = 100;
-/// Pods and claims in the plan of a release.
+/// The maximum number of pods, and of claims, that the reply to `berthctl cloud release` lists.
 const NAMES_MAX: usize = 1_000;
 
 pub(super) async fn status(
@@ -33,7 +35,8 @@ pub(super) async fn status(
     Ok(shown(&observed, listed.await?))
 }
 
-/// None if its node or vSwitch is gone.
+/// Converts a cloud problem to its API form, with names instead of IDs. Returns `None` if its node
+/// or vSwitch no longer exists.
 fn named(ledger: &Ledger, trouble: Trouble) -> Option<v1::CloudTrouble> {
     let node = match trouble.node {
         Some(berth_domain::row::NO_NODE) => "(detached ENIs)".to_owned(),

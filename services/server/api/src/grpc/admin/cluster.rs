@@ -1,4 +1,5 @@
-//! The replicas: the leader, each one's progress, and whether their ledgers agree.
+//! Handles the admin calls about the replicas: their status, transfers of the leadership, and the
+//! digest that shows whether their ledgers agree.
 
 use super::{AdminService, view};
 use crate::grpc::decode;
@@ -11,7 +12,8 @@ use berthd_replica::codec::hex;
 use berthd_replica::failure::Failure;
 use tracing::info;
 
-/// This replica's own view, perhaps stale: it answers without a leader too, which is when it is needed most.
+/// Returns this replica's own view of the cluster, which may be stale. It works without a leader,
+/// because that is when it is needed most.
 pub(super) async fn status(
     service: &AdminService,
     _caller: &Caller,
@@ -51,7 +53,8 @@ pub(super) async fn transfer(
     if let Some(to) = to {
         refuse_stranger(service, to).await?;
     }
-    // It changes nothing that the history keeps, so the log has to say who asked.
+    // Log who requested the transfer, because it does not change the ledger and so leaves no entry
+    // in the history.
     info!(principal = %caller.principal, %reason, to = request.to_member_id, "transferring leadership as requested");
     let leader = service.backend.reads.transfer_leadership(to).await?;
     Ok(v1::TransferLeadershipResponse {
@@ -59,7 +62,8 @@ pub(super) async fn transfer(
     })
 }
 
-/// A member that is none, or a learner, will not become able to lead while the caller tries again: it hears of it at once.
+/// Refuses a leadership transfer to a learner or an unknown member. Retrying would not help in
+/// these cases, so the caller gets a final error immediately.
 async fn refuse_stranger(service: &AdminService, to: MemberId) -> Result<(), Failure> {
     let voters = service
         .backend
@@ -77,7 +81,8 @@ async fn refuse_stranger(service: &AdminService, to: MemberId) -> Result<(), Fai
     Err(Failure::Refused(decode::invalid("to_member_id", reason)))
 }
 
-/// Frozen on the replica's thread, read elsewhere: a million rows take a while.
+/// Returns a checksum of this replica's ledger, and any violated invariants. It works on a snapshot
+/// on a blocking thread, because reading a million rows would delay the raft thread.
 pub(super) async fn digest(
     service: &AdminService,
     _caller: &Caller,

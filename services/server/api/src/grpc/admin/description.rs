@@ -1,4 +1,4 @@
-//! Descriptions of vSwitches and claims.
+//! Handles the admin call that sets the description of a vSwitch or a claim.
 
 use super::AdminService;
 use crate::grpc::decode::{self, Decoded, invalid, name, optional_name};
@@ -38,12 +38,13 @@ pub(super) async fn set(
     })
 }
 
-/// None if the text is empty.
+/// Validates a description from a request. Returns `None` if the text is empty.
 pub(super) fn decoded(text: &str) -> Decoded<Option<Description>> {
     optional_name("description", text.trim(), Description::new)
 }
 
-/// Of the claim with this name; empty if there is no such claim any more.
+/// Returns the description of the claim with this name, or an empty string if it has none or no
+/// longer exists.
 pub(super) async fn of_claim(service: &AdminService, claim: &str) -> Result<String, Failure> {
     let Ok(claim) = decode::claim_name("claim", claim) else {
         return Ok(String::new());

@@ -1,4 +1,4 @@
-//! ENIs that Berth has made: list.
+//! Handles the admin call that lists the ENIs which Berth manages.
 
 use super::{AdminService, node, view};
 use crate::grpc::decode::{self, optional_name};

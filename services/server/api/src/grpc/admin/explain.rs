@@ -1,4 +1,5 @@
-//! Collects everything about one pod, and explains what it waits for.
+//! Handles `berthctl explain`: collects everything that is known about one pod, and explains what
+//! it is waiting for.
 
 use super::{AdminService, holdings, view};
 use crate::grpc::decode::{self, name};
@@ -18,9 +19,11 @@ use berthd_replica::history::blocking;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A kubelet tries again within this time.
+/// How long after a refused ADD the pod is still considered to be waiting. A kubelet retries within
+/// this time.
 const WAITED_LATELY_MS: u64 = 300_000;
-/// A history that is slow or still being fetched must not keep the present from being explained.
+/// How long to wait for the pod's history. A history that is slow or still being fetched must not
+/// block the explanation of the pod's current state.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) async fn pod(
@@ -69,7 +72,8 @@ pub(super) async fn pod(
         .and_then(|pod| moving::explain(&ledger, backend, &pod.named));
     let is_waiting = explained.allocations.is_empty() && elsewhere.is_none();
     if let Some(sentences) = elsewhere {
-        // Without an allocation, the first sentence says that the pod has no address.
+        // If the pod has no allocation, replace the first sentence, which states that it has no
+        // address. It gets one from another network.
         let replaced = usize::from(explained.allocations.is_empty());
         explained.findings.splice(..replaced, sentences);
     }
@@ -129,7 +133,8 @@ pub(super) async fn pod(
     Ok(explained)
 }
 
-/// Sentences about the pod's rule and its request.
+/// Returns sentences that describe which PodNetworking rule applies to the pod, and which address
+/// it should have.
 fn wanted(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<String> {
     let request = mismatches::first_request(&service.backend, ledger, pod);
     let mut sentences = Vec::new();
@@ -149,7 +154,8 @@ fn wanted(service: &AdminService, ledger: &Ledger, pod: &Pod) -> Vec<String> {
     sentences
 }
 
-/// What its last sandbox had, a sentence for each address.
+/// Returns one sentence for each address that the pod's most recent sandbox had, according to the
+/// history.
 async fn last_addresses(
     service: &AdminService,
     caller: &Caller,
@@ -195,7 +201,7 @@ async fn last_addresses(
     Ok(ended.iter().filter(is_of_last).map(sentence).collect())
 }
 
-/// What it was refused for, also long ago.
+/// Returns one sentence for each recorded refusal of this pod's ADDs, including old ones.
 fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<String> {
     let asked = v1::ListRefusedPodsRequest {
         namespace: pod.namespace.to_string(),
@@ -218,7 +224,8 @@ fn refusals(service: &AdminService, pod: &ClaimName, name: &PodName) -> Vec<Stri
     own.map(sentence).collect()
 }
 
-/// How the agent of the holder's node stands, which the leader alone knows.
+/// If the pod's claim is waiting for its previous pod to end, returns a sentence about the session
+/// of the agent on that pod's node. Only the leader has this information.
 fn heard(service: &AdminService, explained: &v1::ExplainPodResponse) -> Option<String> {
     let node = &explained
         .claim
@@ -236,7 +243,8 @@ fn heard(service: &AdminService, explained: &v1::ExplainPodResponse) -> Option<S
     ))
 }
 
-/// Why its ADD has just had to wait; what a claim waits for is said with the claim.
+/// Returns a sentence that explains why the pod's recent ADD had to wait. Returns `None` for a pod
+/// with a claim, because the claim's description already covers that.
 fn waits(
     service: &AdminService,
     pod: &ClaimName,
@@ -251,12 +259,16 @@ fn waits(
         .then(|| format!("The pod asked for an address {ago_s} s ago and had to wait: {why}."))
 }
 
-/// A static pod may wait while an older pod of its name has the address, so only a later bind ends a wait.
+/// Returns the reason why the pod is still waiting for an address, if it is. Only an allocation
+/// made after the last refusal ends the wait, because an older pod of the same name may still have
+/// the static address.
 fn waits_for(
     service: &AdminService,
     pod: &ClaimName,
     explained: &v1::ExplainPodResponse,
 ) -> Option<String> {
+    /// A margin for rounding errors when the time of the last refusal is compared with the time of
+    /// an allocation.
     const ROUNDING_MS: u64 = 10;
     let (why, ago_ms) = service.backend.reads.facts().waits(pod)?;
     let waited_wall_ms =
@@ -268,7 +280,7 @@ fn waits_for(
     (ago_ms <= WAITED_LATELY_MS && !is_over).then_some(why)
 }
 
-/// What Kubernetes says of it.
+/// Returns a sentence that describes what the operator reports about the pod.
 fn said(known: &Lookup) -> String {
     match known {
         Lookup::NoSource => {

@@ -1,4 +1,5 @@
-//! Findings: list, acknowledge, unacknowledge.
+//! Handles the admin calls that list findings (the problems that `berthctl check` reports), and
+//! that acknowledge or unacknowledge them.
 
 use super::AdminService;
 use crate::grpc::decode::{self, Decoded, invalid};
@@ -18,8 +19,10 @@ use berthd_replica::history::blocking;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The console gives the leader 2.5 s for its warnings.
+/// How long to wait for the forecasts of subnet usage. It must stay below the 2.5 s that the
+/// console waits for the list of warnings.
 const FORECAST_PATIENCE: Duration = Duration::from_millis(1_500);
+/// The longest time for which a finding can be acknowledged, in days.
 const ACKNOWLEDGED_DAYS_MAX: u64 = 366;
 const NO_FORECASTS: &str = "subnets that will soon be full are not listed yet, because the server is still reading its history; ask again in a minute";
 
@@ -159,7 +162,8 @@ async fn acknowledged(service: &AdminService) -> Result<Vec<String>, Failure> {
     service.look(false, ids).await
 }
 
-/// Case matters only where two ids differ in nothing else.
+/// Finds the known finding ID that the user meant. An exact match is preferred; otherwise case is
+/// ignored.
 fn resolve(typed: &FindingId, known: &[String]) -> Option<FindingId> {
     let exact = known.iter().find(|id| *id == typed.as_str());
     let id = exact.or_else(|| {

@@ -1,4 +1,6 @@
-//! The service for flows: the agents' streams and answers, and the two questions of administrators.
+//! The gRPC service for flows, which are the recorded connections of pods. Agents receive queries
+//! on a stream and send back their results. Administrators list flows, export them, or find the
+//! pods behind a source address.
 
 pub(super) mod callers;
 mod export;
@@ -18,16 +20,19 @@ use berthd_watch::flows::holders::Holders;
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
-/// The path of the agents' stream.
+/// The gRPC path of the stream on which agents receive flow queries.
 pub const WATCH_FLOWS: &str = "/berth.v1.Flows/Watch";
 pub const ANSWER_FLOWS: &str = "/berth.v1.Flows/Answer";
 pub const EXPORT_FLOWS: &str = "/berth.v1.Flows/Export";
 
-/// The most sums that an agent answers with. They fit one message.
+/// The maximum number of aggregated flow records in an agent's reply, chosen so that they fit into
+/// one message.
 const RECORDS_MAX: usize = 20_000;
-/// Bounds the memory of one question.
+/// The maximum number of holdings (periods in which a pod or node had an address) that one query
+/// may load. It limits the query's memory use.
 const HOLDINGS_MAX: usize = 200_000;
-/// The most addresses, and the most holdings, of one call of ListHoldings.
+/// The maximum number of addresses in one `ListHoldings` request, and of results in one page of its
+/// reply.
 const PAGE_SIZE: usize = 10_000;
 
 #[tonic::async_trait]
@@ -94,7 +99,8 @@ fn calling_node(caller: &Caller, said: &str) -> Result<NodeName, Failure> {
     Ok(node)
 }
 
-/// All pages of these listings, with the pods of another network, and the history's gaps.
+/// Runs these `ListHoldings` requests through all their pages, and returns who had each address and
+/// when. Includes the pods of other network plugins. Also returns the gaps in the history.
 async fn holders(
     service: &AdminService,
     caller: &Caller,
@@ -124,7 +130,8 @@ async fn holders(
     Ok((all.into_iter().collect(), gaps))
 }
 
-/// The listings of the pods and nodes that had these addresses.
+/// Builds the `ListHoldings` requests that find the pods and nodes which had these addresses in the
+/// given periods.
 fn of_addresses(addresses: &[v1::AddressPeriod], stale: bool) -> Vec<v1::ListHoldingsRequest> {
     let listing = |addresses: &[v1::AddressPeriod]| v1::ListHoldingsRequest {
         addresses: addresses.to_vec(),

@@ -1,4 +1,4 @@
-//! Changes of an existing claim: extend, transfer, move.
+//! Handles the admin calls that extend, transfer or move an existing claim.
 
 use super::super::{AdminService, chosen, pod_networking, view};
 use super::{find, missing};
@@ -46,7 +46,8 @@ pub(in crate::grpc::admin) async fn transfer(
     pod_networking::check_claim(service, &to).await?;
     let id = match id_of(service, &claim).await {
         Ok(id) => id,
-        // An earlier try of this request has done it, perhaps: then the ledger answers it as that.
+        // The claim does not exist, so an earlier attempt of this request may already have
+        // transferred it. Use its new name, so that the ledger can recognise the retry.
         Err(missing) => id_of(service, &to).await.map_err(|_| missing)?,
     };
     let command = Command::TransferClaim(TransferClaim {
@@ -58,7 +59,7 @@ pub(in crate::grpc::admin) async fn transfer(
     after(service, to).await
 }
 
-/// To another vSwitch, with another address.
+/// Moves a claim to another vSwitch, where it gets a new address.
 pub(in crate::grpc::admin) async fn relocate(
     service: &AdminService,
     caller: &Caller,

@@ -1,4 +1,5 @@
-//! Egress claims: their spec, and what only the leader knows of them.
+//! Handles the admin calls for egress claims, which give selected pods a shared source address. It
+//! sets their spec, and adds the status that only the leader has.
 
 use super::super::vswitch::outside::destination;
 use super::super::{AdminService, view};
@@ -17,10 +18,13 @@ use berthd_replica::failure::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// See egress.proto.
+/// The maximum number of selected pods listed in an egress claim's status. It is documented in
+/// egress.proto.
 const PODS_MAX: usize = 1_000;
-/// The leader needs a round of its plan to end a deleted claim.
+/// How long a deletion waits for the egress claim to be removed. The leader needs a planning round
+/// for that.
 const ENDS_WITHIN: Duration = Duration::from_secs(5);
+/// How often to check whether a deleted egress claim has been removed.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 pub(in crate::grpc::admin) async fn set(
@@ -76,7 +80,8 @@ fn spec(said: &v1::EgressSpec) -> Decoded<EgressSpec> {
     Ok(spec)
 }
 
-/// Answers reach a pod's node only through the overlay.
+/// Refuses an egress claim if no node uses Berth's overlay network, because replies can only reach
+/// a pod's node through the overlay.
 fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
     let mut endpoints = ledger
         .nodes()
@@ -90,7 +95,8 @@ fn check_overlay(ledger: &Ledger) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The request's id belongs to the spec, which is the last step.
+/// Builds the request that creates the claim underlying an egress claim. It has no request ID,
+/// because that is used for the last step, which sets the spec.
 fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateClaimRequest {
     let mut vswitches = request.vswitches.into_iter();
     v1::CreateClaimRequest {
@@ -108,14 +114,16 @@ fn creation(name: &ClaimName, request: v1::SetEgressClaimRequest) -> v1::CreateC
     }
 }
 
-/// A deletion is done only when the address is free, so the caller repeats it until then.
+/// Waits until a deleted egress claim is gone and its address is free. Returns an error if that
+/// takes too long, and the caller then repeats the deletion.
 pub(super) async fn wait_for_end(service: &AdminService, name: &ClaimName) -> Result<(), Failure> {
     let deadline = Instant::now() + ENDS_WITHIN;
     let nodes = loop {
         if let Some(nodes) = service.backend.egress.ended(name).await {
             break nodes;
         }
-        // The leader's last plan may be older than the claim, so only the ledger shows its end.
+        // Check the ledger too. The claim may be missing from the leader's last plan only because
+        // that plan is older than the claim.
         let sought = name.clone();
         let is_gone = service.look(true, move |ledger| ledger.claim_named(&sought).is_none());
         if is_gone.await? {

@@ -1,4 +1,4 @@
-//! Lists the claims whose workload or namespace is gone.
+//! Lists orphaned claims: those whose workload or namespace no longer exists in Kubernetes.
 
 use crate::grpc::admin::{AdminService, view};
 use crate::grpc::decode::invalid;
@@ -10,7 +10,8 @@ use berthd_diagnostics::workloads::Workloads;
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 
-/// One page. Without current facts it is refused, because an empty list would say that there are no orphans.
+/// Returns one page of orphaned claims. Fails if the operator's report of the Kubernetes state is
+/// not up to date, because an empty list would wrongly suggest that there are none.
 pub(super) async fn list(
     service: &AdminService,
     namespace: Option<Namespace>,

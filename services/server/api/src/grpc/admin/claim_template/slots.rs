@@ -1,4 +1,6 @@
-//! Chooses the addresses of a template's open slots: first those that its running pods have, then others of its list.
+//! Chooses addresses for those slots of a claim template that still need one. It prefers the
+//! addresses that the template's running pods already have, and then takes others from the
+//! template's list.
 
 use super::super::AdminService;
 use super::super::chosen::{self, Named};
@@ -22,14 +24,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A template as it is asked for, with what the ledger does not know.
+/// A requested claim template, together with the data from outside the ledger that is needed to
+/// choose its addresses.
 pub(super) struct Wanted {
     template: ClaimTemplate,
     vswitch: VSwitchName,
     named: Named,
-    /// The request changes only the fields that it names.
+    /// True if the request is a partial update, which changes only the fields in its update mask.
     is_masked: bool,
-    /// The pods that the template selects, each with the slot of its ordinal.
+    /// The pods that the template selects. A StatefulSet's pod comes with the slot number that
+    /// matches its ordinal.
     pods: Vec<(NamedPod, Option<u32>)>,
 }
 
@@ -95,7 +99,8 @@ impl Wanted {
             ranges: self.list(ledger),
             ..self.template.clone()
         };
-        // The ledger refuses too many slots, and another vSwitch, whatever their addresses.
+        // Choose no addresses if the template has too many slots or changes its vSwitch, because
+        // the ledger refuses that anyway.
         let stays = ledger
             .claim_template(&template.name)
             .is_none_or(|known| known.vswitch == vswitch.id);
@@ -118,7 +123,9 @@ impl Wanted {
         }))
     }
 
-    /// The list to store. Who adds slots may name addresses for the new ones alone; the list then keeps those of the others.
+    /// Returns the address list to store in the template. A partial update that adds slots may name
+    /// addresses for only the new slots. The list then also keeps the addresses of the existing
+    /// slots.
     fn list(&self, ledger: &Ledger) -> Vec<AddressRange> {
         if ledger.version() < OWNERS {
             return Vec::new();
@@ -154,7 +161,9 @@ impl Wanted {
         list
     }
 
-    /// The running pods that open slots take over: by ordinal, else by their address' place in the list, else the lowest.
+    /// Assigns running pods to the open slots, so that the pods keep their addresses. A pod gets
+    /// the slot of its ordinal if it has one. Otherwise it gets the slot at its address's position
+    /// in the list, or else the lowest free slot.
     fn adopted(
         &self,
         ledger: &Ledger,
@@ -175,7 +184,8 @@ impl Wanted {
                     .zip(listed(&template.ranges, Family::of(*own)));
                 places.find_map(|(number, at)| (at == *own).then_some(number))
             });
-            // Two StatefulSets under one template have the same ordinals.
+            // Ignore the ordinal if another pod already has that slot. This happens when the
+            // template selects two StatefulSets.
             let number = match ordinal.filter(|number| !adopted.contains_key(number)) {
                 Some(number) => Some(number).filter(is_free),
                 None => place.into_iter().chain(open.iter().copied()).find(is_free),
@@ -186,7 +196,8 @@ impl Wanted {
     }
 }
 
-/// The pod's first interface in the template's vSwitch, if a slot can take its addresses.
+/// Returns the pod's first allocation in the template's vSwitch, if a slot of the template can take
+/// over its addresses.
 fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Option<Arc<Allocation>> {
     let is_its = |row: &Arc<Allocation>| {
         row.vswitch == template.vswitch
@@ -200,7 +211,8 @@ fn adoptable(ledger: &Ledger, template: &ClaimTemplate, pod: &NamedPod) -> Optio
         .then_some(row)
 }
 
-/// The address that a slot keeps when the list changes only for its other family.
+/// Returns the addresses that a slot keeps because the template's new list still allows them. This
+/// happens when the list changes only for the other IP family.
 fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAddr> {
     let claim = ledger.claim_named(&template.name.slot(number));
     let mut addresses = claim.map_or_else(Vec::new, |claim| claim.addresses.clone());
@@ -214,7 +226,9 @@ fn retained(ledger: &Ledger, template: &ClaimTemplate, number: u32) -> Vec<IpAdd
     addresses
 }
 
-/// Refuses a new template while facts are missing, as after a server's start, if it might have to adopt a pod.
+/// Refuses a new template if a running pod might belong to it. Called while the operator has not
+/// yet reported the pods, as after a server restart, because the template could not take over that
+/// pod's address then.
 async fn check_nobody_runs(service: &AdminService, template: ClaimTemplate) -> Result<(), Failure> {
     let ledger = service.backend.reads.read(Ledger::clone).await?;
     if ledger.version() < OWNERS || ledger.claim_template(&template.name).is_some() {

@@ -1,4 +1,5 @@
-//! Lists who may have been behind the addresses of nodes and egress claims. `enrich`, `whohas` and the console all get their answer here.
+//! Finds the pods that may have made a connection whose source was the address of a node or of an
+//! egress claim. `berthctl enrich`, `berthctl whohas` and the console all use this.
 
 use super::port_blocks::PortBlocks;
 use super::{AdminService, RECORDS_MAX, holders, of_addresses};
@@ -20,21 +21,28 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// See flows.proto.
+/// The maximum number of sightings (an address seen at some time) in one request. It is documented
+/// in flows.proto.
 const SIGHTINGS_MAX: usize = 1_000;
+/// The maximum number of peer addresses, and of ports, in one sighting.
 const PEERS_MAX: usize = 8;
+/// The largest time margin that a request may allow around each sighting: 31 days.
 const MARGIN_MS_MAX: u64 = 31 * 24 * 3_600_000;
-/// The margin of `whohas`, which is the default of `enrich`.
+/// The time margin around a sighting that `berthctl whohas` uses. It equals the default margin of
+/// `berthctl enrich`.
 const USUAL_MARGIN_MS: u64 = 2_000;
+/// The maximum number of nodes that are queried at the same time for one request.
 const CONCURRENT_NODES: usize = 16;
 
-/// One node, and the place of each sighting's selector in the query to it.
+/// The data collected about one node. `selectors` maps the index of each sighting to the index of
+/// its selector in the flow query sent to the node.
 struct Asked {
     view: NodeView,
     selectors: HashMap<usize, usize>,
 }
 
-/// The node that had an address at a moment, with its masqueraded pods. None if it was no node's.
+/// Returns the node that had an address at the requested time, together with the pods that it
+/// masqueraded. Returns `None` if no node had the address.
 pub(in crate::grpc::admin) async fn at(
     service: &AdminService,
     caller: &Caller,
@@ -167,7 +175,8 @@ fn sightings(request: &v1::ListCallersRequest) -> Decoded<Vec<Sighting>> {
     request.sightings.iter().map(sighting).collect()
 }
 
-/// Reads a node's pods from the history, and asks its agent about the sightings at these places.
+/// Reads from the history which pods ran on a node, and queries its agent for the flows that match
+/// the sightings. `places` are the indexes of the sightings that concern this node.
 async fn ask(
     service: &AdminService,
     caller: &Caller,
@@ -218,8 +227,9 @@ async fn ask(
     Ok(Asked { view, selectors })
 }
 
-/// The vSwitches whose pods the node has not masqueraded, neither at that time nor now. The history lacks the conflist's choice,
-/// so the node's last report about its present pods stands in for it.
+/// Returns the vSwitches whose pods this node did not masquerade, both at `wall_ms` and now. The
+/// history does not record the setting in the node's CNI configuration, so the node's latest report
+/// about its current pods is used instead.
 async fn unmasqueraded(
     service: &AdminService,
     node: &str,
