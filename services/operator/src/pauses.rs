@@ -1,13 +1,15 @@
-//! How long to wait before the next try.
+//! Computes exponential backoff between retries.
 
 use std::time::Duration;
 
-/// Short enough that a watch that was closed is missed by nobody.
+/// The first backoff delay. It is short so that a watch that ended normally is resumed with no
+/// noticeable gap.
 const FIRST: Duration = Duration::from_millis(100);
-/// An API server that comes back is found within this time; one that is down is asked a dozen times a minute for each kind.
+/// The longest backoff delay. A recovered API server is noticed within this time, and one that is
+/// down gets about twelve requests a minute for each kind.
 const LONGEST: Duration = Duration::from_secs(5);
 
-/// Doubles with every try in a row that was over at once.
+/// An exponential backoff. The delay doubles with each consecutive attempt that ends quickly.
 #[derive(Debug)]
 pub struct Pauses {
     next: Duration,
@@ -16,17 +18,18 @@ pub struct Pauses {
 // === impl Pauses ===
 
 impl Pauses {
-    /// As if nothing had been tried yet.
+    /// Creates a backoff that starts at the shortest delay.
     pub fn new() -> Self {
         Self { next: FIRST }
     }
 
-    /// It worked.
+    /// Returns to the shortest delay. Call this after a success.
     pub fn reset(&mut self) {
         *self = Self::new();
     }
 
-    /// How long to wait after a try that lasted so long.
+    /// Returns the delay before the next attempt, given how long the last one ran. An attempt that
+    /// ran for at least half of `LONGEST` resets the backoff.
     pub fn after(&mut self, lasted: Duration) -> Duration {
         if lasted >= LONGEST / 2 {
             self.reset();

@@ -1,6 +1,7 @@
-//! The warning of `helm uninstall` about ENIs that stay in the account.
+//! Warns during `helm uninstall` if Berth's ENIs remain in the cloud account.
 //!
-//! The hook runs after the servers are gone, and has no certificate. So the leading operator keeps a note for it.
+//! The uninstall hook runs after the servers are gone, and has no certificate. So the leading
+//! operator records in advance, in a ConfigMap annotation, whether any ENIs exist.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,14 +20,17 @@ use crate::runner::{Runner, TaskError};
 use crate::subnets::NOTE;
 use crate::{Error, cluster};
 
-/// Set by the operator on the ConfigMap berth-cluster: whether Berth has ENIs, for the warning of `helm uninstall`.
+/// Set by the operator on the ConfigMap berth-cluster: whether Berth has ENIs, for the warning of
+/// `helm uninstall`.
 const HAS_ENIS: &str = "berth.io/has-enis";
-/// People uninstall right after `cloud release`.
+/// How often the servers are asked whether ENIs exist. The interval is short because users
+/// uninstall right after running `berthctl cloud release`.
 const INTERVAL: Duration = Duration::from_secs(1);
 const REMEDY: &str = "Running pods still need theirs. To return them, install Berth again with the same values, \
     run `kubectl berth cloud release`, and uninstall.";
 
-/// While the servers do not answer, the last note stays.
+/// Runs forever, recording in an annotation whether Berth has any ENIs. While the servers are
+/// unreachable, the last value stays.
 pub(crate) async fn keep_note(
     kubernetes: &kube::Client,
     namespace: &str,
@@ -52,7 +56,8 @@ pub(crate) async fn keep_note(
     .await
 }
 
-/// A note that cannot be read gives a warning too, and does not fail the uninstall.
+/// Prints a warning unless the operator's annotation shows that no ENIs are left. An unreadable
+/// annotation also causes a warning, but does not fail the uninstall.
 pub async fn warn(arguments: &Arguments, namespace: &str) -> Result<(), Error> {
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
     let note = within(Api::<ConfigMap>::namespaced(kubernetes, namespace).get(NOTE))

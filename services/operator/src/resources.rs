@@ -1,4 +1,5 @@
-//! Berth's configuration as custom resources. Each kind says how its spec becomes a row of the ledger; one controller does the rest.
+//! Applies Berth's custom resources to the ledger. Each kind defines how its spec maps to a row (an
+//! entry) of the ledger, and one generic controller does the rest.
 
 mod api;
 mod bgp_peer;
@@ -37,27 +38,29 @@ use crate::{Error, cluster};
 use declared::Declared;
 use queue::Queue;
 
-/// One `kubectl apply` changes many objects, and after this pause one round sees them all.
+/// How long to wait after an object changes before reconciling. One `kubectl apply` changes many
+/// objects, and this delay lets a single round handle them all.
 const GATHER: Duration = Duration::from_millis(200);
 
-/// What all controllers share.
+/// The clients and settings that the controllers of all custom resources share.
 struct Context<'a> {
     kubernetes: &'a kube::Client,
     berth: &'a Client,
     runner: &'a Runner,
-    /// The first part of claims' names.
+    /// The name of this Kubernetes cluster in Berth, which is the first part of every claim's name.
     cluster: &'a str,
-    /// The operator's own.
+    /// The namespace in which the operator runs.
     namespace: &'a str,
-    /// The chart has installed this operator.
+    /// True if the Helm chart installed this operator.
     has_chart: bool,
-    /// Objects are compared with the ledger this often, and whenever one changes.
+    /// How often the objects are compared with the ledger. An object is also compared whenever it
+    /// changes.
     resync: Duration,
-    /// A finalizer holds a deleted object for this long at most.
+    /// The longest time for which the finalizer blocks the deletion of an object.
     finalizer_limit: Duration,
 }
 
-/// Applies all objects to the ledger, for ever.
+/// Runs the controllers of all custom resources forever.
 pub(crate) async fn run(
     arguments: &Arguments,
     kubernetes: &kube::Client,
@@ -88,7 +91,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Reports all objects as facts.
+/// Starts watching Berth's custom resources and reporting them to the servers, so that pods can
+/// wait for objects that are not applied yet.
 pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Sender<Told>) {
     feed.follow::<Declared<vswitch::VSwitch>>(kubernetes, tell);
     feed.follow::<Declared<claim::IpClaim>>(kubernetes, tell);
@@ -99,7 +103,8 @@ pub(crate) fn follow(feed: &mut Feed, kubernetes: &kube::Client, tell: &mpsc::Se
     feed.follow::<Declared<bgp_peer::BgpPeer>>(kubernetes, tell);
 }
 
-/// For the time after the last operator: without one, a finalizer would block its namespace for ever.
+/// Removes Berth's finalizer from all its custom resources. This is run after the last operator has
+/// stopped, because the finalizer would otherwise block namespace deletion forever.
 pub async fn remove_finalizers(arguments: &Arguments) -> Result<(), Error> {
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
     let failed = |failure: Failure| Error::Finalizers(Box::new(failure));

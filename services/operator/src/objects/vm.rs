@@ -1,4 +1,5 @@
-//! KubeVirt's objects, and the IPAMClaims of the network plumbing standard. A cluster may have neither.
+//! Converts KubeVirt's objects, and the IPAMClaims of the Network Plumbing Working Group's
+//! standard, into reports for the servers. A cluster may lack the CRDs of either.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,17 +11,17 @@ use serde_json::Value;
 use super::workload::named;
 use super::{Metadata, Name, Object};
 
-/// The secondary networks that Multus gives a pod.
+/// The pod annotation that lists the secondary networks that Multus attaches.
 const NETWORKS: &str = "k8s.v1.cni.cncf.io/networks";
 const KUBEVIRT: &str = "kubevirt.io/v1";
 
-/// It outlives its instances.
+/// A KubeVirt VirtualMachine. It persists across restarts, each of which creates a new instance.
 #[derive(Clone, Debug, Deserialize)]
 pub struct VirtualMachine {
     metadata: Metadata,
 }
 
-/// One run of a machine.
+/// A KubeVirt VirtualMachineInstance, which is one run of a virtual machine.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Instance {
     metadata: Metadata,
@@ -28,7 +29,8 @@ pub struct Instance {
     status: Status,
 }
 
-/// The request to move an instance.
+/// A KubeVirt VirtualMachineInstanceMigration, which requests a live migration of an instance to
+/// another node.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Migration {
     metadata: Metadata,
@@ -38,7 +40,7 @@ pub struct Migration {
     status: Status,
 }
 
-/// The request to keep addresses.
+/// An IPAMClaim, which requests that an interface keeps its addresses when its pod is replaced.
 #[derive(Clone, Debug, Deserialize)]
 pub struct IpamClaim {
     metadata: Metadata,
@@ -48,7 +50,8 @@ pub struct IpamClaim {
     status: Status,
 }
 
-/// Of all these kinds.
+/// The `spec` fields that Berth uses from migrations and IPAMClaims. Fields that a kind lacks stay
+/// empty.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Spec {
@@ -57,7 +60,8 @@ struct Spec {
     interface: String,
 }
 
-/// Of all these kinds.
+/// The `status` fields that Berth uses from instances, migrations and IPAMClaims. Fields that a
+/// kind lacks stay empty.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Status {
@@ -78,9 +82,11 @@ struct MigrationState {
     failed: bool,
 }
 
-/// By interface: the IPAMClaims that a pod names. Multus calls an interface without a name after its place in the list.
+/// Maps each of the pod's interfaces to the IPAMClaim that its Multus annotation references. As in
+/// Multus, an unnamed interface is called `netN`, where N is its position in the list.
 pub(super) fn references(pod: &Metadata) -> HashMap<String, String> {
-    // The annotation's short form is no JSON, and cannot name a claim.
+    // Ignore the annotation if it is not JSON. Its short, comma-separated form cannot reference an
+    // IPAMClaim.
     let list = pod
         .annotations
         .get(NETWORKS)
@@ -102,7 +108,7 @@ pub(super) fn references(pod: &Metadata) -> HashMap<String, String> {
         .collect()
 }
 
-/// What the four kinds have in common.
+/// Implements the parts of `Object` that are the same for the four optional kinds in this module.
 macro_rules! defined_by_others {
     () => {
         const IS_OPTIONAL: bool = true;

@@ -1,4 +1,5 @@
-//! The controllers that make pods. Their facts say whether a static address is still needed, and which CronJob a Job belongs to.
+//! Converts workload controllers, such as StatefulSets and Deployments, into reports. From these,
+//! the servers learn whether a static address is still needed, and which CronJob a Job belongs to.
 
 use berth_conventions::annotations::OWN;
 use berth_proto::v1::WorkloadFact;
@@ -7,16 +8,17 @@ use serde::Deserialize;
 
 use super::{Metadata, Name, Object};
 
-/// The fields of all these kinds.
+/// The `spec` fields that Berth uses from any kind of workload. Fields that a kind lacks stay
+/// empty.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 struct Spec {
     replicas: Option<u32>,
-    /// Only a StatefulSet has them.
+    /// The numbering of a StatefulSet's pods. Other kinds do not have this field.
     ordinals: Option<Ordinals>,
     strategy: Option<Strategy>,
     template: Option<PodTemplate>,
-    /// Only a CronJob has one.
+    /// The template for a CronJob's Jobs. Other kinds do not have this field.
     job_template: Option<Box<Workload>>,
 }
 
@@ -29,7 +31,7 @@ struct Ordinals {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 struct Strategy {
-    /// Only a Deployment's strategy has a type.
+    /// The update strategy of a Deployment, such as "Recreate". Empty for other kinds.
     r#type: String,
 }
 
@@ -86,7 +88,8 @@ workload!(Job, "batch/v1", "jobs", is_optional: true);
 workload!(CronJob, "batch/v1", "cronjobs", is_optional: true);
 workload!(Rollout, "argoproj.io/v1alpha1", "rollouts", is_optional: true);
 
-/// The fact that says only whether an object exists.
+/// Builds a workload report that contains only the object's kind and name, and whether it was
+/// deleted.
 pub(super) fn named<K: Object>(name: Name, gone: bool) -> WorkloadFact {
     WorkloadFact {
         namespace: name.namespace,
@@ -98,7 +101,8 @@ pub(super) fn named<K: Object>(name: Name, gone: bool) -> WorkloadFact {
 
 impl Workload {
     fn describe(self, named: WorkloadFact) -> WorkloadFact {
-        // Not every release of `kubectl create job --from` marks the CronJob as the controller.
+        // Accept any CronJob among the owners, because some versions of `kubectl create job --from`
+        // do not mark it as the controller.
         let mut owners = self.metadata.owner_references.iter();
         let owner = owners.find(|owner| owner.kind == CronJob::TYPE.1);
         let job = self.spec.job_template.unwrap_or_default();
@@ -110,7 +114,9 @@ impl Workload {
             .metadata;
         let mut misplaced = self.metadata.annotations;
         misplaced.extend(job.metadata.annotations);
-        // A CronJob's Jobs only repeat its mistake.
+        // Keep the Berth annotations that were mistakenly put on the workload instead of its pod
+        // template. Skip Jobs that belong to a CronJob, because they only repeat the CronJob's
+        // mistake.
         misplaced.retain(|name, _| {
             owner.is_none() && name.starts_with(OWN) && !pod.annotations.contains_key(name)
         });

@@ -1,4 +1,4 @@
-//! Reads and writes the custom resources of one kind.
+//! Reads and writes the custom resources of one kind through the Kubernetes API.
 
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -14,43 +14,46 @@ use crate::events::{warn_once, warning};
 use crate::failure::{Failure, NOT_FOUND, within};
 use crate::runner::Runner;
 
-/// Of our kinds, and of Terway's.
+/// The API version of Berth's custom resources, and also of Terway's PodNetworking.
 const VERSION: &str = "v1beta1";
 /// The finalizer that holds one of Berth's objects until the ledger has deleted what it declares.
 const FINALIZER: &str = "berth.io/ledger";
 const FIELD_MANAGER: &str = "berth-operator";
+/// The number of objects to request per page of a list.
 const PAGE_SIZE: u32 = 500;
 
-/// As its definition names it.
+/// Identifies a kind of custom resource by the names in its CRD.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
     group: &'static str,
     version: &'static str,
-    /// "VSwitch"
+    /// The kind's name, such as "VSwitch".
     pub name: &'static str,
     pub plural: &'static str,
 }
 
-/// Names an object in a cache.
+/// The key (namespace and name) of a custom resource in a cache.
 pub type Key = ObjectRef<DynamicObject>;
 
-/// All objects of one kind, in all namespaces.
+/// A client for the custom resources of one kind, across all namespaces.
 pub struct Resources {
     kubernetes: kube::Client,
     resource: ApiResource,
 }
 
-/// Whether the object's deletion waits for the operator.
+/// Returns true if the object has Berth's finalizer, so that its deletion waits for the operator.
 pub fn has_finalizer(object: &DynamicObject) -> bool {
     object.finalizers().iter().any(|name| name == FINALIZER)
 }
 
-/// Whether the status is about the present spec. A deletion counts as a new spec.
+/// Returns true if the object's status describes its current generation. Kubernetes also increments
+/// the generation when a deletion starts.
 pub fn is_observed(object: &DynamicObject) -> bool {
     object.data["status"]["observedGeneration"].as_i64() == object.metadata.generation
 }
 
-/// When the object was created, in ms since 1970. Kubernetes keeps whole seconds.
+/// Returns the object's creation time in milliseconds since the Unix epoch. Kubernetes stores only
+/// whole seconds.
 pub fn created_wall_ms(object: &DynamicObject) -> u64 {
     let created = object.creation_timestamp();
     created.map_or(0, |time| time.0.as_millisecond().unsigned_abs())
@@ -126,7 +129,7 @@ impl Resources {
         ObjectRef::new_with(name, self.resource.clone()).within(namespace)
     }
 
-    /// None if Kubernetes does not know the kind.
+    /// Lists all objects of this kind. Returns `None` if the kind's CRD is not installed.
     pub async fn list(&self) -> Result<Option<Vec<DynamicObject>>, Failure> {
         let mut parameters = ListParams::default().limit(PAGE_SIZE);
         let mut objects = Vec::new();
@@ -136,7 +139,7 @@ impl Resources {
                 page => page?,
             };
             objects.extend(page.items.into_iter().map(|mut object| {
-                // Most of an object's bytes.
+                // Drop the managed fields, which make up most of an object's size.
                 object.metadata.managed_fields = None;
                 object
             }));
@@ -147,7 +150,8 @@ impl Resources {
         }
     }
 
-    /// Begins to follow all objects.
+    /// Starts a cache of all objects of this kind. If `queue` is given, it receives the key of each
+    /// changed object.
     pub fn cache(
         &self,
         runner: &Runner,
@@ -160,7 +164,8 @@ impl Resources {
         )
     }
 
-    /// Whether the API server still has this version of the object. It asks by a list, because the role allows no `get`.
+    /// Returns true if `object` is still the latest version on the API server. It uses a list
+    /// request, because the operator's role does not allow `get`.
     pub async fn is_current(&self, object: &DynamicObject) -> Result<bool, Failure> {
         let named = ListParams::default().fields(&format!("metadata.name={}", object.name_any()));
         let found = within(self.api(object.namespace()).list(&named)).await?;
@@ -169,12 +174,13 @@ impl Resources {
         }))
     }
 
-    /// "vswitches.berth.io"
+    /// Returns the name of this kind's CRD, such as "vswitches.berth.io".
     fn definition(&self) -> String {
         format!("{}.{}", self.resource.plural, self.resource.group)
     }
 
-    /// None once the definition is deleted. Kubernetes marks it before it deletes the first object of its kind.
+    /// Returns the uid of this kind's CRD, or `None` if the CRD is missing or being deleted.
+    /// Kubernetes marks a CRD as deleted before it deletes any of its objects.
     pub async fn definition_uid(&self) -> Result<Option<String>, Failure> {
         let definition = ApiResource::erase::<CustomResourceDefinition>(&());
         let api = Api::<DynamicObject>::all_with(self.kubernetes.clone(), &definition);
@@ -184,12 +190,13 @@ impl Resources {
             .and_then(|found| found.uid()))
     }
 
-    /// An object without a namespace.
+    /// Fetches a cluster-scoped object, or returns `None` if it does not exist.
     pub async fn get(&self, name: &str) -> Result<Option<DynamicObject>, Failure> {
         within(self.api(None).get_opt(name)).await
     }
 
-    /// Creates or updates an object without a namespace. Fields that others have set beside these stay.
+    /// Creates or updates a cluster-scoped object with server-side apply. Other fields that other
+    /// clients have set are preserved.
     pub async fn apply(&self, name: &str, labels: Value, spec: Value) -> Result<(), Failure> {
         let object = Patch::Apply(json!({
             "apiVersion": self.resource.api_version,
@@ -202,7 +209,7 @@ impl Resources {
         Ok(())
     }
 
-    /// Creates an object with our finalizer.
+    /// Creates an object that already has Berth's finalizer.
     pub async fn create(
         &self,
         mut metadata: ObjectMeta,
@@ -220,7 +227,7 @@ impl Resources {
         .await
     }
 
-    /// Unless the object has changed since it was read.
+    /// Deletes the object. Fails with a conflict if it has changed since it was read.
     pub async fn delete(&self, object: &DynamicObject) -> Result<(), Failure> {
         let parameters = DeleteParams::default().preconditions(Preconditions {
             resource_version: object.resource_version(),
@@ -234,7 +241,8 @@ impl Resources {
         Ok(())
     }
 
-    /// Adds or removes our finalizer, unless the object has changed since it was read.
+    /// Adds or removes Berth's finalizer. Fails with a conflict if the object has changed since it
+    /// was read.
     pub async fn set_finalizer(&self, object: &mut DynamicObject, on: bool) -> Result<(), Failure> {
         if has_finalizer(object) == on {
             return Ok(());
@@ -250,7 +258,8 @@ impl Resources {
         Ok(())
     }
 
-    /// Writes the status if it differs, unless the object has changed since it was read.
+    /// Writes the object's status if it differs from the current one. Fails with a conflict if the
+    /// object has changed since it was read.
     pub async fn set_status(
         &self,
         object: &mut DynamicObject,
@@ -264,7 +273,7 @@ impl Resources {
         Ok(())
     }
 
-    /// In the log, and as an event of the object.
+    /// Logs a warning, and records it as an event on the object.
     pub async fn warn(&self, object: &DynamicObject, reason: &str, note: &str) {
         let regarding = object.object_ref(&self.resource);
         warn_once(
@@ -274,7 +283,8 @@ impl Resources {
         .await;
     }
 
-    /// The same for the kind's definition, which need not exist.
+    /// Logs a warning, and records it as an event on this kind's CRD. The CRD does not have to
+    /// exist.
     pub async fn warn_of_definition(&self, reason: &str, note: &str) {
         let regarding = ObjectReference {
             api_version: Some(CustomResourceDefinition::api_version(&()).into()),

@@ -1,4 +1,6 @@
-//! `BGPPeer`: a router, in MetalLB's field names. The ledger gets node names in place of selectors, and the password in place of its Secret.
+//! Applies `BGPPeer` objects, which describe a BGP router with the same field names as MetalLB.
+//! Before a peer is stored in the ledger, its node selectors are resolved to node names, and its
+//! Secret to the password.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +22,8 @@ use super::{Context, Kind};
 use crate::failure::within;
 
 const PASSWORD_KEY: &str = "password";
-/// A restore, which may bring back an old password, skips at least this many revisions.
+/// The minimum number of revisions that the ledger skips when it is restored. A restore may bring
+/// back an old password, so a jump of this size makes the operator apply the peer again.
 const RESTORE_JUMP: u64 = 1 << 40;
 
 #[derive(Default, Deserialize)]
@@ -46,10 +49,11 @@ pub struct BgpPeer {
     #[serde(rename = "vSwitches")]
     vswitches: Vec<String>,
     node_selectors: Vec<LabelSelector>,
-    /// Those that the selectors match; none = all.
+    /// The names of the nodes that `node_selectors` match, or `None` for all nodes.
     #[serde(skip)]
     nodes: Option<Vec<String>>,
-    /// Salts the hash in the status, so that its readers cannot try passwords against it.
+    /// The uid of the password's Secret. It salts the hash in the object's status, so that readers
+    /// of the status cannot test guessed passwords against it.
     #[serde(skip)]
     secret_uid: Option<String>,
 }
@@ -132,7 +136,8 @@ impl Spec for BgpPeer {
             })
         };
         let outcome = set(peer.clone()).await;
-        // Two peers of one router that swap nodes would refuse each other for ever, unless one lets its old nodes go.
+        // If the update was refused, at least remove the nodes that are no longer selected.
+        // Otherwise two peers of the same router that swap nodes would block each other forever.
         if let (Err(Error::Refused(_)), Some(names)) = (&outcome, self.remaining_nodes(before)) {
             let nodes = Some(NodeNames { names });
             drop(set(v1::BgpPeer { nodes, ..peer }).await);
@@ -149,7 +154,8 @@ impl Spec for BgpPeer {
 }
 
 impl BgpPeer {
-    /// The ledger's nodes that are still selected; none = no node has left.
+    /// Returns the peer's nodes in the ledger that the selectors still match. Returns `None` if no
+    /// node has dropped out.
     fn remaining_nodes(&self, before: Option<&Row>) -> Option<Vec<String>> {
         let (old, mut names) = (before?.settings["nodes"].as_array()?, self.nodes.clone()?);
         names.retain(|name| old.iter().any(|known| known == name));
@@ -178,7 +184,8 @@ impl SecretReference {
     }
 }
 
-/// Without the byte order mark and the line end that a Secret made from a file may have.
+/// Reads the password from the Secret. It strips the byte order mark and trailing newline that a
+/// Secret created from a file may contain.
 fn password(secret: &Secret) -> Result<String, Problem> {
     let bytes = secret.data.as_ref().and_then(|data| data.get(PASSWORD_KEY));
     let text = bytes.and_then(|bytes| str::from_utf8(&bytes.0).ok());
@@ -195,7 +202,8 @@ fn password(secret: &Secret) -> Result<String, Problem> {
     }
 }
 
-/// The sorted names of the nodes that match any selector; none = all nodes.
+/// Returns the sorted names of the nodes that match any of the selectors, or `None` if all nodes
+/// are selected.
 async fn select(
     kubernetes: &kube::Client,
     selectors: &[LabelSelector],
@@ -228,7 +236,7 @@ fn warning(nodes: Option<&[String]>, sessions: &[BgpSession]) -> Option<String> 
     if nodes.is_some_and(<[String]>::is_empty) {
         return Some("nodeSelectors match no node; correct them, or label the nodes".to_owned());
     }
-    // All sessions of a new peer are unknown for a moment.
+    // Ignore sessions in the state `Unknown`, because all sessions of a new peer briefly have it.
     let has_failed = |one: &&BgpSession| one.state != "Unknown" && !one.error.is_empty();
     let BgpSession { node, error, .. } = sessions.iter().find(has_failed)?;
     Some(format!(
@@ -236,7 +244,8 @@ fn warning(nodes: Option<&[String]>, sessions: &[BgpSession]) -> Option<String> 
     ))
 }
 
-/// The API has no call for a single peer, which would answer this.
+/// Builds a `NotFound` error for a BGP peer. The API can only list all peers, so the servers never
+/// return this error themselves.
 fn not_found(name: &str) -> Error {
     Error::Refused(Box::new(Refusal {
         code: RefusalCode::NotFound.into(),

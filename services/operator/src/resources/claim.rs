@@ -1,4 +1,6 @@
-//! `IPClaim`: a static address that lives as long as its object. It replaces only a claim that a faster pod has just made.
+//! Applies `IPClaim` objects. Each declares a static address that exists as long as the object
+//! does. It replaces an existing claim only if a pod has just created that claim, before the object
+//! was applied.
 
 mod changes;
 mod egress;
@@ -21,7 +23,8 @@ use serde_json::{Value, json};
 use super::Kind;
 use super::spec::{Problem, Row, Spec, Target, Versions, ranges, texts};
 
-/// With any other release policy, the claim would end while its object stays.
+/// The release policy of a claim that an IPClaim declares. With any other policy, the claim could
+/// end while its object still exists.
 const POLICY: &str = "never";
 
 #[derive(Default, Deserialize)]
@@ -111,7 +114,8 @@ impl Spec for IpClaim {
             );
             return Err(Problem::new("Conflict", message));
         }
-        // Setting the policy also takes a pod's claim over, so that no later edit replaces it.
+        // Set the release policy. This also takes ownership of a claim that a pod created, so that
+        // later edits of the object do not replace the claim.
         if !at.is_owner || settings["policy"] != POLICY {
             let request = ExtendClaimRequest {
                 change: at.change(),
@@ -138,7 +142,8 @@ impl Spec for IpClaim {
         changes::update(berth, last, |claim| Row::from(claim).version()).await
     }
 
-    /// What keeps a pod waiting shows on its claim too.
+    /// Returns the problems of waiting pods, keyed by claim name, so that each problem also appears
+    /// on the pod's IPClaim.
     async fn troubles(berth: &Client, cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         let cluster = cluster.to_owned();
         let answer = berth.list_troubles(ListTroublesRequest { cluster }).await?;
@@ -152,7 +157,8 @@ impl Spec for IpClaim {
 }
 
 impl IpClaim {
-    /// The claim's name in its namespace.
+    /// Returns the claim's name within its namespace: `egress=NAME`, `key=KEY`, or the pod's name.
+    /// `object` is the IPClaim's name.
     fn identity(&self, object: &str) -> String {
         if self.egress.is_some() {
             return format!("egress={object}");
@@ -161,7 +167,8 @@ impl IpClaim {
             .unwrap_or_else(|| format!("key={}", self.key))
     }
 
-    /// "db-0" or "db-0@net1"; none for a key's claim.
+    /// Returns the pod and interface that the claim is for, such as "db-0" or "db-0@net1". Returns
+    /// `None` if the claim is identified by a key instead.
     fn pod(&self, object: &str) -> Option<String> {
         let pod = self.pod.as_deref().unwrap_or(object);
         self.key.is_empty().then(|| match self.interface.as_str() {
@@ -170,7 +177,9 @@ impl IpClaim {
         })
     }
 
-    /// A claim that the ledger has lost, to a restore for instance, asks for the addresses that its status shows.
+    /// Builds the request that creates the claim. If the object's status shows addresses that still
+    /// fit the spec, it asks for those. A claim that the ledger has lost, for example in a restore,
+    /// then gets its addresses back.
     fn to_create(&self, at: &Target) -> CreateClaimRequest {
         let mut vswitches = self.v_switch_options.iter().cloned();
         let addresses = match self.moved(at.status) {
@@ -192,7 +201,8 @@ impl IpClaim {
         }
     }
 
-    /// The flags of `berthctl claim move` that make a claim match this spec. It stays in its vSwitch if it may.
+    /// Returns the flags for `berthctl claim move` that would make the claim match this spec. The
+    /// claim keeps its vSwitch if the spec allows that one.
     fn move_flags(&self, settings: &Value) -> String {
         let options = self.v_switch_options.iter();
         let vswitch = options.min_by_key(|name| settings["vSwitch"] != **name);
@@ -202,7 +212,8 @@ impl IpClaim {
         })
     }
 
-    /// The first of a claim's settings that this spec rules out.
+    /// Returns the name of the first setting of an existing claim that contradicts this spec, or
+    /// `None` if the claim matches.
     fn conflict(&self, settings: &Value) -> Result<Option<&'static str>, Problem> {
         let groups: BTreeSet<&str> = texts(&settings["securityGroupIDs"]).collect();
         let differ = !groups.into_iter().eq(&self.security_groups);
@@ -211,7 +222,9 @@ impl IpClaim {
             .or(differ.then_some("securityGroupIDs")))
     }
 
-    /// The same for vSwitch and addresses alone, which a status has too. A family that the spec does not name is free.
+    /// Returns "vSwitch" or "addresses" if that field of `found` contradicts this spec. `found` is
+    /// either a claim's settings or an object's status. Any address is accepted in an IP family for
+    /// which the spec names none.
     fn moved(&self, found: &Value) -> Result<Option<&'static str>, Problem> {
         if !self
             .v_switch_options
@@ -245,7 +258,8 @@ impl From<Claim> for Row {
             status: json!({
                 "vSwitch": row.vswitch, "addresses": row.addresses, "state": row.state, "pod": row.holder_pod, "node": row.node,
             }),
-            // The servers know whether the holder is terminating.
+            // Always attempt the deletion, because only the servers can tell whether the pod that
+            // holds the address is already terminating.
             is_used: false,
             warnings: Vec::from_iter((!row.lost_to.is_empty()).then_some(lost)),
             unservable: None,

@@ -1,4 +1,5 @@
-//! `IPClaimTemplate`: static addresses that the pods of one workload share.
+//! Applies `IPClaimTemplate` objects. Each declares a set of static addresses (slots) that the pods
+//! of one workload share.
 
 use berth_client::Error;
 use berth_proto::v1::{
@@ -64,7 +65,8 @@ impl Spec for IpClaimTemplate {
             "workload": row.workload, "vSwitch": row.vswitch, "slots": row.slot_count, "overflow": row.overflow,
             "releaseStrategy": row.policy, "securityGroupIDs": row.security_groups,
         });
-        // Absent if empty, so that the digests of older releases still match.
+        // Omit these two fields when they are empty, so that the settings' digest still matches the
+        // one that older releases wrote.
         if !row.addresses.is_empty() {
             settings["addresses"] = json!(row.addresses);
         }
@@ -74,7 +76,8 @@ impl Spec for IpClaimTemplate {
         Ok(Row {
             settings,
             status: json!({"used": used, "addresses": addresses}),
-            // The servers know whether the holders are terminating.
+            // Always attempt the deletion, because only the servers can tell whether the pods that
+            // hold the addresses are already terminating.
             is_used: false,
             warnings: row.warnings,
             unservable: None,
@@ -98,7 +101,8 @@ impl Spec for IpClaimTemplate {
             update_mask: None,
             pod_labels: self.pod_labels()?.unwrap_or_default(),
         };
-        // The slots get their former addresses first, and keep them under the spec's list.
+        // When recreating a lost template, first set it with its former addresses. The slots keep
+        // those when the spec's own address list is applied next.
         if let Some(addresses) = last {
             let former = SetClaimTemplateRequest {
                 addresses,
@@ -124,7 +128,8 @@ impl Spec for IpClaimTemplate {
 }
 
 impl IpClaimTemplate {
-    /// "Deployment/web"; empty if labels alone select the pods.
+    /// Returns the workload as "KIND/NAME", such as "Deployment/web". Empty if the pods are
+    /// selected only by labels.
     fn workload(&self) -> String {
         let named = self.workload.as_ref();
         named.map_or_else(String::new, |one| format!("{}/{}", one.kind, one.name))
@@ -134,7 +139,8 @@ impl IpClaimTemplate {
         super::pod_networking::text("podSelector", &self.pod_selector)
     }
 
-    /// What the status shows, if that is enough for all slots. A template that the ledger has lost asks for these again.
+    /// Returns the addresses in the object's status, if there are enough for all slots. They are
+    /// requested again if the ledger has lost the template.
     fn last_addresses(&self, at: &Target) -> Option<Vec<String>> {
         let all: Vec<String> = texts(&at.status["addresses"]).map(str::to_owned).collect();
         let ipv6 = all.iter().filter(|address| address.contains(':')).count();

@@ -1,14 +1,16 @@
-//! An object's status, with its one condition `Ready`. Pure.
+//! Builds the status of a custom resource, with its single condition `Ready`. This module does no
+//! I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
 use super::spec::{NO_NODE_CAN_SERVE, Problem};
 
-/// Whether the ledger has what the object declares, and pods can use it.
+/// The `Ready` condition of a custom resource. It is true if the object has been applied to the
+/// ledger and pods can use it.
 #[derive(Clone, Debug)]
 pub enum Ready {
-    /// Perhaps with a warning.
+    /// The object is applied and usable, possibly with a warning.
     True(Option<Problem>),
     False(Problem),
     Unknown(Problem),
@@ -17,7 +19,8 @@ pub enum Ready {
 // === impl Ready ===
 
 impl Ready {
-    /// Whether the ledger has what the object declares.
+    /// Returns true if the object has been applied to the ledger, even if no node can serve its
+    /// pods.
     pub fn is_applied(&self) -> bool {
         match self {
             Self::True(_) => true,
@@ -33,7 +36,8 @@ impl Ready {
         }
     }
 
-    /// The status that follows `before`. Without new `fields`, the last known ones stay.
+    /// Builds the object's new status from the previous one, `before`. If `fields` is `None`, the
+    /// fields other than the condition keep their previous values.
     pub fn status(
         &self,
         before: &Value,

@@ -1,7 +1,9 @@
-//! Keeps the ledger as the objects of one kind declare it, and reports the outcome on each object.
+//! Applies the custom resources of one kind to the ledger, and reports the result in each object's
+//! status.
 //!
-//! An object is read afresh before it changes the ledger. A missing object never deletes a row:
-//! only a deletion that the finalizer has held does.
+//! Before an object changes its row (its entry in the ledger), the controller checks that the
+//! object is still current. A row is never deleted just because its object is missing, but only
+//! while the finalizer holds the deleted object.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -22,43 +24,54 @@ use super::tenants::hide_holder;
 use super::{Context, Kind};
 use crate::failure::Failure;
 
-/// Each try of a refused change costs a raft entry, so it waits for up to this many resyncs.
+/// The longest wait before retrying a change that the servers refused, in resync periods. Retries
+/// are spaced out because each one costs a raft entry.
 const RETRY_RESYNCS: u32 = 6;
+/// The shortest wait before retrying an object that could not be applied or deleted.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 
+/// Reconciles the custom resources with the spec type `S` against the ledger.
 pub struct Controller<'a, S> {
     context: &'a Context<'a>,
     pub resources: Resources,
-    /// The troubles at the last resync, by the names of their rows.
+    /// The problems that the servers reported at the last resync, keyed by the name of the affected
+    /// ledger row.
     pub troubles: HashMap<String, Problem>,
     pub round: Round,
     spec: PhantomData<S>,
 }
 
-/// What the controller remembers of one object. The next operator starts its waits anew.
+/// The controller's in-memory state for one object. It is not persisted, so a new leading operator
+/// restarts all retry delays and timeouts.
 #[derive(Default)]
 pub struct Memory {
-    /// The version of the object's row, if the last round left nothing to do.
+    /// The version of the object's ledger row after the last successful reconciliation, or `None`
+    /// if the object still needs work.
     pub settled: Option<String>,
     generation: Option<i64>,
-    /// When a refused spec is tried again, and why it was refused.
+    /// If the servers refused the spec, the time of the next attempt and the reason for the
+    /// refusal.
     refused: Option<(Instant, Problem)>,
-    /// Since when the present spec is not applied.
+    /// The time since which the object's current spec has been waiting to be applied.
     unapplied_at: Option<Instant>,
     deleted_at: Option<Instant>,
 }
 
-/// What one pass over the due objects has learnt so far.
+/// State that is shared within one pass over the queued objects.
 #[derive(Default)]
 pub struct Round {
-    /// The names of objects that are not deleted, by the names of their rows.
+    /// Maps the name of each ledger row to the object that declares it. Deleted objects are not
+    /// included.
     owners: HashMap<String, String>,
-    /// After one unanswered call, the other objects do not each wait for a deadline.
+    /// The error of a call that the servers did not answer. Once it is set, the remaining objects
+    /// fail immediately instead of each waiting for a timeout.
     outage: Option<Problem>,
 }
 
 impl Memory {
-    /// The pause before the next try. It begins short, because pods wait, and what is in the way often goes with the same Helm command.
+    /// Returns the delay before the next attempt, which is a quarter of the time that the object
+    /// has been waiting. It starts short because pods are waiting, and the obstacle is often
+    /// removed by the same Helm command.
     pub fn pause(&self) -> Duration {
         let since = self.deleted_at.or(self.unapplied_at);
         since.map_or(Duration::MAX, |since| RETRY_MIN.max(since.elapsed() / 4))
@@ -78,7 +91,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
     }
 
-    /// The name of the object's row, or its own if its spec cannot be read.
+    /// Returns the name of the object's row in the ledger, or the object's own name if its spec
+    /// cannot be parsed.
     pub fn row_name(&self, object: &DynamicObject) -> String {
         self.spec(object)
             .map_or_else(|_| object.name_any(), |(spec, at)| spec.name(&at))
@@ -100,11 +114,13 @@ impl<'a, S: Spec> Controller<'a, S> {
         let (ready, row) = match self.apply(object, memory).await {
             Ok(Some(applied)) => applied,
             Ok(None) => return Ok(()),
-            // An outage changes no row, and is no reason to rewrite every object.
+            // Leave an up-to-date status alone while the servers are unreachable. An outage does
+            // not change the ledger, so rewriting every object would be pointless.
             Err(problem) if problem.is_unavailable() && is_observed(object) => return Ok(()),
             Err(problem) => (problem.into(), None),
         };
-        // Not earlier: deleting an object that Berth has refused must not delete the row that was in its way.
+        // Add the finalizer only after the object is applied. Otherwise, deleting a refused object
+        // would delete the existing ledger row that it conflicted with.
         if ready.is_applied() {
             memory.unapplied_at = None;
             self.resources.set_finalizer(object, true).await?;
@@ -135,7 +151,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         Ok((spec, at))
     }
 
-    /// The row, if it is this object's to change.
+    /// Fetches the object's row from the ledger. Fails with `Duplicate` if another object has
+    /// already declared the same row in this round.
     async fn own(&mut self, spec: &S, at: &Target<'_>) -> Result<Option<Row>, Problem> {
         let owner = self.round.owners.entry(spec.name(at));
         let owner = owner.or_insert_with(|| at.name.to_owned());
@@ -162,7 +179,9 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
     }
 
-    /// Returns none if the object is outdated. The cache then brings its next version.
+    /// Applies the object to the ledger if necessary, and returns its `Ready` condition and its
+    /// ledger row. Returns `None` if the object is outdated, in which case the cache will deliver
+    /// the newer version.
     async fn apply(
         &mut self,
         object: &DynamicObject,
@@ -180,7 +199,8 @@ impl<'a, S: Spec> Controller<'a, S> {
             let ready = Ready::Unknown(Problem::new("Paused", message));
             return Ok(Some((ready, row)));
         }
-        // A lost claim takes its address back as soon as that has cooled.
+        // If the row of an applied object is missing from the ledger, retry in every round. A lost
+        // claim then gets its address back as soon as the address's cooling period ends.
         let is_lost = at.is_owner && row.is_none();
         let has_same_inputs = row
             .iter()
@@ -230,7 +250,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         Ok(Some((ready, row)))
     }
 
-    /// If a spec changes its row a second time, somebody else has changed the row in between.
+    /// Warns if applying an already applied spec changed the ledger again. That means that the
+    /// ledger was edited outside Kubernetes, and the operator has just reverted the edit.
     async fn report_revert(
         &self,
         object: &DynamicObject,
@@ -250,7 +271,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
     }
 
-    /// Deletes the row, and then lets the object go; after the limit, also without that.
+    /// Handles a deleted object: deletes its row from the ledger, and then removes the finalizer.
+    /// If the row still cannot be deleted after the finalizer's time limit, the row is left behind.
     async fn finalize(
         &mut self,
         object: &mut DynamicObject,
@@ -259,7 +281,8 @@ impl<'a, S: Spec> Controller<'a, S> {
         if !has_finalizer(object) || !self.resources.is_current(object).await? {
             return Ok(());
         }
-        // A deleted definition takes all its objects along, which must not free their addresses.
+        // Keep the row if the object is paused or its CRD is being deleted. Deleting a CRD deletes
+        // all its objects, and that must not free their addresses.
         let is_meant = !is_paused(object) && self.resources.definition_uid().await?.is_some();
         if is_meant && let Err(problem) = self.delete(object).await {
             let since = memory.deleted_at.get_or_insert_with(Instant::now);
@@ -272,7 +295,8 @@ impl<'a, S: Spec> Controller<'a, S> {
                 "a Kubernetes object was deleted, but what it declared remains in Berth until you run `berthctl {noun} delete {name}`. \
                  The operator could not delete it: {why}"
             );
-            // Not on the object: a namespace that is being deleted takes no events.
+            // Put the event on the CRD instead of the object, because a namespace that is being
+            // deleted accepts no events.
             self.resources.warn_of_definition("Orphaned", &note).await;
         }
         self.resources.set_finalizer(object, false).await
@@ -281,12 +305,14 @@ impl<'a, S: Spec> Controller<'a, S> {
     async fn delete(&mut self, object: &DynamicObject) -> Result<(), Problem> {
         let (spec, at) = self.spec(object)?;
         if self.round.owners.contains_key(&spec.name(&at)) {
-            // The object was renamed, and its heir has the row.
+            // Another object now declares the same row, for example after a rename, so the row must
+            // stay.
             return Ok(());
         }
         match self.find(&spec, &at).await? {
             None => Ok(()),
-            // Even a refused deletion costs a raft entry, and takes a vSwitch's warm addresses from the agents.
+            // Do not attempt to delete a row that is in use. Even a refused deletion costs a raft
+            // entry, and takes a vSwitch's warm (pre-allocated) addresses away from the agents.
             Some(row) if row.is_used => Err(Problem::new(
                 "InUse",
                 "deletion is blocked, because pods still use its addresses; find them with `berthctl allocation list`, and delete them first",
@@ -295,7 +321,7 @@ impl<'a, S: Spec> Controller<'a, S> {
         }
     }
 
-    /// Writes the status, and an event for a new problem.
+    /// Writes the object's status, and creates a warning event if it has a new problem.
     async fn report(
         &self,
         object: &mut DynamicObject,
@@ -316,8 +342,9 @@ impl<'a, S: Spec> Controller<'a, S> {
     }
 }
 
-/// Whether a refused spec still waits for its next try. What it misses may come with the same `kubectl apply`, and
-/// a claim must take its address soon after a pod has left it.
+/// Returns true if a refused spec should keep waiting until `until` before it is retried. Some
+/// refusals are retried without waiting: a missing dependency may arrive with the same
+/// `kubectl apply`, and a claim must take its address soon after a pod releases it.
 fn rests(kind: Kind, until: Instant, problem: &Problem) -> bool {
     let is_in_use = problem.reason.ends_with("InUse")
         && [Kind::CLAIM.name, Kind::CLAIM_TEMPLATE.name].contains(&kind.name);
@@ -334,18 +361,20 @@ pub(super) fn was_applied(object: &DynamicObject) -> bool {
     is_observed(object) && (ready["status"] == "True" || ready["reason"] == NO_NODE_CAN_SERVE)
 }
 
-/// Berth answers in its own spelling, so the row is compared with what it was last time, and not with the spec.
+/// Hashes a ledger row's settings for the object's status. The servers normalize values, so changes
+/// are detected by comparing the row with its previous digest instead of with the spec.
 fn digest(row: Option<&Row>) -> String {
     hash(row.map(|row| &row.settings))
 }
 
-/// Any value but "false" pauses: a misread "yes" would delete a row that was meant to stay.
+/// Returns true if the object has the pause annotation with any value except "false". Reading a
+/// value such as "yes" as not paused could delete a ledger row that the user meant to keep.
 pub fn is_paused(object: &DynamicObject) -> bool {
     let value = object.annotations().get(PAUSED);
     value.is_some_and(|value| !value.trim().eq_ignore_ascii_case("false"))
 }
 
-/// `priority was set to 7`
+/// Describes the outside change that the operator has reverted, such as "priority was set to 7".
 fn undone(before: Option<&Value>, after: &Value) -> String {
     let Some(before) = before.and_then(Value::as_object) else {
         return "it was deleted".to_owned();

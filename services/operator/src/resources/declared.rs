@@ -1,4 +1,5 @@
-//! Berth's own objects as facts, so that the servers know of one before it is applied.
+//! Reports Berth's custom resources to the servers, so that the servers learn about an object
+//! before the controller has applied it.
 
 use std::marker::PhantomData;
 
@@ -13,12 +14,13 @@ use super::controller::{is_deleted, is_paused, was_applied};
 use super::spec::Spec;
 use crate::objects::{Metadata, Name, Object};
 
-/// What the servers are told of an object with the spec `S`.
+/// The information about a custom resource with the spec type `S` that is reported to the servers.
 #[derive(Deserialize)]
 #[serde(from = "DynamicObject", bound = "S: Spec")]
 pub(super) struct Declared<S> {
     metadata: Metadata,
-    /// None for a generated object, so that no pod waits for it.
+    /// The report about the object. It is `None` for an object that the operator generated, so that
+    /// no pod waits for it.
     fact: Option<DeclaredFact>,
     spec: PhantomData<S>,
 }
@@ -37,7 +39,8 @@ fn state(object: &DynamicObject) -> DeclaredState {
     }
 }
 
-/// Wraps the fact as a workload, which older servers accept.
+/// Wraps the report in a workload message, because older servers accept those but reject unknown
+/// message types.
 fn report(kind: &str, name: Name, fact: Option<DeclaredFact>) -> Report {
     Report::Workload(WorkloadFact {
         namespace: name.namespace,
@@ -57,7 +60,8 @@ impl<S: Spec> From<DynamicObject> for Declared<S> {
             resource_version: object.resource_version().unwrap_or_default(),
             ..Metadata::default()
         };
-        // An unreadable spec concerns no pod, and the controller refuses it.
+        // If the spec cannot be parsed, report that it affects no pods. The controller will refuse
+        // it.
         let spec = S::deserialize(&object.data["spec"]).ok();
         let pods = spec.and_then(|spec| spec.concerns(&metadata.name).ok());
         let message = object.data["status"]["conditions"][0]["message"].as_str();

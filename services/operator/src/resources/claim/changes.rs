@@ -1,4 +1,5 @@
-//! Follows the claims through the history, so that a resync reads only those that have changed.
+//! Uses the ledger's history to find the claims that have changed, so that a resync does not have
+//! to read all claims.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -7,10 +8,12 @@ use berth_proto::v1::{Claim, GetClaimRequest, ListClaimsRequest, ListHistoryRequ
 
 use crate::resources::spec::Versions;
 
-/// One page of the history. After more events, or a recovery's jump, all claims are read.
+/// The most history events to read, which is one page. If there are more, or a recovery has made
+/// the revision jump, all claims are read instead.
 const EVENTS_MAX: u32 = 500;
 
-/// Brings `versions` up to date. It has what `keep` makes of each claim.
+/// Updates `versions` to the ledger's current claims. For each claim, it stores the value that
+/// `keep` computes.
 pub async fn update<T>(
     berth: &Client,
     mut versions: Versions<T>,
@@ -25,7 +28,9 @@ pub async fn update<T>(
     let Versions { rows, passing, .. } = &mut versions;
     let were_passing = std::mem::take(passing);
     let mut insert = |rows: &mut HashMap<String, T>, claim: Claim| {
-        // An egress claim's pods and announcement change without an event.
+        // Reread these claims at the next resync, because they change without a history event. A
+        // handover to a new pod ends by itself, and an egress claim's pods and announcing nodes
+        // vary.
         if claim.state == "handover" || claim.egress.is_some() {
             passing.push(claim.name.clone());
         }
@@ -61,7 +66,8 @@ pub async fn find(berth: &Client, name: String) -> Result<Option<Claim>, Error> 
     }
 }
 
-/// The names of the claims that have changed between two revisions. None = the history does not say.
+/// Returns the names of the claims that changed between the revisions `last` and `revision`.
+/// Returns `None` if one page of the history cannot answer that.
 async fn changed_claims(
     berth: &Client,
     last: Option<u64>,
@@ -80,7 +86,8 @@ async fn changed_claims(
         ..ListHistoryRequest::default()
     };
     let page = berth.list_history(request).await.ok()?;
-    // A transfer's event has only one of the claim's two names.
+    // Give up if the page is incomplete or contains a transfer. A transfer renames a claim, and its
+    // event has only one of the two names.
     if page.more
         || page.revision < revision
         || page

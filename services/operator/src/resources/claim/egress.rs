@@ -1,4 +1,5 @@
-//! The field `egress` of an `IPClaim`: an address that the selected pods share for their outgoing calls.
+//! Handles the `egress` field of an `IPClaim`, which declares a source address that the selected
+//! pods share for outgoing connections.
 
 use berth_proto::v1::{EgressSpec, EgressStatus, SetEgressClaimRequest};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -9,7 +10,8 @@ use super::IpClaim;
 use crate::resources::pod_networking::text;
 use crate::resources::spec::{Problem, Row, Spec, Target};
 
-/// More names would make the status large, and `berthctl claim show` has the rest.
+/// The most pod names to list in the object's status, to keep it small. `berthctl claim show` lists
+/// the rest.
 const PODS_MAX: usize = 100;
 
 #[derive(Default, Deserialize)]
@@ -21,7 +23,7 @@ pub struct Egress {
 }
 
 impl Egress {
-    /// The selector as `kubectl` takes it.
+    /// Returns the pod selector in the text form that `kubectl --selector` accepts.
     pub fn selector(&self) -> Result<String, Problem> {
         Ok(text("egress.podSelector", &self.pod_selector)?.unwrap_or_default())
     }
@@ -58,7 +60,8 @@ impl Egress {
     }
 }
 
-/// Adds an egress claim's spec and state to its row.
+/// Adds an egress claim's settings and current state to `row`, from which the IPClaim's status is
+/// written.
 pub fn show(state: EgressStatus, row: &mut Row) {
     let spec = state.spec.unwrap_or_default();
     row.settings["egress"] = json!({

@@ -1,6 +1,8 @@
-//! Shows each claim that no user's IPClaim declares as a generated one, and frees it when somebody deletes that object.
+//! Generates an IPClaim object for each claim that no user-written IPClaim declares, and frees the
+//! claim when a user deletes that object.
 //!
-//! The ledger is the truth. A generated object never creates or prolongs a claim, and its name has the id of the one claim that it can free.
+//! The ledger is the source of truth. A generated object never creates or extends a claim, and its
+//! name contains the id of the only claim that it can free.
 
 use std::collections::{HashMap, HashSet};
 use std::convert::Infallible;
@@ -30,33 +32,40 @@ use crate::resources::controller::{is_deleted, is_paused};
 use crate::resources::spec::{Problem, Row, Spec, Versions};
 use crate::resources::{Context, GATHER, Kind};
 
-/// The first cluster version with generated objects. Below it a rollback is possible, and an older operator would take generated objects for declarations.
+/// The lowest cluster version at which IPClaim objects are generated. Below it, the cluster can be
+/// rolled back to an older operator, which would mistake generated objects for user-written ones.
 const CLUSTER_VERSION_MIN: u32 = 11;
-/// A deleted object's pod may end at any time, and its successor would take the claim again.
+/// How often to retry freeing the claim of a deleted object while a pod still uses it. The interval
+/// is short because the pod may end at any time, and its replacement would take the claim again.
 const DELETE_AGAIN: Duration = Duration::from_secs(2);
-/// Claims outlive their namespaces, so one that takes no objects is tried only so often.
+/// How long to wait before retrying a namespace that refused a new object. Claims outlive their
+/// namespaces, so the namespace may be gone for good.
 const NAMESPACE_AGAIN: Duration = Duration::from_secs(60);
 
-/// Work is queued by the keys of generated objects, so a change costs the same among any number of claims.
+/// Keeps the generated IPClaim objects in line with the ledger's claims. Work is queued per object,
+/// so the cost of a change does not grow with the number of claims.
 struct Generator<'a> {
     context: &'a Context<'a>,
     resources: Resources,
     claims: Versions<Arc<Shown>>,
-    /// This cluster's claims, by their objects' keys. They are outdated while `claims` has no revision.
+    /// This cluster's claims, keyed by their generated objects. The entries are outdated while
+    /// `claims` has no revision.
     shown: HashMap<Key, Arc<Shown>>,
-    /// The name of the claim that each user's object declares, and the reverse.
+    /// Maps each user-written IPClaim to the name of the claim that it declares. `declarers` is the
+    /// reverse map.
     declared: HashMap<Key, String>,
     declarers: HashMap<String, HashSet<Key>>,
-    /// The keys whose own or declaring object has changed since `claims` was read.
+    /// The keys of the generated objects that have changed, or whose claim's user-written IPClaim
+    /// has changed, since `claims` was read.
     changed: HashSet<Key>,
     due: HashSet<Key>,
-    /// The keys to try again at the next resync.
+    /// The keys of the generated objects to retry at the next resync.
     failed: HashSet<Key>,
-    /// The namespaces that take no objects, and since when.
+    /// Maps each namespace that refused a new object to the time of that refusal.
     closed: HashMap<String, Instant>,
 }
 
-/// A claim, and the key of the object that would show it.
+/// A claim, together with the key of the IPClaim object that would be generated for it.
 #[derive(PartialEq)]
 struct Shown {
     key: Key,
@@ -97,7 +106,8 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
             Box::pin(generator.resync()).await;
             resync_at = Instant::now() + context.resync;
         }
-        // The queue of the declared objects reports a kind that cannot be listed.
+        // Skip the round if IPClaims cannot be listed. The controller for user-written IPClaims
+        // reports that error.
         if let Ok(store) = cache.store().await {
             changed.extend(std::iter::from_fn(|| changes.try_recv().ok()));
             changed
@@ -117,7 +127,9 @@ pub(in crate::resources) async fn run(context: &Context<'_>) -> Infallible {
 }
 
 impl Generator<'_> {
-    /// Makes the keys due whose claims have changed. No claim is known in an outage, or before the cluster version has risen.
+    /// Reads the claims from the ledger, and queues the generated objects whose claims have
+    /// changed. No claims are known while the servers are unreachable or the cluster version is too
+    /// low.
     async fn resync(&mut self) {
         self.due.extend(self.failed.drain());
         self.changed.clear();
@@ -210,7 +222,8 @@ impl Generator<'_> {
         ))
     }
 
-    /// One object's failure does not hold the others up. Other tasks report an outage of the servers.
+    /// Reconciles all queued objects, continuing after a failure. Errors from Berth's servers are
+    /// not returned, because other tasks report an outage.
     async fn work(&mut self, store: &Store<DynamicObject>) -> Result<(), Failure> {
         let mut outcome = Ok(());
         for key in std::mem::take(&mut self.due) {
@@ -218,7 +231,8 @@ impl Generator<'_> {
                 continue;
             };
             self.failed.insert(key);
-            // After a conflict, the cache brings the object's next version.
+            // A conflict or a missing object is not an error, because the cache will deliver the
+            // object's new state.
             if let Trouble::Kubernetes(failure) = trouble
                 && !(failure.is(CONFLICT) || failure.is(NOT_FOUND))
             {
@@ -256,7 +270,9 @@ impl Generator<'_> {
                 Ok(())
             }
             (Some(object), claim) => self.update(&object, claim).await,
-            // A user's object that has just made its claim is about to adopt it.
+            // Generate an object only after each user-written IPClaim for this claim has been
+            // processed. Such an object may have just created the claim, and be about to take
+            // ownership of it.
             (None, Some(claim)) if declarers.iter().all(|object| is_observed(object)) => {
                 self.create(key, claim).await
             }
@@ -264,7 +280,9 @@ impl Generator<'_> {
         }
     }
 
-    /// Whether the claim has ended with an object just now. The leader reads all nodes for each answer, so it is asked only where that can be.
+    /// Returns true if the claim was deleted or replaced since the last resync, as happens when its
+    /// IPClaim is deleted. The lookup makes the leader read all nodes, so it is done only if a
+    /// related object has changed or a user-written IPClaim declares the claim.
     async fn has_just_ended(&self, key: &Key, claim: &Claim) -> Result<bool, Trouble> {
         if !self.changed.contains(key) && !self.declarers.contains_key(&claim.name) {
             return Ok(false);
@@ -306,7 +324,9 @@ impl Generator<'_> {
         }
     }
 
-    /// An object that shows no claim goes, and one that was edited or whose claim has moved is made anew.
+    /// Updates a generated object's status and finalizer. If its claim is gone, or its spec no
+    /// longer matches the claim, the object is deleted instead. A later round generates it again if
+    /// the claim still exists.
     async fn update(&self, object: &DynamicObject, claim: Option<Claim>) -> Result<(), Trouble> {
         match claim.filter(|claim| object.data["spec"] == spec(claim)) {
             Some(claim) if has_finalizer(object) => {
@@ -324,7 +344,8 @@ impl Generator<'_> {
         }
     }
 
-    /// Frees the claim once no pod uses it, however long that takes, and then lets the object go.
+    /// Handles a deleted generated object. It frees the claim once no pod uses it, with no time
+    /// limit, and then removes the finalizer.
     async fn finalize(
         &mut self,
         key: &Key,
@@ -356,7 +377,8 @@ impl Generator<'_> {
         Ok(self.resources.set_finalizer(&mut object, false).await?)
     }
 
-    /// A deleted namespace or definition takes all its objects along, which must not free their addresses.
+    /// Returns true if the object's deletion should free its claim. That is not the case if the
+    /// object is paused, or is only being deleted along with its namespace or CRD.
     async fn is_meant(&self, object: &DynamicObject) -> Result<bool, Failure> {
         Ok(!is_paused(object)
             && self
@@ -365,7 +387,8 @@ impl Generator<'_> {
             && self.resources.definition_uid().await?.is_some())
     }
 
-    /// Whether the namespace exists and is not being deleted. It asks by a list, because the role allows no `get`.
+    /// Returns true if the namespace exists and is not being deleted. It uses a list request,
+    /// because the operator's role does not allow `get`.
     async fn is_living(&self, namespace: &str) -> Result<bool, Failure> {
         let named = ListParams::default().fields(&format!("metadata.name={namespace}"));
         let found =
@@ -423,12 +446,14 @@ impl Generator<'_> {
     }
 }
 
-/// The claim's name in its namespace.
+/// Returns the claim's name without its cluster and namespace.
 fn identity(claim: &Claim) -> &str {
     claim.name.splitn(3, '/').last().unwrap_or_default()
 }
 
-/// The object's spec, as a user's IPClaim would have it to adopt the claim. Slots and virtual machines have no such form.
+/// Builds the spec of a generated object, in the form that a user-written IPClaim would need to
+/// take over the claim. Claims of an IPClaimTemplate or a virtual machine have no such form, and
+/// get only the vSwitch.
 fn spec(claim: &Claim) -> Value {
     let mut spec = json!({"vSwitchOptions": [claim.vswitch]});
     let identity = identity(claim);
