@@ -1,4 +1,5 @@
-//! From start to end: waits for the lease, tells while it has it, and ends when it is lost.
+//! The operator's main loop. It waits for the Lease, runs the leader's tasks while it holds the
+//! Lease, and exits when the Lease is lost.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -19,11 +20,13 @@ use crate::runner::Runner;
 use crate::scheduling::Scheduling;
 use crate::{Error, cluster, data_path, remaining_enis, resources, servers, subnets, webhooks};
 
-/// As the servers name the source of facts.
+/// The name under which the servers know this operator's stream of Kubernetes state.
 const SOURCE: &str = "operator";
 
-/// Runs until it is stopped by a signal, which is no error. Needs a tokio runtime of one thread that is dropped right
-/// after: a stream that is cut tells the servers to wait for another operator, one that is closed tells them not to.
+/// Runs the operator until a signal stops it, which counts as success, or a fatal error occurs. Use
+/// a single-threaded tokio runtime and drop it right afterwards, so that an error cuts the stream
+/// to the servers. After a cut stream the servers wait for another operator, but after a cleanly
+/// closed one they do not.
 pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     let runner = Runner::new();
     if let Some(address) = arguments.listen {
@@ -32,7 +35,8 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     }
     let kubernetes = cluster::client(arguments.kubeconfig.as_deref()).await?;
     let scheduling = Scheduling::new(arguments, &kubernetes, &runner);
-    // A standby needs the servers' addresses too, for the admission webhook.
+    // Keep the servers' addresses current on standby operators too, because they also serve the
+    // admission webhook.
     let mirror = servers::mirror(arguments, Some(&arguments.lease.lease_namespace), |_| {});
     tokio::select! {
         ended = compete(arguments, &kubernetes, &runner, &scheduling) => ended?,
@@ -43,7 +47,8 @@ pub async fn run(arguments: &Arguments) -> Result<(), Error> {
     Ok(())
 }
 
-/// Waits for the lease, and leads while it has it.
+/// Waits for the Lease, and then runs all of the leading operator's tasks until the Lease is lost
+/// or the process is stopped.
 async fn compete(
     arguments: &Arguments,
     kubernetes: &kube::Client,
@@ -62,7 +67,8 @@ async fn compete(
             arguments.berth.own_files("--authority-for")?,
         )),
     };
-    // Wrong options end a standby too, unless its client must wait for certificates.
+    // Create the client now, so that invalid options also stop a standby. If the operator issues
+    // its own certificate, the client can only be created later.
     let berth = certificates
         .is_none()
         .then(|| client(arguments))
@@ -128,7 +134,7 @@ async fn compete(
             candidate.release().await;
             Ok(())
         }
-        // Another one may see what this one does not.
+        // Release the Lease, because another operator may still be able to reach the API server.
         Err(blind @ Error::Blind { .. }) => {
             candidate.release().await;
             Err(blind)
@@ -141,7 +147,8 @@ async fn compete(
     }
 }
 
-/// Applies the chart's subnets and pools, and all configuration objects.
+/// Applies the subnets and node pools from the Helm values, and runs the controllers of all custom
+/// resources.
 async fn configure(
     arguments: &Arguments,
     kubernetes: &kube::Client,
@@ -170,7 +177,8 @@ async fn configure(
     }
 }
 
-/// After a restore of etcd, the caches' watches would skip changes without an error.
+/// Makes all caches list again whenever etcd is restored, because their watches would silently skip
+/// changes.
 async fn relist_after(mut restores: watch::Receiver<()>, runner: &Runner) -> Infallible {
     while restores.changed().await.is_ok() {
         runner.relist();
@@ -178,7 +186,7 @@ async fn relist_after(mut restores: watch::Receiver<()>, runner: &Runner) -> Inf
     pending().await
 }
 
-/// Runs a task that the flags may have left out.
+/// Runs `task` if the flags have enabled it, and otherwise waits forever.
 async fn optional(task: Option<impl Future<Output = Infallible>>) -> Infallible {
     match task {
         Some(task) => task.await,
@@ -186,7 +194,8 @@ async fn optional(task: Option<impl Future<Output = Infallible>>) -> Infallible 
     }
 }
 
-/// Its certificates are loaded anew when their files change.
+/// Creates the client for Berth's servers. It reloads its certificates when their files change, or
+/// on SIGHUP.
 fn client(arguments: &Arguments) -> Result<Client, Error> {
     let berth = Client::new(arguments.berth.options()?)?;
     let mut hangup = signal(SignalKind::hangup()).map_err(Error::Signals)?;
@@ -198,7 +207,7 @@ fn client(arguments: &Arguments) -> Result<Client, Error> {
     Ok(berth)
 }
 
-/// SIGTERM, as Kubernetes sends it, or Ctrl-C.
+/// Returns a future that completes on SIGTERM or SIGINT.
 pub fn stopped() -> Result<impl Future<Output = ()>, Error> {
     let mut terminated = signal(SignalKind::terminate()).map_err(Error::Signals)?;
     let mut interrupted = signal(SignalKind::interrupt()).map_err(Error::Signals)?;

@@ -1,4 +1,5 @@
-//! The one runner of the operator's tasks: it starts their rounds, retries them, and reports those that keep failing.
+//! Runs the operator's periodic tasks. It schedules their rounds, retries failed rounds, and
+//! reports tasks that keep failing.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,25 +19,28 @@ use crate::chain;
 use crate::health::Health;
 use crate::pauses::Pauses;
 
-/// The period of a task that sets none.
+/// The default pause between two rounds of a task.
 const USUAL_PERIOD: Duration = Duration::from_secs(5);
-/// A task that has only failed for this long is a finding.
+/// How long a task must fail continuously before it is reported as a problem in `berthctl status`.
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 
-/// A round's error. Keep a `berth_client::Error` as the error or one of its sources, so that an outage is recognised:
-/// `#[error(transparent)]` hides it.
+/// The error of one round of a task. Keep any `berth_client::Error` as the error itself or as one
+/// of its sources, so that an outage of the servers is recognized. `#[error(transparent)]` would
+/// hide it.
 pub type TaskError = Box<dyn Error>;
 
-/// The state that all tasks and caches share. Clones are the same runner.
+/// The state that all of the operator's tasks and caches share. Clones refer to the same state.
 #[derive(Clone)]
 pub struct Runner {
     pub health: Health,
-    /// The open findings, by the names of their facts.
+    /// The problems (findings) that the operator currently reports to the servers, keyed by report
+    /// name.
     findings: watch::Sender<BTreeMap<String, FindingFact>>,
     relists: watch::Sender<()>,
 }
 
-/// Work that is repeated after each trigger, after its period, and sooner after a failure.
+/// A repeating task. A round runs when a trigger fires, when the period has passed, or after a
+/// backoff if the last round failed.
 pub struct Task {
     runner: Runner,
     name: String,
@@ -44,7 +48,7 @@ pub struct Task {
     period: Duration,
     rest: Duration,
     retries: Pauses,
-    /// The last round's error, so that the log has it once.
+    /// The last round's error message, kept so that a repeated error is logged only once.
     error: Option<String>,
     failing_since: Option<Instant>,
 }
@@ -60,7 +64,8 @@ impl Runner {
         }
     }
 
-    /// `name` ends the sentence "The operator cannot", and labels the task's metric.
+    /// Creates a task. `name` must complete the sentence "The operator cannot ...", and is also the
+    /// label of the task's metric.
     pub fn task(&self, name: impl Into<String>) -> Task {
         Task {
             runner: self.clone(),
@@ -74,7 +79,8 @@ impl Runner {
         }
     }
 
-    /// Opens or updates a finding, or ends it if there is no message.
+    /// Sets a problem (finding) for the servers to show in `berthctl status`, or clears it if
+    /// `message` is `None`.
     pub fn set_finding(&self, reason: Reason, subject: &str, message: Option<String>) {
         let reason = reason.name();
         let name = format!("Finding/{reason}/{subject}");
@@ -89,7 +95,8 @@ impl Runner {
         });
     }
 
-    /// Passes the findings to `report` as facts, now and after each change.
+    /// Runs forever, passing the operator's current problems to `report` at the start and after
+    /// each change. Resolved problems are reported as gone.
     pub async fn report_findings(&self, report: impl Fn(Report)) -> Infallible {
         let mut findings = self.findings.subscribe();
         let mut known = BTreeMap::new();
@@ -105,17 +112,18 @@ impl Runner {
                 }));
             }
             known = open;
-            // The sender lives in `self`, so this cannot fail.
+            // This cannot fail, because `self` owns the sender.
             _ = findings.changed().await;
         }
     }
 
-    /// Makes all caches list again, because their watches may have missed changes.
+    /// Makes all caches list their objects again. Call this when their watches may have missed
+    /// changes.
     pub fn relist(&self) {
         self.relists.send_replace(());
     }
 
-    /// Changes with each call of [`Self::relist`].
+    /// Returns a receiver that is notified by each call to [`Self::relist`].
     pub fn relists(&self) -> watch::Receiver<()> {
         self.relists.subscribe()
     }
@@ -124,7 +132,7 @@ impl Runner {
 // === impl Task ===
 
 impl Task {
-    /// Starts a round when the value changes.
+    /// Adds a trigger that starts a round whenever `value` changes.
     pub fn on<T: Send + Sync + 'static>(mut self, value: watch::Receiver<T>) -> Self {
         let changes = unfold(value, |mut value| async {
             Some((value.changed().await.ok()?, value))
@@ -133,19 +141,19 @@ impl Task {
         self
     }
 
-    /// Sets the longest pause between two rounds.
+    /// Sets the task's period, which is the longest pause between two rounds.
     pub fn every(mut self, period: Duration) -> Self {
         self.period = period;
         self
     }
 
-    /// Sets the shortest pause between two rounds, which triggers and retries obey too.
+    /// Sets the shortest pause between two rounds. It also applies to triggers and retries.
     pub fn at_most_every(mut self, rest: Duration) -> Self {
         self.rest = rest;
         self
     }
 
-    /// Runs rounds for ever, the first at once.
+    /// Runs `round` immediately, and then repeats it forever.
     pub async fn run<E: Into<TaskError>>(
         mut self,
         mut round: impl AsyncFnMut() -> Result<(), E>,
@@ -156,7 +164,7 @@ impl Task {
         }
     }
 
-    /// Runs rounds until one returns true.
+    /// Repeats `round` until it returns `Ok(true)`.
     pub async fn until<E: Into<TaskError>>(
         mut self,
         mut round: impl AsyncFnMut() -> Result<bool, E>,
@@ -166,7 +174,8 @@ impl Task {
         }
     }
 
-    /// Notes a round's outcome, and returns its value. Work that paces itself calls this in place of [`Self::run`].
+    /// Records a round's result for logging and failure reporting, and returns the success value.
+    /// Tasks that have their own loop call this instead of [`Self::run`].
     pub fn record<T>(&mut self, outcome: Result<T, impl Into<TaskError>>) -> Option<T> {
         let outcome = outcome.map_err(Into::<TaskError>::into);
         self.set_error(outcome.as_ref().err().map(|error| &**error));
@@ -181,7 +190,8 @@ impl Task {
             None => info!("can {} now", self.name),
         }
         self.error = text;
-        // An outage has its own alerts, and a finding about it would reach the servers only when it is over.
+        // Do not count an outage of the servers as a task failure. It has its own alerts, and a
+        // report about it would only reach the servers after it is over.
         let is_failure = error.is_some_and(|error| !is_outage(error));
         self.failing_since = is_failure.then(|| self.failing_since.unwrap_or_else(Instant::now));
         self.publish();
@@ -196,7 +206,8 @@ impl Task {
             format!("berth-operator cannot {name}: {error}. It keeps trying; remove the cause, or see its log")
         });
         self.runner.health.task_failing(name, is_failing);
-        // The subject is part of the finding's id, which people type into a shell.
+        // Remove apostrophes, because the subject becomes part of the problem's id, which users
+        // type into a shell.
         let subject = name.replace('\'', "");
         self.runner
             .set_finding(Reason::OperatorTaskFailing, &subject, message);
@@ -214,7 +225,7 @@ impl Task {
             Some(()) = self.triggers.next() => {}
             () = sleep(pause.saturating_sub(self.rest)) => {}
         }
-        // One round serves all triggers so far.
+        // Discard all pending triggers, because the next round covers them.
         while self.triggers.next().now_or_never().flatten().is_some() {}
     }
 }
@@ -226,7 +237,8 @@ impl Drop for Task {
     }
 }
 
-/// Whether the error only says that no leader of Berth's has answered.
+/// Returns true if the error, or one of its sources, only means that Berth's leader could not be
+/// reached.
 pub fn is_outage(error: &(dyn Error + 'static)) -> bool {
     use berth_client::Error::{DeadlineExceeded, OutcomeUnknown, Unreachable};
     std::iter::successors(Some(error), |error| (*error).source())

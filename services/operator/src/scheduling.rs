@@ -1,5 +1,6 @@
-//! Tells Kubernetes' scheduler what nodes can serve. Every operator adds requests to new pods, and the one that leads keeps the
-//! Nodes' extended resources. The servers compute both.
+//! Makes the Kubernetes scheduler place pods only on nodes that can give them an address. Every
+//! operator adds resource requests to new pods, and the leading operator maintains the Nodes'
+//! extended resources. The servers compute both.
 
 mod admission;
 mod elsewhere;
@@ -26,23 +27,26 @@ use crate::network;
 use crate::runner::{Runner, TaskError};
 use webhook::Webhook;
 
+/// How often the network configuration is polled at startup, until it exists.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
-/// A Service sends requests to a pod for a moment after it was told to stop.
+/// How long the webhook keeps answering after a shutdown signal. A Service keeps sending requests
+/// to a pod for a moment after the pod is told to stop.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// From the record.
+/// The scheduling settings, as read from the ConfigMap `berth-node`.
 #[derive(Clone, Debug)]
 struct Settings {
     is_on: bool,
     network: PodNetwork,
 }
 
-/// Does nothing without `--admission-listen`.
+/// Runs the admission webhook and updates the Nodes' extended resources. It does nothing without
+/// `--admission-listen`.
 pub struct Scheduling<'a> {
     arguments: &'a Arguments,
     kubernetes: &'a kube::Client,
     runner: &'a Runner,
-    /// None until the record was read.
+    /// The current settings, or `None` until the ConfigMap `berth-node` has been read.
     settings: watch::Sender<Option<Settings>>,
 }
 
@@ -56,7 +60,8 @@ impl<'a> Scheduling<'a> {
         }
     }
 
-    /// Follows the record, and serves the webhook once that says so.
+    /// Runs forever, polling the ConfigMap `berth-node` and serving the admission webhook once
+    /// scheduling is turned on there.
     pub async fn admit_pods(&self) -> Infallible {
         let Some(address) = self.arguments.chart.admission_listen else {
             return pending().await;
@@ -111,7 +116,8 @@ impl<'a> Scheduling<'a> {
             .is_some_and(|settings| settings.is_on)
     }
 
-    /// For the operator that leads.
+    /// Runs forever, keeping the Nodes' extended resources up to date. Only the leading operator
+    /// calls this.
     pub async fn publish_resources(&self, berth: &Client, objects: Directory) -> Infallible {
         if self.arguments.chart.admission_listen.is_none() {
             return pending().await;
@@ -122,7 +128,8 @@ impl<'a> Scheduling<'a> {
             .await
     }
 
-    /// Goes on answering for a moment. A drain stops the operator just when the node's other pods are created again.
+    /// Delays shutdown briefly, so that the webhook keeps answering. A drain stops the operator at
+    /// the same moment as the node's other pods are being recreated.
     pub async fn linger(&self) {
         if self.is_on() {
             sleep(LINGER).await;

@@ -1,4 +1,5 @@
-//! Writes the status of IPAMClaims. The servers make and end their claims, by the facts; those of another IPAM are left alone.
+//! Writes the status of IPAMClaim objects. The servers create and delete the corresponding claims,
+//! based on the operator's reports. IPAMClaims that another IPAM plugin serves are not touched.
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
@@ -16,25 +17,28 @@ use super::{Context, GATHER, Kind, Resources};
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 use crate::runner::TaskError;
 
-/// The condition and its reasons are those that OVN-Kubernetes writes.
+/// The type of the status condition. The type and its reasons match those that OVN-Kubernetes
+/// writes.
 const CONDITION: &str = "IPsAllocated";
 
-/// What Berth says of one IPAMClaim.
+/// The servers' result for one IPAMClaim.
 enum Outcome {
-    /// Its addresses with their prefix lengths, and the pod that has them.
+    /// The claim has addresses. The fields are the addresses with their prefix lengths, and the
+    /// name of the pod that uses them.
     Allocated(Vec<String>, String),
     Refused(Box<Trouble>),
 }
 
-/// By namespace and name.
+/// Maps the namespace and name of each IPAMClaim to its result.
 type Outcomes = HashMap<(String, String), Outcome>;
 
-/// For ever.
+/// Runs forever, updating the status of the IPAMClaims that Berth serves.
 pub(super) async fn run(context: &Context<'_>) -> Infallible {
     let resources = Resources::new(context.kubernetes, Kind::IPAM_CLAIM);
     let cache = resources.cache(context.runner, None);
     let round = async || -> Result<(), TaskError> {
-        // The follower of this kind reports a list that fails.
+        // Ignore a failed list here. The `Follower` that reports IPAMClaims to the servers handles
+        // that error.
         let objects = cache.list().await.unwrap_or_default();
         if !objects.is_empty() {
             let outcomes = outcomes(context, &objects).await?;
@@ -130,7 +134,8 @@ fn with_prefix(address: &str, cidrs: &[String; 2]) -> Option<String> {
     Some(format!("{address}/{}", subnet.prefix_len()))
 }
 
-/// A refusal leaves the addresses as they are: they are what the claim asks for. Other conditions stay too.
+/// Builds an IPAMClaim's new status. A refusal leaves `ips` unchanged, because the claim uses that
+/// field to request addresses. Conditions of other types are preserved.
 fn status(before: &Value, outcome: &Outcome, now: Time) -> Value {
     let mut status = json!({"ips": before.get("ips").cloned().unwrap_or_else(|| json!([]))});
     let (word, reason, message) = match outcome {

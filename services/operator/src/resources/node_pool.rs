@@ -1,4 +1,5 @@
-//! `NodePool`: nodes whose pods take addresses of ENIs.
+//! Applies `NodePool` objects, which configure a group of nodes whose pods get their addresses from
+//! ENIs.
 
 use std::collections::HashMap;
 
@@ -59,7 +60,8 @@ impl Spec for NodePool {
     }
 
     async fn put(&self, at: &Target<'_>, _before: Option<&Row>) -> Result<(), Problem> {
-        // As `berthctl pool set`: on an exclusive node each warm address takes a whole ENI.
+        // Use the same default as `berthctl pool set`. It is lower in exclusive mode, where each
+        // warm (pre-allocated) address occupies a whole ENI.
         let max_idle = if self.mode == "Exclusive" { 1 } else { 10 };
         let request = SetNodePoolRequest {
             change: at.change(),

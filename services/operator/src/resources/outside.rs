@@ -1,7 +1,9 @@
-//! The fields of a `VSwitch` for masquerading and announcing. Pure.
+//! Handles the `VSwitch` fields that control masquerading and announcing the subnet to the outside
+//! network. This module does no I/O.
 //!
-//! One that the object never had keeps the ledger's value. One that is removed from it returns to its default, or a `helm rollback`
-//! would leave a subnet open to the outside. The status remembers which fields the object has set.
+//! A field that the object has never set keeps its value in the ledger. A field that is removed
+//! from the object is reset to its default, because otherwise a `helm rollback` would leave a
+//! subnet exposed. The object's status records which fields it has set.
 
 use berth_proto::v1;
 use serde::Deserialize;
@@ -22,7 +24,7 @@ pub struct Outside {
 }
 
 impl Outside {
-    /// Each field's name, its path in an update mask, and whether the object has it.
+    /// Returns each field's name, its path in an update mask, and whether the object sets it.
     fn fields(&self) -> [(&'static str, &'static str, bool); 5] {
         let has_exempt = self.masquerade_exempt.is_some();
         [
@@ -34,7 +36,8 @@ impl Outside {
         ]
     }
 
-    /// The update mask's paths for an object with this status.
+    /// Returns the update mask paths of the fields that the object sets now, or has set before
+    /// according to `status`.
     pub fn paths(&self, status: &Value) -> Vec<String> {
         let fields = self.fields().into_iter();
         fields
@@ -43,7 +46,8 @@ impl Outside {
             .collect()
     }
 
-    /// None if the object leaves all of it to the ledger.
+    /// Converts the fields into the API message. Returns `None` if the object manages none of them,
+    /// so that the ledger keeps its values.
     pub fn message(&self, status: &Value) -> Option<v1::Outside> {
         let text = |field: &Option<String>| field.as_deref().unwrap_or_default().trim().to_owned();
         (!self.paths(status).is_empty()).then(|| v1::Outside {
@@ -55,7 +59,9 @@ impl Outside {
         })
     }
 
-    /// Adds the ledger's values to the row. A removed field stays managed until the ledger has its default.
+    /// Adds the ledger's current values to `row`, and lists in its status the fields that the
+    /// object manages. A field that was removed from the spec stays listed until the ledger has its
+    /// default value again.
     pub fn describe(&self, mut row: Row, found: &v1::Outside, status: &Value) -> Row {
         let (found, defaults) = (settings(found), settings(&v1::Outside::default()));
         let mut managed = Vec::new();
@@ -73,7 +79,8 @@ impl Outside {
     }
 }
 
-/// Whether the spec is of an announced vSwitch. Those are created last: ordinary pods would use one while it is the only vSwitch.
+/// Returns true if the spec announces its subnet to the outside network. Such vSwitches are created
+/// last, because ordinary pods would use one while it is the only vSwitch.
 pub fn is_announced(spec: &Value) -> bool {
     let way = spec["announce"].as_str().unwrap_or_default().trim();
     !way.is_empty() && !way.eq_ignore_ascii_case("none")

@@ -1,4 +1,5 @@
-//! `PodNetworking`: a rule for pods by their labels. The fields are Terway's, plus `priority` and `selector.matchAll`.
+//! Applies `PodNetworking` objects, which select pods by labels and choose their vSwitches. The
+//! fields are those of Terway's PodNetworking, plus `priority` and `selector.matchAll`.
 
 use berth_client::{Client, Error};
 use berth_proto::v1::{
@@ -125,7 +126,8 @@ impl Spec for PodNetworking {
 }
 
 impl PodNetworking {
-    /// Berth's names for them: Terway's objects have the cloud's ids.
+    /// Returns the spec's vSwitch options with each cloud id replaced by the vSwitch's name in
+    /// Berth. Objects copied from Terway use cloud ids.
     async fn vswitches(&self, berth: &Client) -> Result<Vec<String>, Error> {
         let mut names = self.v_switch_options.clone();
         let mut pages = berth.pages(ListVSwitchesRequest::default());
@@ -140,7 +142,8 @@ impl PodNetworking {
     }
 }
 
-/// As `kubectl --selector` takes it. The definition keeps commas and brackets out of keys and values.
+/// Converts a label selector into the text form that `kubectl --selector` accepts. No escaping is
+/// needed, because the CRD forbids commas and brackets in keys and values.
 pub(super) fn text(
     field: &str,
     selector: &Option<LabelSelector>,

@@ -1,4 +1,5 @@
-//! Decides which objects of one kind the controller looks at: those that have changed, whose rows have, or whose retry is due.
+//! Decides which custom resources of one kind to reconcile: those that have changed, those whose
+//! row (entry) in the ledger has changed, and those whose retry is due.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::convert::Infallible;
@@ -22,23 +23,25 @@ use super::{Context, GATHER, Kind};
 use crate::chain;
 use crate::failure::{CONFLICT, Failure, NOT_FOUND};
 
-/// Work is queued by the names of rows, because the objects that declare the same row are judged together.
+/// The work queue of one kind's controller. It is keyed by the name of the ledger row, because
+/// objects that declare the same row must be reconciled together.
 pub struct Queue<'a, S> {
     context: &'a Context<'a>,
     controller: Controller<'a, S>,
-    /// The objects of each row.
+    /// Maps the name of each ledger row to the objects that declare it.
     rows: HashMap<String, Vec<Entry>>,
     row_names: HashMap<Key, String>,
     versions: Versions,
     due: HashSet<String>,
     retries: UnboundedSender<ScheduleRequest<String>>,
-    /// The rows with an object that Kubernetes did not update, and why.
+    /// Maps the name of each ledger row to the error, if Kubernetes failed to update one of its
+    /// objects.
     failures: BTreeMap<String, String>,
 }
 
 struct Entry {
     key: Key,
-    /// The object as it was last read or written.
+    /// The object as the controller last read or wrote it.
     object: Arc<DynamicObject>,
     memory: Memory,
 }
@@ -99,7 +102,8 @@ impl<'a, S: Spec> Queue<'a, S> {
         }
     }
 
-    /// The leader walks all pods for each PodNetworking's status, so a slow round of those lengthens the pause.
+    /// Returns the pause until the next resync, given how long this round took. A slow round of
+    /// PodNetworkings lengthens it, because the leader scans all pods for each one's status.
     fn pause_after(&self, round: Duration) -> Duration {
         let usual = self.context.resync;
         if S::KIND.name == Kind::POD_NETWORKING.name && self.failures.is_empty() {
@@ -108,7 +112,8 @@ impl<'a, S: Spec> Queue<'a, S> {
         usual
     }
 
-    /// Says why the kind cannot be listed. A missing definition also gets an event.
+    /// Returns the message for a failure to list this kind. If the CRD is missing, it also creates
+    /// a warning event.
     async fn explain(&self, failure: &Failure) -> String {
         if !failure.is(NOT_FOUND) {
             return chain(failure);
@@ -122,7 +127,8 @@ impl<'a, S: Spec> Queue<'a, S> {
         note.to_owned()
     }
 
-    /// Takes an object's new version from the cache. The echo of the controller's own write makes nothing due.
+    /// Updates the queue with an object's new version from the cache. The object is not queued
+    /// again if that version is just the controller's own write.
     fn update(&mut self, key: Key, store: &Store<DynamicObject>) {
         let object = store.get(&key).filter(|object| !S::is_generated(object));
         let row = self.row_names.remove(&key);
@@ -144,11 +150,13 @@ impl<'a, S: Spec> Queue<'a, S> {
         self.due.extend(row.filter(|_| !is_echo));
     }
 
-    /// Makes the rows due that may have changed in the ledger, or have other troubles.
+    /// Queues the objects whose ledger rows may have changed, or for which the servers now report a
+    /// different problem.
     async fn resync(&mut self) {
         let berth = self.context.berth;
         let last = std::mem::take(&mut self.versions);
-        // An outage shows at the first object.
+        // Ignore errors here. If the servers are unreachable, reconciling the first object reports
+        // that.
         self.versions = S::versions(berth, last).await.unwrap_or_default();
         let troubles = S::troubles(berth, self.context.cluster)
             .await
@@ -166,9 +174,10 @@ impl<'a, S: Spec> Queue<'a, S> {
         self.controller.troubles = troubles;
     }
 
-    /// Reconciles the objects of all due rows.
+    /// Reconciles the objects of all queued ledger rows.
     async fn work(&mut self) {
-        // Waiting subnets are tried together, so that the announced ones stay last.
+        // Retry all unapplied vSwitches in the same round, so that those announced to the outside
+        // network are still created last.
         if S::KIND.name == Kind::VSWITCH.name && !self.due.is_empty() {
             let waiting = self
                 .rows
@@ -187,7 +196,9 @@ impl<'a, S: Spec> Queue<'a, S> {
                     .map(|one| (row.clone(), one)),
             );
         }
-        // Of two objects for one row, the one that has it keeps it; else the older one gets it. Deleted ones come after their heirs.
+        // Sort by priority. If two objects declare the same row, the one that already owns it wins,
+        // and otherwise the older one. Deleted objects come last, so that a replacement can take
+        // over their row first.
         entries.sort_by_cached_key(|(_, Entry { object, .. })| {
             (
                 is_deleted(object),
@@ -217,7 +228,7 @@ impl<'a, S: Spec> Queue<'a, S> {
                 object.metadata.managed_fields = None;
                 entry.object = Arc::new(object);
             }
-            // The object has changed meanwhile, and the cache brings that.
+            // The object was changed or deleted meanwhile. The cache will deliver its new state.
             Err(failure) if failure.is(CONFLICT) || failure.is(NOT_FOUND) => {}
             Err(failure) => {
                 let cause = format!("{row}: {}", chain(&failure));

@@ -1,4 +1,4 @@
-//! `IPQuota`: how many addresses the object's namespace may have.
+//! Applies `IPQuota` objects, which limit how many addresses their namespace may use.
 
 use berth_client::Error;
 use berth_proto::v1::{DeleteQuotaRequest, GetQuotaRequest, SetQuotaRequest};
@@ -29,7 +29,7 @@ impl Spec for IpQuota {
         Ok(Row {
             settings: json!({"addresses": row.addresses, "staticAddresses": row.static_addresses}),
             status: json!({"addresses": row.used_addresses, "staticAddresses": row.used_static_addresses}),
-            // Deleting a quota takes no address from anybody.
+            // A quota can always be deleted, because that does not take any pod's address away.
             is_used: false,
             warnings: row.warnings,
             unservable: None,

@@ -1,4 +1,5 @@
-//! What the controller needs to know of a kind.
+//! Defines the `Spec` trait, which each kind of custom resource implements for the generic
+//! controller, and the types that it uses.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,68 +17,79 @@ use super::{Context, Kind};
 use crate::chain;
 use crate::failure::{BAD_REQUEST, FORBIDDEN, Failure};
 
-/// The status field with a hash of what [`Spec::resolve`] has read. When it changes, the object is applied again.
+/// The status field that holds a hash of the data that [`Spec::resolve`] read from other objects.
+/// When the hash changes, the object is applied again.
 pub const INPUTS: &str = "inputs";
 
-/// The reason of an object that is applied, but not ready.
+/// The condition reason for an object that is applied to the ledger, but whose pods no node can
+/// serve.
 pub const NO_NODE_CAN_SERVE: &str = "NoNodeCanServe";
 
-/// The spec of one kind, and the calls that bring it into the ledger.
+/// The spec of one kind of custom resource, with the calls that read, write and delete its row (its
+/// entry) in the ledger.
 pub(super) trait Spec: DeserializeOwned {
     const KIND: Kind;
-    /// berthctl's word for such rows: "vswitch".
+    /// The berthctl subcommand for this kind, such as "vswitch". It is used in messages.
     const NOUN: &str;
 
-    /// The row's name in the ledger. It never changes: the definitions see to that.
+    /// Returns the name of the object's row in the ledger. The CRDs make the fields that it depends
+    /// on immutable, so it never changes.
     fn name(&self, at: &Target) -> String {
         at.name.to_owned()
     }
 
-    /// Whether the object only shows a row, and declares nothing.
+    /// Returns true if the operator generated the object to display a ledger row. Such an object is
+    /// never applied.
     fn is_generated(_object: &DynamicObject) -> bool {
         false
     }
 
-    /// Which pods wait for the object with this name.
+    /// Describes which pods must wait until the object with this name is applied.
     fn concerns(&self, _name: &str) -> Result<DeclaredFact, Problem> {
         Ok(DeclaredFact::default())
     }
 
-    /// Reads the other Kubernetes objects that the spec refers to.
+    /// Reads the other Kubernetes objects that the spec refers to, such as Secrets and Nodes.
     async fn resolve(&mut self, _context: &Context<'_>) -> Result<(), Problem> {
         Ok(())
     }
 
     async fn get(&self, at: &Target) -> Result<Row, Error>;
 
-    /// Creates the row, or changes the one that is there. A repeat changes nothing.
+    /// Creates the object's row in the ledger, or updates the existing row `before`. The call is
+    /// idempotent.
     async fn put(&self, at: &Target, before: Option<&Row>) -> Result<(), Problem>;
 
-    /// Whether the row lacks a part of the spec that older cluster versions do not store. It is then applied again.
+    /// Returns true if the ledger row lacks a part of the spec that older cluster versions do not
+    /// store. The object is then applied again.
     fn is_incomplete(&self, _row: &Row) -> bool {
         false
     }
 
     async fn delete(&self, at: &Target) -> Result<(), Error>;
 
-    /// What is wrong with rows although they are as declared, by their names.
+    /// Returns the problems of ledger rows that match their spec but still need attention, keyed by
+    /// row name.
     async fn troubles(_berth: &Client, _cluster: &str) -> Result<HashMap<String, Problem>, Error> {
         Ok(HashMap::new())
     }
 
-    /// Reads all rows' versions at once. A resync skips the objects whose rows are as the controller last saw them.
+    /// Reads the current version of all of this kind's ledger rows. A resync skips the objects
+    /// whose rows are unchanged since they were last reconciled.
     async fn versions(_berth: &Client, _last: Versions) -> Result<Versions, Error> {
         Ok(Versions::default())
     }
 }
 
-/// A kind's rows at the last resync.
+/// A snapshot of one kind's ledger rows, taken at the last resync.
 pub struct Versions<T = String> {
-    /// The rows have all changes up to this revision of the ledger.
+    /// The ledger revision up to which `rows` includes all changes.
     pub revision: Option<u64>,
-    /// A summary of each row, by its name. For the controller, that is [`Row::version`].
+    /// Maps each row's name to a summary of it. The controller uses [`Row::version`] as the
+    /// summary.
     pub rows: HashMap<String, T>,
-    /// The rows that time alone will change.
+    /// The names of the rows that can change without a history event, and so must be read again at
+    /// the next resync.
     pub passing: Vec<String>,
 }
 
@@ -91,62 +103,64 @@ impl<T> Default for Versions<T> {
     }
 }
 
-/// One object, and the Berth that it configures.
+/// One custom resource that is being reconciled, and the client for the Berth cluster that it
+/// configures.
 pub struct Target<'a> {
     pub berth: &'a Client,
     pub cluster: &'a str,
-    /// The chart has installed this operator.
+    /// True if the Helm chart installed this operator.
     pub has_chart: bool,
     pub kind: Kind,
-    /// Empty for kinds without one.
+    /// The object's namespace. Empty for cluster-scoped kinds.
     pub namespace: &'a str,
     pub name: &'a str,
-    /// It was applied before, so the row is its own.
+    /// True if the object has been applied before, and therefore owns its row in the ledger.
     pub is_owner: bool,
     pub created_wall_ms: u64,
-    /// As it was last written.
+    /// The object's status as it was last written.
     pub status: &'a Value,
 }
 
-/// What the ledger has for an object.
+/// The ledger's current entry for a custom resource.
 pub struct Row {
-    /// All that administrators can change, by the names of the spec's fields.
+    /// All settings that an administrator can change, keyed by the names of the spec's fields.
     pub settings: Value,
-    /// The fields of the object's status, except its condition.
+    /// The fields to write into the object's status, apart from its condition.
     pub status: Value,
     pub warnings: Vec<String>,
-    /// Why no node can serve its pods.
+    /// The reason why no node can serve the pods that this row applies to, if that is the case.
     pub unservable: Option<String>,
-    /// A pod has one of its addresses, so a deletion is not worth a try.
+    /// True if a pod uses one of the row's addresses, so that the servers would refuse to delete
+    /// it.
     pub is_used: bool,
 }
 
-/// Why an object is not ready, or needs attention.
+/// The reason why a custom resource is not ready or needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// One word: "InUse".
+    /// A single CamelCase word for the condition's reason, such as "InUse".
     pub reason: String,
-    /// The cause, and what to do.
+    /// A description of the cause and how to fix it.
     pub message: String,
 }
 
 const UNAVAILABLE: &str = "Unavailable";
 
-/// Of a field such as "30s"; 0 if it is absent.
+/// Parses a duration field such as "30s" into milliseconds. Returns 0 if the field is absent.
 pub fn milliseconds(field: &str, text: Option<&str>) -> Result<u64, Problem> {
     let Some(text) = text else { return Ok(0) };
     let length = length_of_time(text).map_err(|why| Problem::invalid(field, why))?;
     Ok(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// For a status field.
+/// Hashes `value` into a hex string for use in a status field.
 pub fn hash(value: impl Hash) -> String {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     format!("{:016x}", hasher.finish())
 }
 
-/// Of a JSON list of strings.
+/// Iterates over the strings in a JSON array. Any other value yields nothing.
 pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
     list.as_array()
         .into_iter()
@@ -154,13 +168,14 @@ pub fn texts(list: &Value) -> impl Iterator<Item = &str> {
         .filter_map(Value::as_str)
 }
 
-/// Of a field with addresses, ranges and CIDRs.
+/// Parses a field that lists addresses, ranges and CIDRs. `field` is its name, for the error
+/// message.
 pub fn ranges(field: &str, texts: &[String]) -> Result<Vec<AddressRange>, Problem> {
     let read: Result<Vec<_>, _> = texts.iter().map(|text| parse::ranges(text)).collect();
     Ok(read.map_err(|why| Problem::invalid(field, why))?.concat())
 }
 
-/// The API's form of `releaseStrategy` and `releaseAfter`.
+/// Converts `releaseStrategy` and `releaseAfter` into the release policy string of Berth's API.
 pub fn release_policy(strategy: &str, after: &str) -> String {
     match strategy {
         "TTL" => format!("ttl={after}"),
@@ -169,7 +184,7 @@ pub fn release_policy(strategy: &str, after: &str) -> String {
     }
 }
 
-/// The API's form of `vSwitchSelectionPolicy`.
+/// Converts `vSwitchSelectionPolicy` into the name that Berth's API uses.
 pub fn choice(policy: &str) -> String {
     match policy {
         "most" => "most-free".to_owned(),
@@ -180,12 +195,13 @@ pub fn choice(policy: &str) -> String {
 // === impl Target ===
 
 impl Target<'_> {
-    /// The history names the object as the reason.
+    /// Returns the metadata for a change request, so that the ledger's history names this object as
+    /// the reason.
     pub fn change(&self) -> Option<Change> {
         let slash = if self.namespace.is_empty() { "" } else { "/" };
         let (kind, namespace, name) = (self.kind.name, self.namespace, self.name);
         Some(Change {
-            // A reason has 256 bytes at most.
+            // Truncate the name, because a reason may have at most 256 bytes.
             reason: format!("Kubernetes object {kind} {namespace}{slash}{name:.150}"),
             ..Change::default()
         })
@@ -195,7 +211,8 @@ impl Target<'_> {
 // === impl Row ===
 
 impl Row {
-    /// A hash of all that the row's object shows or declares.
+    /// Returns a hash of the row's settings, status and warnings, which changes whenever the object
+    /// needs to be reconciled.
     pub fn version(&self) -> String {
         let parts = (
             &self.settings,
@@ -223,7 +240,7 @@ impl Problem {
         Self::new("Invalid", format!("{field}: {why}"))
     }
 
-    /// Kubernetes did not return what this field refers to.
+    /// Creates the problem for a failure to read the Kubernetes object that `field` refers to.
     pub fn unresolved(field: &str, failure: &Failure) -> Self {
         let (reason, next) = if failure.is(BAD_REQUEST) {
             ("Invalid", "correct this field")
@@ -238,12 +255,13 @@ impl Problem {
         Self::new(reason, format!("{field}: {}; {next}", chain(failure)))
     }
 
-    /// Berth did not answer, so nothing is known about the row.
+    /// Returns true if Berth's servers or Kubernetes could not be reached, so the state of the
+    /// ledger row is unknown.
     pub fn is_unavailable(&self) -> bool {
         self.reason == UNAVAILABLE
     }
 
-    /// The row, or one that it names, is not in the ledger.
+    /// Returns true if the ledger row, or something that it refers to, does not exist.
     pub fn is_not_found(&self) -> bool {
         self.reason == format!("{:?}", RefusalCode::NotFound)
     }

@@ -1,6 +1,9 @@
-//! Keeps other namespaces' names out of an object's condition. The servers answer the operator as they answer an administrator.
+//! Removes the names of other namespaces' pods and claims from a custom resource's status message.
+//! The servers give the operator the same details as an administrator, but the status is visible to
+//! the namespace's users.
 
-/// Hides the holder in "address A is held by HOLDER (state: S)", if it is a pod or claim outside the namespace.
+/// Replaces HOLDER in the message "address A is held by HOLDER (state: S)" if it is a pod or claim
+/// outside `namespace`.
 pub fn hide_holder(message: &str, cluster: &str, namespace: &str) -> String {
     let parts = message.split_once(" is held by ");
     let parts = parts.and_then(|(before, rest)| Some((before, rest.split_once(" (state: ")?)));

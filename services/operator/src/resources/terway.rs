@@ -1,4 +1,5 @@
-//! Copies Terway's PodNetworkings into ours. The originals are only read, because Terway may still run and own their status.
+//! Copies Terway's PodNetworking objects into Berth's own kind. The originals are never modified,
+//! because Terway may still be running and own their status.
 
 use std::convert::Infallible;
 
@@ -9,13 +10,14 @@ use serde_json::json;
 use super::{Context, GATHER, Kind, Resources};
 use crate::failure::Failure;
 
-/// The label of a copy of Terway's PodNetworking: the original's uid and generation. An object without it belongs to the user.
+/// The label of a copy of Terway's PodNetworking: the original's uid and generation. An object
+/// without it belongs to the user.
 const COPY_OF: &str = "berth.io/terway";
-/// The label of a copy of Terway's PodNetworking that has the uid of Terway's definition. Copies outlive Terway's removal, also if an empty
-/// definition comes back.
+/// The label of a copy of Terway's PodNetworking that has the uid of Terway's definition. Copies
+/// outlive Terway's removal, also if an empty definition comes back.
 const DEFINITION: &str = "berth.io/terway-definition";
 
-/// Keeps the copies like their originals, for ever.
+/// Runs forever, keeping Berth's copies of Terway's PodNetworkings in sync with the originals.
 pub async fn run(context: &Context<'_>) -> Infallible {
     let theirs = Resources::new(context.kubernetes, Kind::TERWAY);
     let ours = Resources::new(context.kubernetes, Kind::POD_NETWORKING);
@@ -28,7 +30,8 @@ pub async fn run(context: &Context<'_>) -> Infallible {
         .await
 }
 
-/// One round. It lists afresh, because a missing original deletes its copy.
+/// Creates, updates and deletes the copies once. It lists from the API server instead of the cache,
+/// because a missing original causes its copy to be deleted.
 async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
     let Some(originals) = theirs.list().await? else {
         return Ok(());
@@ -36,7 +39,8 @@ async fn look(theirs: &Resources, ours: &Resources) -> Result<(), Failure> {
     let Some(known) = ours.list().await? else {
         return Ok(());
     };
-    // After the list, which a deleted definition may have emptied.
+    // Check the CRD after listing, because a deletion of the CRD may be the reason why the list is
+    // empty.
     let definition = theirs.definition_uid().await?;
     for original in &originals {
         let copied = copy(ours, original, namesake(&known, original), &definition).await;

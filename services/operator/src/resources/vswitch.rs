@@ -1,4 +1,6 @@
-//! `VSwitch`: a subnet in one zone. An absent field keeps the ledger's value, so adopting a vSwitch frees no excluded address.
+//! Applies `VSwitch` objects, each of which declares a subnet in one zone. An omitted field keeps
+//! its value in the ledger, so taking over an existing vSwitch does not free any excluded
+//! addresses.
 
 use berth_address::{AddressRange, NetworkKind, Subnet, merge, parse};
 use berth_client::Error;
@@ -46,7 +48,7 @@ impl Spec for VSwitch {
             .get_vswitch(GetVSwitchRequest { name, stale })
             .await?;
         let counts = row.counts.into_iter().next().unwrap_or_default();
-        // Older servers do not say what is available.
+        // Older servers do not report `available`, so fall back to their count of free addresses.
         let free = if row.available.is_empty() {
             counts.free
         } else {
@@ -102,7 +104,9 @@ impl Spec for VSwitch {
 }
 
 impl VSwitch {
-    /// The API server fills in "default" where the object names no zone, and no cloud has such a zone.
+    /// Returns true if the vSwitch's zone should be taken from the cloud, because the spec has a
+    /// cloud id but names no zone. The API server fills in "default" for an omitted zone, and no
+    /// cloud has a zone with that name.
     fn has_clouds_zone(&self) -> bool {
         !self.cloud_id.is_empty() && matches!(self.zone.as_str(), "" | "default")
     }
@@ -110,7 +114,8 @@ impl VSwitch {
     async fn create(&self, at: &Target<'_>, request: CreateVSwitchRequest) -> Result<(), Problem> {
         let created = self.create_with_default_fencing(at, &request).await?;
         self.limit(at).await?;
-        // In an upgrade, an older leader ignores these settings here, but refuses them in an update mask.
+        // During an upgrade, an older leader silently ignores these settings on creation. Send them
+        // again as an update, which such a leader refuses with an error.
         let lacks_auto_assign = self.auto_assign.is_some() && created.auto_assign.is_none();
         if lacks_auto_assign || request.outside.is_some() && created.outside.is_none() {
             at.berth.set_vswitch(self.to_set(at, request)).await?;
@@ -118,8 +123,10 @@ impl VSwitch {
         Ok(())
     }
 
-    /// With the chart, a new routed vSwitch gets fencing `overlay`, unless the servers or the cluster version are too old for it. The object
-    /// does not name it, so no upgrade changes an existing vSwitch. A new cluster takes no command before it has its first version.
+    /// Creates the vSwitch. In a Helm install, a vSwitch without a cloud id or fencing mode gets
+    /// the mode `overlay`, unless the servers or the cluster version are too old for it. The
+    /// default is not written into the object, so an upgrade never changes an existing vSwitch. A
+    /// new cluster accepts no commands before its version is set, so it always gets the default.
     async fn create_with_default_fencing(
         &self,
         at: &Target<'_>,
@@ -155,7 +162,8 @@ impl VSwitch {
         Ok(())
     }
 
-    /// The author of a new object may not know what is excluded already, and other hosts may have those addresses.
+    /// Returns a conflict if taking over an existing vSwitch would drop one of its exclusions. The
+    /// object's author may not know about them, and other hosts may be using those addresses.
     fn check_exclusions(&self, settings: &Value) -> Result<(), Problem> {
         let Some(declared) = &self.exclude else {
             return Ok(());
@@ -182,7 +190,8 @@ impl VSwitch {
         Err(Problem::new("Conflict", message))
     }
 
-    /// Berth lists these with the other exclusions.
+    /// Returns the addresses that Berth excludes automatically, such as the gateway and those that
+    /// the cloud reserves. The servers list them together with the configured exclusions.
     fn excluded_by_rule(&self, settings: &Value) -> Vec<AddressRange> {
         let kind = match self.cloud_id.is_empty() {
             true => NetworkKind::Routed,
@@ -222,7 +231,8 @@ impl VSwitch {
             ipv4_gateway: self.gateway.clone(),
             ipv6_gateway: self.ipv6_gateway.clone(),
             exclusions: self.exclude.clone().unwrap_or_default(),
-            // To the API, 0 means the default.
+            // Send an explicit cooling period of zero as 1 ms, because the API treats 0 as "use the
+            // default".
             cooling_ms: milliseconds("cooling", self.cooling.as_deref())?
                 .max(self.cooling.is_some().into()),
             network_kind: if is_routed { "routed" } else { "vpc" }.to_owned(),

@@ -1,4 +1,5 @@
-//! Answers the API server's AdmissionReviews of new pods. It never denies one.
+//! Answers the API server's AdmissionReviews for new pods by adding resource requests and node
+//! affinity. It never denies a pod.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub const PATH: &str = "/pods";
 const UNASKED: &str = "Berth's servers did not answer, so this pod may be placed on a node that cannot give it its address";
 const OF_TERWAY: &str = "Berth removed the request for Terway's aliyun/eni or aliyun/member-eni; choose the ENI type in a PodNetworking";
 
-/// Outlasts an election among the servers.
+/// Returns how long to wait for the servers before admitting a pod without their answer. The limit
+/// is long enough to cover a leader election.
 pub fn time_limit() -> Duration {
     fail_open_limit(Duration::from_secs(2))
 }
@@ -61,7 +63,8 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
             mutation::asks_for_terway(pod).then_some(OF_TERWAY),
         ];
         response["warnings"] = warnings.into_iter().flatten().collect();
-        // Without a request for a new address, which would hold a static pod back.
+        // If the servers did not answer, add only the general pod resource. Also requesting a new
+        // address could block a pod that already has a static one.
         let placement = placement.unwrap_or_else(|| GetPodPlacementResponse {
             resources: vec![POD.to_owned()],
             ..GetPodPlacementResponse::default()
@@ -75,7 +78,8 @@ async fn review(berth: &Client, settings: Option<Settings>, body: &[u8]) -> Opti
     )
 }
 
-/// Without the status, which a copied pod still has at this point.
+/// Converts the pod in an admission request into a report for the servers. The status is dropped,
+/// because a pod copied from another one still has the old status at this point.
 fn fact(request: &Value) -> Option<PodFact> {
     let pod = json!({"metadata": request["object"]["metadata"], "spec": request["object"]["spec"]});
     let Report::Pod(fact) = serde_json::from_str::<Pod>(&pod.to_string()).ok()?.fact() else {
@@ -85,13 +89,16 @@ fn fact(request: &Value) -> Option<PodFact> {
     Some(PodFact { namespace, ..fact })
 }
 
-/// None = the servers do not answer.
+/// Asks the servers which resources and node affinity the pod needs. Returns `None` if they do not
+/// answer.
 async fn placement(
     berth: &Client,
     network: PodNetwork,
     pod: PodFact,
 ) -> Option<GetPodPlacementResponse> {
-    // No scheduler sees a pod with a nodeName. On a full node the kubelet would fail it, and its controller would create it again and again.
+    // Add no requests to a pod that needs no address, or that has a `nodeName` and so bypasses the
+    // scheduler. On a full node, the kubelet would reject such a pod, and its controller would
+    // recreate it endlessly.
     if pod.no_address || !pod.node.is_empty() {
         return Some(GetPodPlacementResponse::default());
     }

@@ -1,21 +1,27 @@
-//! Recognises the pods that can only run on virtual or Windows nodes. Berth's requests and affinity could keep them from starting. Pure.
+//! Detects pods that can only run on virtual or Windows nodes, where Berth's resource requests and
+//! affinity could keep them from starting. This module does no I/O.
 //!
-//! A pod that merely tolerates such a node needs its requests: without them it would wait on a full node, and never overflow.
+//! A pod that merely tolerates such nodes still needs the requests. Without them, it would wait on
+//! a full ordinary node instead of overflowing to a virtual one.
 
 use berth_conventions::nodes::UNSUPPORTED;
 use serde_json::{Value, json};
 
-/// With "true" on a pod or its namespace, ACK puts the pod on a virtual node.
+/// The labels that make Alibaba Cloud's ACK run a pod on a virtual node, when set to "true" on the
+/// pod or its namespace.
 const SERVERLESS_LABELS: [&str; 2] = ["alibabacloud.com/eci", "alibabacloud.com/acs"];
-/// With "eci_only" it does the same.
+/// The pod annotation that makes Alibaba Cloud's ACK run the pod on a virtual node, when set to
+/// "eci_only".
 const BURST_ANNOTATION: &str = "alibabacloud.com/burst-resource";
 
-/// The label selector for the namespaces whose pods may run on ordinary nodes.
+/// Returns a label selector that matches the namespaces whose pods may run on ordinary (not
+/// virtual) nodes.
 pub fn other_namespaces() -> Value {
     let lacks = |key| json!({"key": key, "operator": "NotIn", "values": ["true"]});
     json!({"matchExpressions": SERVERLESS_LABELS.map(lacks)})
 }
 
+/// Returns true if the pod can only run on a virtual or Windows node.
 pub fn is_bound_there(pod: &Value) -> bool {
     let metadata = &pod["metadata"];
     let spec = &pod["spec"];

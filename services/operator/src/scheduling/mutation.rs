@@ -1,6 +1,8 @@
-//! The JSON patch that gives a new pod its requests and its node affinity. Pure.
+//! Builds the JSON patch that adds Berth's resource requests and node affinity to a new pod. This
+//! module does no I/O.
 //!
-//! A pod may be a copy of one that was changed before, as from a backup or `kubectl debug`. So earlier changes are undone first.
+//! The pod may be a copy of one that was already patched, for example from a backup or
+//! `kubectl debug`. So earlier changes are undone first.
 
 use berth_conventions::resources;
 use berth_proto::v1::GetPodPlacementResponse;
@@ -15,12 +17,14 @@ const ADDED: &str = "scheduling.berth.io/affinity";
 pub(super) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 /// The label of a Node that names the pool which it joins. You set it; Berth never does.
 const POOL_LABEL: &str = "berth.io/pool";
-/// Without Terway no node offers these.
+/// Terway's extended resources. They are removed from pods, because no node offers them without
+/// Terway.
 const OF_TERWAY: [&str; 2] = ["aliyun/eni", "aliyun/member-eni"];
-/// Kubernetes wants both for an extended resource.
+/// The two lists in a container's `resources`. Kubernetes requires an extended resource to appear
+/// in both.
 const LISTS: [&str; 2] = ["requests", "limits"];
 
-/// Berth's part of a node affinity.
+/// The requirements and preference that Berth adds to a pod's node affinity.
 #[derive(Debug, Default, PartialEq, Deserialize, Serialize)]
 struct Added {
     required: Vec<NodeSelectorRequirement>,
@@ -28,7 +32,7 @@ struct Added {
     preferred: Option<PreferredSchedulingTerm>,
 }
 
-/// Whether it only shows a pod that a kubelet runs from a file.
+/// Returns true if the pod is the mirror of a static pod, which a kubelet runs from a file.
 pub fn is_mirror(pod: &Value) -> bool {
     pod["metadata"]["annotations"]["kubernetes.io/config.mirror"].is_string()
 }
@@ -42,7 +46,8 @@ pub fn asks_for_terway(pod: &Value) -> bool {
     })
 }
 
-/// None = it is no pod.
+/// Returns the JSON patch operations that apply `placement` to the pod, or `None` if the JSON is
+/// not a valid pod.
 pub fn patch(pod: &Value, placement: &GetPodPlacementResponse) -> Option<Vec<Value>> {
     let mut changes = affinity(pod, &Added::of(placement))?;
     for (at, container) in pod["spec"]["containers"].as_array()?.iter().enumerate() {
@@ -59,7 +64,8 @@ pub fn patch(pod: &Value, placement: &GetPodPlacementResponse) -> Option<Vec<Val
     Some(changes.into_iter().map(operation).collect())
 }
 
-/// None = nothing changes.
+/// Returns a container's `resources` with Berth's and Terway's entries replaced by one unit of each
+/// of `names`. Returns `None` if that changes nothing.
 fn with_requests(before: &Value, names: &[String]) -> Option<Value> {
     let mut after = before.clone();
     for key in LISTS {
@@ -108,7 +114,8 @@ fn affinity(pod: &Value, added: &Added) -> Option<Vec<(String, Value)>> {
     ])
 }
 
-/// Only the last, because the pod's author may have written the same.
+/// Removes the last occurrence of `item`, and sets an emptied list to `None`. Earlier occurrences
+/// stay, because the pod's author may have written the same entry.
 fn remove_last<T: PartialEq>(list: &mut Option<Vec<T>>, item: &T) {
     if let Some(items) = list
         && let Some(at) = items.iter().rposition(|one| one == item)
@@ -125,7 +132,7 @@ impl Added {
             operator: operator.to_owned(),
             values: (!values.is_empty()).then(|| values.to_vec()),
         };
-        // Kubernetes would refuse the pod for a value that no label can have.
+        // Skip pool names that are not valid label values, because Kubernetes would reject the pod.
         let mut pools = placement.excluded_pools.clone();
         pools.retain(|name| resources::is_label_value(name));
         let lists = [
@@ -156,7 +163,9 @@ impl Added {
         }
     }
 
-    /// Terms are alternatives, so each gets the requirements. An empty one matches no node, and stays so.
+    /// Adds Berth's requirements and preference to `affinity`. Node selector terms are
+    /// alternatives, so every term gets the requirements. An empty term matches no node, and is
+    /// left empty.
     fn add_to(&self, affinity: &mut NodeAffinity) {
         if let Some(term) = &self.preferred {
             affinity

@@ -1,4 +1,5 @@
-//! Keeps the Nodes' extended resources as the servers compute them. While no server answers, the last numbers stay.
+//! Keeps the Nodes' extended resources at the values that the servers compute. While the servers
+//! are unreachable, the last values stay.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,23 +23,29 @@ use crate::known::Directory;
 use crate::objects::Quantities;
 use crate::runner::{Runner, TaskError};
 
-/// The pause is ten times the servers' answer, within these bounds, so that a large cluster does not keep them busy.
+/// The shortest and longest pause between two rounds. Within these bounds, the pause is ten times
+/// the servers' response time, so that a large cluster does not keep them busy.
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
-/// In one round. Further numbers would be outdated before they are written.
+/// The most Nodes to patch in one round. The values for any further Nodes would be outdated before
+/// they were written.
 const PATCHES_MAX: usize = 200;
+/// The most Node patches that are in flight at the same time.
 const PATCHES_AT_ONCE: usize = 16;
-/// More pods than the scheduler puts on one node while a patch is under way.
+/// The free capacity below which a Node's resource is lowered in two steps. It exceeds the number
+/// of pods that the scheduler can place on one node while a patch is in flight.
 const MARGIN: u32 = 10;
 
-/// As in a merge patch: none removes a resource.
+/// The changes to a Node's extended resources. As in a JSON merge patch, `None` removes a resource.
 type Changes = BTreeMap<String, Option<String>>;
 
+/// Writes the extended resources that the servers compute to the Nodes.
 pub(super) struct Publisher {
     nodes: Api<Node>,
     objects: Directory,
     events: Events,
     events_due: Instant,
-    /// Scheduling is off, and no Node has a resource left.
+    /// True if scheduling is turned off and Berth's resources have been removed from all Nodes, so
+    /// there is nothing left to do.
     is_clean: bool,
     pause: Duration,
 }
@@ -80,7 +87,8 @@ impl Publisher {
         };
         let asked_at = Instant::now();
         let answer = berth.list_node_resources(request).await?;
-        // A call that had to wait for a leader says nothing of the cluster's size.
+        // Let the pause at most double per round. One slow call may just have waited for a leader
+        // election, and does not show that the cluster is large.
         self.pause = (asked_at.elapsed() * 10)
             .min(self.pause * 2)
             .clamp(PAUSE.0, PAUSE.1);
@@ -127,7 +135,8 @@ impl Publisher {
 }
 
 fn status_patch(changes: &Changes, missing_zone: &str) -> Patch<Value> {
-    // The kubelet would copy the capacity only with its next status.
+    // Patch `allocatable` too, because the kubelet would copy it from `capacity` only at its next
+    // status update.
     let mut patch = json!({"status": {"capacity": changes, "allocatable": changes}});
     if !missing_zone.is_empty() {
         patch["metadata"] = json!({"labels": {ZONE_LABEL: missing_zone}});
@@ -135,8 +144,10 @@ fn status_patch(changes: &Changes, missing_zone: &str) -> Patch<Value> {
     Patch::Merge(patch)
 }
 
-/// A tight number is lowered in two rounds, and absent in between: the kubelet would fail a pod that was just placed by the old one.
-/// Meanwhile no other number rises, because that pod may have taken the room that is handed over.
+/// Computes the patch from a Node's `present` resources to the `wanted` ones. A nearly exhausted
+/// resource is lowered in two rounds, and is removed in the first. Otherwise the kubelet would
+/// reject a pod that was just scheduled against the old value. No other resource is raised
+/// meanwhile, because that pod may have used the capacity that is being moved.
 fn changes(present: &Quantities, wanted: &[NodeResource]) -> Changes {
     let mut changes: Changes = present.0.keys().map(|name| (name.clone(), None)).collect();
     for NodeResource {

@@ -1,6 +1,8 @@
-//! The webhook's certificate, its port, and its entry in the chart's MutatingWebhookConfiguration.
+//! Sets up the admission webhook: its certificate, its listener, and its entry in the chart's
+//! MutatingWebhookConfiguration.
 //!
-//! The chart leaves that object empty: `helm template` knows neither the authority nor whether the cluster is new.
+//! The chart leaves that object empty, because `helm template` can determine neither the CA nor
+//! whether the cluster is new.
 
 use std::net::SocketAddr;
 
@@ -20,7 +22,7 @@ use crate::certificates::{Secrets, Subject, renew_files};
 use crate::failure::within;
 use crate::files::OwnFiles;
 
-/// Of the Service and of the configuration.
+/// The name of the webhook's Service and of its MutatingWebhookConfiguration.
 const NAME: &str = "berth-admission";
 
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -31,7 +33,8 @@ pub(super) struct Webhook<'a> {
     secrets: Secrets,
     configurations: Api<MutatingWebhookConfiguration>,
     is_serving: bool,
-    /// By this process. An older release may have written another entry.
+    /// True once this process has written the webhook's entry. It is always written once, because
+    /// an older release may have written a different one.
     is_registered: bool,
 }
 
@@ -48,7 +51,8 @@ impl<'a> Webhook<'a> {
         }
     }
 
-    /// Sets up whatever is missing or outdated.
+    /// Renews the webhook's certificate, starts its listener and registers it with Kubernetes,
+    /// skipping the steps that are already done.
     pub async fn keep(&mut self, settings: watch::Receiver<Option<Settings>>) -> Result<(), Error> {
         let own = self.arguments.berth.own_files("--admission-listen")?;
         let [authority, certificate, key] = ["ca", "cert", "key"]
@@ -58,7 +62,8 @@ impl<'a> Webhook<'a> {
             certificate,
             key,
         };
-        // The same certificate lets it ask the servers, and change nothing there.
+        // Use an observer (read-only) identity, so that the same certificate also lets the webhook
+        // query the servers but not change anything.
         let subject = Subject {
             name: format!("observer/{NAME}"),
             hosts: vec![format!(
