@@ -1,4 +1,5 @@
-//! Every identifier, each its own type, so that one cannot be given where another is meant.
+//! The identifiers that the ledger uses. Each has its own type, so that the compiler catches
+//! mix-ups.
 
 mod claim;
 mod load_test;
@@ -14,11 +15,12 @@ use std::fmt;
 use std::sync::LazyLock;
 use text::Text;
 
-/// A name beyond its limit or with a character it may not have.
+/// The error for an invalid identifier, such as a name that is too long or contains a forbidden
+/// character.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {reason}")]
 pub struct Error {
-    /// Which identifier: "container id".
+    /// The kind of identifier that is invalid, such as "container id".
     pub what: &'static str,
     pub reason: String,
 }
@@ -38,63 +40,74 @@ macro_rules! number {
 }
 
 number!(
-    /// Counts the mutating commands that took effect; gap-free from 1. 0 = before the first.
+    /// The sequence number of a change to the ledger. Each command that changes something gets the
+    /// next number, starting at 1. Only a recovery skips numbers. Revision 0 is the state before
+    /// the first command.
     Revision
 );
 number!(
-    /// One bind of one attachment: the revision of that bind, so it is never reused.
+    /// Identifies one bind, which is one assignment of addresses to a pod interface. It is normally
+    /// the ledger revision of that bind, and is never reused.
     Generation
 );
 number!(
-    /// A node as the ledger knows it: the revision that registered it. A re-created node is another.
+    /// The ID of a node, which is the ledger revision that registered it. A node that is removed
+    /// and registered again gets a new ID.
     NodeId
 );
 number!(
-    /// A vSwitch: the revision that created it.
+    /// The ID of a vSwitch, which is the ledger revision that created it.
     VSwitchId
 );
 number!(
-    /// A claim: see [`ClaimId::of`].
+    /// The ID of a claim. [`ClaimId::of`] derives it from the ledger revision that created the
+    /// claim.
     ClaimId
 );
 number!(
-    /// A replica of the cluster; random, never reused.
+    /// The ID of a server (a Raft member) in the cluster. It is random and never reused.
     MemberId
 );
 number!(
-    /// A pool of nodes: the revision that made it.
+    /// The ID of a node pool, which is the ledger revision that created it.
     NodePoolId
 );
 number!(
-    /// A PodNetworking: the revision that made it.
+    /// The ID of a PodNetworking rule, which is the ledger revision that created it.
     PodNetworkingId
 );
 number!(
-    /// An ENI of ours: the revision that planned it. The cloud's own name for it is its [`EniId`], known once it is made.
+    /// Berth's own number for an ENI that it manages, which is the ledger revision that planned the
+    /// ENI. The cloud's [`EniId`] is known only after the ENI has been created.
     EniNumber
 );
 number!(
-    /// A job of cloud calls: see [`JobId::of`].
+    /// The ID of a cloud job, which is a series of cloud API calls for one ENI. [`JobId::of`]
+    /// derives it from the ledger revision that started the job.
     JobId
 );
 
 number!(
-    /// A session of a node's agent: the revision that opened it, so a later one is greater.
+    /// Identifies a session of a node's agent. It is the ledger revision that opened the session,
+    /// so a later session has a greater epoch.
     SessionEpoch
 );
 
-/// A host on a node's link, as frames name it. What a cloud writes is a [`MacAddress`].
+/// The MAC address of a host on a node's link, as it appears in Ethernet frames. MAC addresses that
+/// the cloud API returns as text use [`MacAddress`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EthernetAddress(pub [u8; 6]);
 
-/// Jobs that one command may begin: more than any instance type has ENIs.
+/// The number of cloud jobs that one command can start. It exceeds the number of ENIs of any
+/// instance type, so removing a node can start a job for each ENI.
 const JOBS_PER_COMMAND: u64 = 64;
 
 // === impl JobId ===
 
 impl JobId {
-    /// Of the revision that began it, and its place in that command. Revisions stay far below what would not fit: they jump by
-    /// microseconds at most.
+    /// Builds a job ID from the revision that started the job and the job's index within that
+    /// command. Revisions stay far too small to overflow, because a recovery raises them only to
+    /// about the number of microseconds since 1970.
     pub fn of(revision: Revision, place: u8) -> Self {
         let place = u64::from(place) % JOBS_PER_COMMAND;
         Self(
@@ -108,7 +121,7 @@ impl JobId {
 
 // === impl EthernetAddress ===
 
-/// "02:00:00:00:00:07"
+/// Formats the address like "02:00:00:00:00:07".
 impl fmt::Display for EthernetAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [a, b, c, d, e, last] = self.0;
@@ -133,28 +146,32 @@ impl std::str::FromStr for EthernetAddress {
     }
 }
 
-// After the limit: how it is kept. What is usual stands in place: a container id of 64 digits, a uuid of 36. What a million
-// allocations repeat is shared.
+// Defines a validated string type. `$text` selects the storage. `Text<N>` stores up to N bytes
+// inline, so choose N to fit typical values (64 for a container ID, 36 for a UUID). `Shared`
+// interns values that many allocations repeat, such as namespaces.
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $what:literal, $limit:literal, $text:ty, $allowed:expr, $empty:literal) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub struct $name($text);
-        /// Like a string, so that no message that quotes a name shows its type.
+        /// Formats the name like a plain string, so that messages that quote it do not show the
+        /// type's name.
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 fmt::Debug::fmt(&self.0, f)
             }
         }
         impl $name {
-            /// Its limit in bytes.
+            /// The maximum length in bytes.
             pub const LIMIT: usize = $limit;
-            /// Checks length and characters.
+            /// Creates the name, or returns an error if `text` has an invalid length or character.
             pub fn new(text: &str) -> Result<Self, Error> {
                 Self::usual(text.as_bytes()).map_or_else(|| Self::checked(text), Ok)
             }
 
-            /// A valid name in ASCII that needs no new memory. It uses a table, because branches on an id's random digits are slow.
+            /// The fast path for creating a name. Returns `None` unless the bytes are a valid ASCII
+            /// name that can be stored without allocating. It uses a lookup table, because
+            /// branching on the random digits of an ID is slow.
             fn usual(bytes: &[u8]) -> Option<Self> {
                 static ALLOWED: LazyLock<[bool; 256]> = LazyLock::new(|| $allowed.ascii());
                 let allowed = &*ALLOWED;
@@ -176,11 +193,11 @@ macro_rules! name {
                     None => Ok(Self(<$text>::new(text))),
                 }
             }
-            /// The text.
+            /// Returns the name as a string.
             pub fn as_str(&self) -> &str {
                 self.0.as_str()
             }
-            /// The text's bytes, without looking at its characters.
+            /// Returns the name's bytes. Unlike `as_str`, this skips UTF-8 validation.
             pub fn as_bytes(&self) -> &[u8] {
                 self.0.as_bytes()
             }
@@ -210,15 +227,15 @@ macro_rules! name {
     };
 }
 
-/// What an identifier may consist of.
+/// The set of characters that an identifier may contain.
 struct Characters {
     contain: fn(char) -> bool,
-    /// For whoever used another.
+    /// A description of the allowed characters, for error messages.
     words: &'static str,
 }
 
 impl Characters {
-    /// Whether each byte is an allowed character by itself.
+    /// Builds a lookup table that is true for each byte that is an allowed ASCII character.
     fn ascii(&self) -> [bool; 256] {
         std::array::from_fn(|byte| byte < 128 && (self.contain)(char::from(byte as u8)))
     }
@@ -254,84 +271,91 @@ const WORDS: Characters = Characters {
 };
 
 name!(
-    /// A Kubernetes cluster's name.
+    /// The name of a Kubernetes cluster. One Berth installation can serve several clusters.
     ClusterName, "cluster", 63, Shared, PLAIN, false
 );
 name!(
-    /// A CNI network's name (CNI spec 1.1 §1: alphanumeric, then `_ . -`).
+    /// The name of a CNI network. Section 1 of the CNI specification 1.1 allows letters, digits,
+    /// `_`, `.` and `-`.
     NetworkName, "network", 63, Shared, PLAIN, false
 );
 name!(
-    /// CNI_CONTAINERID: the sandbox.
+    /// The container runtime's ID of a pod sandbox (`CNI_CONTAINERID`).
     ContainerId, "container id", 128, Text<70>, PLAIN, false
 );
 name!(
-    /// CNI_IFNAME: no slash, colon or white space.
+    /// The name of a pod's network interface (`CNI_IFNAME`). It must not contain a slash, a colon
+    /// or white space.
     InterfaceName, "interface", 15, Shared, INTERFACE, false
 );
 name!(
-    /// A Kubernetes namespace; empty where the runtime names none.
+    /// A Kubernetes namespace. It is empty if the container runtime did not pass a namespace.
     Namespace, "namespace", 63, Shared, PLAIN, true
 );
 name!(
-    /// A pod's name; empty where the runtime names none.
+    /// A pod's name. It is empty if the container runtime did not pass a name.
     PodName, "pod name", 253, Text<22>, PLAIN, true
 );
 name!(
-    /// What makes pods, by its kind and name: "Deployment/web". Empty in a claim template that selects by labels alone.
+    /// The kind and name of a controller that creates pods, such as "Deployment/web". It is empty
+    /// in a claim template that selects pods only by labels.
     WorkloadName, "workload", 317, Text<30>, LABEL, true
 );
 name!(
-    /// A pod's owners, the topmost first: "Deployment/web", or "CronJob/export,Job/export-29451720".
+    /// A pod's chain of owners, separated by commas, with the top-level owner first. Examples are
+    /// "Deployment/web" and "CronJob/export,Job/export-29451720".
     Owners, "owners", 635, Shared, GRAPHIC, false
 );
 name!(
-    /// A claim template's name within its namespace.
+    /// The name of a claim template within its namespace.
     TemplateName, "claim template", 253, Text<22>, PLAIN, false
 );
 name!(
-    /// What pods ask for a free claim by.
+    /// The key of a claim that is not tied to a pod name. A pod requests the claim by giving this
+    /// key in an annotation.
     ClaimKey, "claim key", 63, Text<22>, PLAIN, false
 );
 name!(
-    /// A pod's uid; empty where the runtime names none.
+    /// A pod's UID. It is empty if the container runtime did not pass a UID.
     PodUid, "pod uid", 64, Text<38>, PLAIN, true
 );
 name!(
-    /// A node's name: an attribute, never its identity.
+    /// A node's name. The name is only an attribute: a node is identified by its `NodeIdentity`.
     NodeName, "node name", 253, Text<30>, PLAIN, false
 );
 name!(
-    /// An instance id, else a machine id: what makes a node this node.
+    /// The value that identifies a node's machine: its cloud instance ID, or else its machine ID.
     NodeIdentity, "node identity", 128, Text<30>, GRAPHIC, false
 );
 name!(
-    /// The uid of a Node object in Kubernetes. A Node that is deleted and created again has another one.
+    /// The UID of a Kubernetes Node object. A Node that is deleted and created again gets a new
+    /// UID.
     NodeUid, "node uid", 64, Text<38>, PLAIN, false
 );
 name!(
-    /// A zone; empty where there are none.
+    /// The name of a zone, which is a group of nodes that can use the same vSwitches. It is empty
+    /// if the cluster has no zones.
     Zone, "zone", 63, Text<22>, PLAIN, true
 );
 name!(VSwitchName, "vswitch name", 63, Text<30>, PLAIN, false);
 name!(
-    /// A vSwitch, as the cloud names it.
+    /// The cloud's ID of a vSwitch.
     CloudVSwitchId, "cloud vswitch", 64, Text<30>, PLAIN, false
 );
 name!(
-    /// A cloud's instance type; empty where there is none.
+    /// The name of a cloud instance type. It is empty if the node has no instance type.
     InstanceType, "instance type", 63, Text<22>, PLAIN, true
 );
 name!(
-    /// A pool of nodes that are alike.
+    /// The name of a node pool, which is a group of nodes with the same ENI settings.
     NodePoolName, "node pool", 63, Text<22>, PLAIN, false
 );
 name!(
-    /// A PodNetworking, as Kubernetes names objects.
+    /// The name of a PodNetworking rule, in the format of a Kubernetes object name.
     PodNetworkingName, "PodNetworking", 253, Text<22>, PLAIN, false
 );
 name!(
-    /// A BGP peer, as Kubernetes names objects.
+    /// The name of a BGP peer, in the format of a Kubernetes object name.
     BgpPeerName, "BGP peer", 253, Text<22>, PLAIN, false
 );
 name!(
@@ -343,15 +367,15 @@ name!(
     LabelValue, "label value", 63, Text<22>, PLAIN, true
 );
 name!(
-    /// An elastic network interface's id, as the cloud names it.
+    /// The cloud's ID of an elastic network interface (ENI).
     EniId, "eni", 64, Shared, PLAIN, false
 );
 name!(
-    /// A hardware address, as the cloud writes it.
+    /// A MAC address in text form, as the cloud API returns it.
     MacAddress, "mac address", 17, Text<22>, HARDWARE, false
 );
 name!(
-    /// A security group, as the cloud names it.
+    /// The cloud's ID of a security group.
     SecurityGroup, "security group", 64, Text<30>, PLAIN, false
 );
 name!(
@@ -363,90 +387,103 @@ name!(
     TagValue, "tag value", 128, Text<30>, WORDS, false
 );
 name!(
-    /// The kernel's boot id.
+    /// The kernel's boot ID, which changes with every reboot.
     BootId, "boot id", 64, Shared, PLAIN, true
 );
 name!(
-    /// The content of /etc/machine-id, which outlasts a reboot.
+    /// The content of /etc/machine-id, which stays the same across reboots.
     MachineId, "machine id", 64, Shared, GRAPHIC, false
 );
 name!(
-    /// A caller's own id of a request; empty = none.
+    /// An ID that a caller gives its request, so that a retry takes effect only once. It is empty
+    /// if the caller gave no ID.
     RequestId, "request id", 64, Text<38>, GRAPHIC, true
 );
 name!(
-    /// Who asks: "local", "node/worker-1", "member/3".
+    /// The identity of the caller that sent a command, such as "local", "node/worker-1" or
+    /// "member/3".
     Principal, "principal", 256, Text<30>, GRAPHIC, false
 );
 name!(
-    /// A certificate's serial number, in upper-case hexadecimal without leading zeros; empty = none.
+    /// A certificate's serial number, in upper-case hexadecimal without leading zeros. It is empty
+    /// if there is no serial number.
     SerialNumber, "serial number", 128, Text<46>, HEXADECIMAL, true
 );
 name!(
-    /// An authority's key identifier, written like a serial number; empty = unknown.
+    /// A certificate authority's key identifier, in the same format as a serial number. It is empty
+    /// if unknown.
     AuthorityKeyId, "authority key id", 128, Text<46>, HEXADECIMAL, true
 );
 name!(
-    /// Who has an address in the cloud, as far as that says: "ENI eni-1 on instance i-1".
+    /// A description of the cloud resource that uses an address, such as "ENI eni-1 on instance
+    /// i-1".
     Owner, "owner", 128, Text<22>, WORDS, false
 );
 name!(
-    /// A finding's reason and subject: "AgentSilent/Node/worker-1".
+    /// Identifies a problem that `berthctl check` reports, by its reason and subject. An example is
+    /// "AgentSilent/Node/worker-1".
     FindingId, "finding", 768, Text<22>, WORDS, false
 );
 name!(
-    /// Why, in the caller's words; empty = not said.
+    /// The reason for a change, as free text from the caller. It is empty if the caller gave no
+    /// reason.
     Reason, "reason", 256, Text<22>, WORDS, true
 );
 name!(
-    /// What a vSwitch or a claim is for, in an administrator's words.
+    /// An administrator's free-text description of a vSwitch or a claim.
     Description, "description", 256, Text<22>, WORDS, false
 );
 name!(
-    /// Where a server listens: "http://127.0.0.1:7400".
+    /// The URL at which a server listens, such as "http://127.0.0.1:7400".
     Endpoint, "endpoint", 256, Text<38>, GRAPHIC, true
 );
 name!(
-    /// A Berth cluster: made once at bootstrap, registered in the ledger.
+    /// The ID of a Berth cluster. It is created when the cluster is bootstrapped, and stored in the
+    /// ledger.
     ClusterId, "cluster id", 64, Text<38>, PLAIN, false
 );
 
 // === impl NodeName ===
 
 impl NodeName {
-    /// As hosts, people and certificates say it. Kubernetes calls a node what its host is called, in small letters; a host's full name may end
-    /// in a dot.
+    /// Parses a node name from a host name, a certificate or user input. It converts the name to
+    /// lower case, as Kubernetes does with host names, and removes surrounding white space and the
+    /// trailing dot of a fully qualified name.
     pub fn said(text: &str) -> Result<Self, Error> {
         let text = text.trim().trim_end_matches('.');
         Self::new(&text.to_ascii_lowercase())
     }
 
-    /// Whether somebody means this node by a name that he wrote in his own way.
+    /// Returns true if `text` is this node's name, ignoring letter case, surrounding white space
+    /// and a trailing dot.
     pub fn is_said(&self, text: &str) -> bool {
         Self::said(text).is_ok_and(|said| said.as_str().eq_ignore_ascii_case(self.as_str()))
     }
 
-    /// In small letters. Releases up to cluster version 4 registered nodes as they were typed.
+    /// Returns the name in lower case. Stored names may contain capitals, because releases up to
+    /// cluster version 4 did not normalize them.
     pub fn small(&self) -> Self {
         Self(Text::new(&self.as_str().to_ascii_lowercase()))
     }
 }
 
 stored! {
-    /// One interface of one sandbox: the key of an allocation.
+    /// Identifies an attachment, which is one network interface of one pod sandbox. Allocations are
+    /// stored under this key.
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub struct AttachmentKey {
-        /// Which Kubernetes cluster.
+        /// The Kubernetes cluster that the pod belongs to.
         pub cluster: ClusterName = 1,
-        /// Which CNI network.
+        /// The CNI network that the interface belongs to.
         pub network: NetworkName = 2,
-        /// The runtime's id of the sandbox.
+        /// The container runtime's ID of the sandbox.
         pub container: ContainerId = 3,
         pub interface: InterfaceName = 4,
     }
 }
 
-/// Nearly all keys differ in their container, and every ADD hashes its key several times.
+/// Hashes only the container ID. That is enough to tell nearly all keys apart, and it saves time
+/// because every ADD hashes its key several times.
 impl std::hash::Hash for AttachmentKey {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         state.write(self.container.as_bytes());
@@ -466,14 +503,14 @@ impl fmt::Display for AttachmentKey {
 }
 
 stored! {
-    /// Who a sandbox is for, as the runtime told it.
+    /// The pod that a sandbox belongs to, as reported by the container runtime.
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub struct PodIdentity {
         /// The pod's namespace in Kubernetes.
         pub namespace: Namespace = 1,
-        /// Its name, which a later pod may have again.
+        /// The pod's name. A later pod may reuse it.
         pub name: PodName = 2,
-        /// Its uid, which no later pod has.
+        /// The pod's UID, which is never reused.
         pub uid: PodUid = 3,
     }
 }

@@ -1,8 +1,9 @@
-//! Who holds which address, and why: the ledger, a pure deterministic state machine.
+//! The ledger: a deterministic state machine that records which pod, node or claim has each
+//! address, and why.
 //!
-//! Knows nothing of clocks, threads, disks, networks, raft, gRPC or Kubernetes. Commands go in,
-//! outcomes and event groups come out; the same commands give the same bytes on every replica.
-//! Read `OVERVIEW.md` beside this crate first.
+//! It takes commands, and returns their outcomes and the events for the history. The same commands
+//! produce the same bytes on every replica. This crate knows nothing of clocks, threads, disks,
+//! networks, Raft, gRPC or Kubernetes. Read `OVERVIEW.md` in the crate's folder first.
 
 pub mod apply;
 pub mod capacity;

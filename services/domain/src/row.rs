@@ -1,7 +1,7 @@
-//! The rows of the ledger: what one replica keeps in memory and a snapshot holds.
+//! The rows of the ledger, which each replica keeps in memory and writes to snapshots.
 //!
-//! A command is decided by computing [`Change`]s of rows, and takes effect only by installing them,
-//! so that replaying the changes of a history gives the state (H2).
+//! A command takes effect only by computing [`Change`]s of rows and installing them. So replaying
+//! the changes in the history reproduces the state (invariant H2).
 
 use crate::address::{AddressRange, NetworkKind, Subnet};
 use crate::event::Writer;
@@ -66,34 +66,42 @@ pub use session::{ENDED_BOOTS_MAX, Fencing, Lease, Session};
 pub use transition::{CLAIM_TRANSITIONS, ClaimPhase, Phase, TRANSITIONS, allowed, claim_allowed};
 
 stored! {
-    /// A vSwitch: a CIDR per family, in one zone.
+    /// A vSwitch: a subnet for pods in one zone, with at most one CIDR for each IP family.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct VSwitch {
         /// The id by which other rows refer to the vSwitch.
         pub id: VSwitchId = 1,
-        /// Its name; unique.
+        /// The vSwitch's unique name.
         pub name: VSwitchName = 2,
-        /// The zone whose nodes use it.
+        /// The zone whose nodes can use the vSwitch.
         pub zone: Zone = 3,
-        /// Its IPv4 subnet.
+        /// The IPv4 subnet, if the vSwitch has one.
         pub ipv4: Option<Subnet> = 4,
-        /// Its IPv6 subnet.
+        /// The IPv6 subnet, if the vSwitch has one.
         pub ipv6: Option<Subnet> = 5,
-        /// Never given out: by rule and by the administrator; sorted, disjoint, merged.
+        /// The ranges that are never assigned: those that the kind of network excludes
+        /// automatically, and those that the administrator excluded. They are sorted, merged and
+        /// disjoint.
         pub excluded: Vec<AddressRange> = 6,
-        /// How long a released address rests, ms of ledger time.
+        /// How long a released address must wait before it is reused, in ms of ledger time.
         pub cooling_ms: u64 = 7,
-        /// Which exclusions apply by rule.
+        /// The kind of network (routed or VPC), which determines the addresses that are excluded
+        /// automatically.
         pub kind: NetworkKind = 8 => (hash_network),
-        /// As the cloud names it; unique. Without it no ENI is made in it.
+        /// The cloud's ID of the vSwitch, which is unique. ENIs can be created only in a vSwitch
+        /// that has such an ID.
         pub cloud: Option<CloudVSwitchId> = 9 => unhashed,
-        /// Whether its static addresses are fenced by sessions; see [`VSwitch::fencing`].
+        /// Whether the vSwitch uses the fencing mode `lease`, in which a node blocks its static
+        /// addresses when its session expires. See [`VSwitch::fencing`].
         pub lease: Lease = (default 10) => unhashed,
-        /// Tags, reservations and namespaces; none = it has none of them.
+        /// Tags, reservations, allowed namespaces and other optional settings. `None` if the
+        /// vSwitch has none of them.
         pub notes: Option<Notes> = 11 => late,
-        /// Masquerading and announcements; of a routed one only.
+        /// The settings for masquerading and for announcing addresses outside the cluster. Only a
+        /// routed vSwitch can have them.
         pub outside: Outside = (default 480) => (hash_outside),
-        /// Fencing `overlay`; only for a routed vSwitch without `lease`.
+        /// Whether the vSwitch uses the fencing mode `overlay`, in which the other nodes drop the
+        /// packets of an evicted pod. Allowed only on a routed vSwitch without `lease`.
         pub overlay_fencing: bool = 680 => (hash_overlay_fencing),
     }
 }
@@ -104,40 +112,51 @@ stored! {
     pub struct Node {
         /// The id by which other rows refer to the node.
         pub id: NodeId = 1,
-        /// Its name; unique among the nodes that are there.
+        /// The node's name, which is unique among the registered nodes.
         pub name: NodeName = 2,
-        /// What makes it this node.
+        /// The instance ID or machine ID that identifies the node's machine.
         pub identity: NodeIdentity = 3,
-        /// The zone whose vSwitches it uses.
+        /// The node's zone, which determines the vSwitches that it can use.
         pub zone: Zone = 4,
         pub instance_type: InstanceType = 5,
-        /// ENI slots for pods (EniQuantity - 1); 0 = no ENIs, no limit (routed).
+        /// The number of ENIs that the node can have for pods (the instance type's `EniQuantity`
+        /// minus 1). It is 0 on a routed network, where there are no ENIs and no limit.
         pub eni_slots: u32 = 6,
-        /// EniPrivateIpAddressQuantity; 0 = no limit.
+        /// The number of addresses that fit on one ENI (the instance type's
+        /// `EniPrivateIpAddressQuantity`), or 0 for no limit.
         pub addresses_per_eni: u32 = 7,
-        /// How many warm addresses it keeps per family; 0 = none. In a pool it is 0: the pool says it.
+        /// How many warm (pre-allocated) addresses the node keeps for each IP family. It is 0 for a
+        /// node in a pool, because the pool's settings apply instead.
         pub warm_target: u32 = 8 => (hash_warm_target),
-        /// The pool it is of. Then its identity is its instance's id, and its addresses stand on ENIs.
+        /// The node's pool, if any. A node in a pool has its instance ID as its identity, and its
+        /// pods' addresses are on ENIs.
         pub pool: Option<NodePoolId> = 9 => unhashed,
-        /// It has joined by what Kubernetes says of it, and goes with its Node. One that somebody has registered stays.
+        /// True if the node was added automatically from its Kubernetes Node object. Such a node is
+        /// removed together with that object, whereas a manually registered node stays.
         pub joined: bool = 10 => late,
-        /// Where other nodes send the packets for its pods; none = its agent has not reported it.
+        /// The addresses and port to which other nodes send packets for this node's pods. `None`
+        /// until the agent has reported them.
         pub endpoint: Option<NodeEndpoint> = 11 => (hash_endpoint),
-        /// The Node object under which Kubernetes last heard this machine; none = it is not known.
+        /// The UID of the Kubernetes Node object under which this machine last reported, or `None`
+        /// if unknown.
         pub uid: Option<NodeUid> = 12 => (hash_uid),
-        /// Its instance's security groups, sorted; empty = not known. Read them through [`NodePool::groups_of`].
+        /// The security groups of the node's cloud instance, sorted. Empty if unknown. To get the
+        /// groups for the node's ENIs, use [`NodePool::groups_of`].
         pub security_groups: Vec<SecurityGroup> = 13 => (hash_security_groups),
-        /// What is left of its room, because others' ENIs take slots or its instance has shrunk; none = all of it.
+        /// The node's reduced ENI capacity, if ENIs of other systems occupy some slots or the
+        /// instance was downsized. `None` if the full capacity is usable.
         pub usable: Option<Room> = 20 => (hash_usable),
-        /// The static pods that it must block, and where the overlay can fence them.
+        /// The node's fencing state: the pods with static addresses that it must block, and the
+        /// networks in which other nodes can block its pods instead.
         pub fences: Fences = (default 680) => (hash_fences),
-        /// The recovery in which this node of a pool last reported its pods itself; see [`Recovery::began`].
+        /// The last recovery in which this node reported its running pods itself, identified by
+        /// [`Recovery::began`]. Recorded only for nodes in a pool.
         pub reported_in: Option<Revision> = 810 => (hash_reported),
     }
 }
 
 stored! {
-    /// A node's room for pods on ENIs.
+    /// A node's capacity for ENIs, and for addresses on each ENI.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Room {
         pub eni_slots: u32 = 1,
@@ -148,83 +167,96 @@ stored! {
 // === impl Node ===
 
 impl Node {
-    /// A node without a zone is in all zones.
+    /// Returns true if the node is in the vSwitch's zone. A node without a zone counts as being in
+    /// every zone, except those of load tests.
     pub fn is_in_zone_of(&self, vswitch: &VSwitch) -> bool {
         vswitch.zone == self.zone || self.zone.as_str().is_empty() && !vswitch.zone.is_load_test()
     }
 
-    /// The ENI slots that Berth can fill.
+    /// Returns the number of ENI slots that Berth can use on the node.
     pub fn usable_eni_slots(&self) -> u32 {
         self.usable
             .map_or(self.eni_slots, |room| room.eni_slots.min(self.eni_slots))
     }
 
-    /// The addresses that fit on each ENI.
+    /// Returns the number of addresses that currently fit on each of the node's ENIs.
     pub fn usable_addresses_per_eni(&self) -> u32 {
         let all = self.addresses_per_eni;
         self.usable
             .map_or(all, |room| room.addresses_per_eni.min(all))
     }
 
-    /// The pods that fit on its ENIs, without trunk members. Outside a pool, 0 = no limit.
+    /// Returns the number of pods that fit on the node's ENIs, not counting pods on trunk member
+    /// ENIs. For a node outside a pool, 0 means no limit.
     pub fn pod_capacity(&self) -> u32 {
         self.usable_eni_slots()
             .saturating_mul(self.usable_addresses_per_eni())
     }
 
-    /// It was registered without an identity, and has its name for one: which machine it is nobody has said. A node in a pool is its instance.
+    /// Returns true if the node was registered without a machine identity, so that its name serves
+    /// as the identity. This never applies to a node in a pool, which is identified by its instance
+    /// ID.
     pub fn is_known_by_name(&self) -> bool {
         self.pool.is_none() && self.name.is_said(self.identity.as_str())
     }
 
-    /// Whether its identity is what its own machine, or who registered it, has said. That of a node that has joined a pool is its instance's id, by
-    /// Kubernetes' word, which its agent need not know.
+    /// Returns true if the node's identity was given by its own machine or by the user who
+    /// registered it.
+    ///
+    /// That is not the case if the identity is just the node's name, or if the node joined a pool
+    /// automatically. The identity is then an instance ID taken from Kubernetes, which the agent
+    /// may not have.
     pub fn names_its_machine(&self) -> bool {
         !(self.is_known_by_name() || self.joined && self.pool.is_some())
     }
 }
 
-/// Of a sandbox that was adopted after a recovery: it lives, and nobody knows what it had asked for. No digest is this.
+/// A special value of `Allocation::parameters` for a running sandbox that was imported or adopted
+/// after a recovery, so that the parameters of its ADD are unknown. No real digest has this value.
 pub const UNKNOWN_PARAMETERS: [u8; 16] = [0xff; 16];
 
-/// Of an interface that was bound with another one of its sandbox, before its runtime has asked for it. Whoever asks for it first, for
-/// the same pod, gets it as if it had been bound then. No digest is this.
+/// A special value of `Allocation::parameters` for an interface that got its addresses in advance,
+/// together with another interface of the same sandbox. The first ADD for this interface and the
+/// same pod takes the allocation over. No real digest has this value.
 pub const BOUND_AHEAD: [u8; 16] = [0xfe; 16];
 
 stored! {
-    /// An address, or a pair, bound to an attachment.
+    /// The addresses that are assigned to one pod interface: one address, or two with dual stack.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Allocation {
-        /// The attachment that has the addresses.
+        /// The pod interface that has the addresses.
         pub key: Arc<AttachmentKey> = 1,
-        /// The bind's revision.
+        /// Identifies this assignment among all others. It is normally the ledger revision that
+        /// created the allocation.
         pub generation: Generation = 2,
-        /// The node that the sandbox is on.
+        /// The node that the sandbox runs on.
         pub node: NodeId = 3,
-        /// In which boot of the node.
+        /// The node's boot ID at the time of the ADD.
         pub boot: BootId = 4,
-        /// When the shim started, boot-time clock, ms.
+        /// The time at which the CNI plugin was invoked for the ADD, in ms since the node booted.
         pub invoked_at_ms: u64 = 5,
-        /// The pod that the sandbox runs.
+        /// The pod that the sandbox belongs to.
         pub pod: PodIdentity = 6,
         pub vswitch: VSwitchId = 7,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the addresses, or `None` on a routed network.
         pub eni: Option<EniId> = 8,
-        /// IPv4 first; one per family.
+        /// The addresses, one for each IP family, with IPv4 first.
         pub addresses: Vec<IpAddr> = 9,
-        /// The claim whose addresses these are, if they are static.
+        /// The claim that owns the addresses, or `None` if they are dynamic.
         pub claim: Option<ClaimId> = 10,
-        /// Digest of what the caller asked for, or [`UNKNOWN_PARAMETERS`], or [`BOUND_AHEAD`]. See also [`Provenance`].
+        /// A digest of the ADD's parameters, which is used to recognize a retry. It can also be
+        /// [`UNKNOWN_PARAMETERS`] or [`BOUND_AHEAD`], and its last bytes encode the [`Provenance`].
         pub parameters: [u8; 16] = 11,
-        /// Ledger time of the bind.
+        /// The ledger time at which the addresses were assigned.
         pub bound_at_ms: u64 = 12,
-        /// Wall time of the bind; only shown.
+        /// The wall-clock time at which the addresses were assigned. Used only for display.
         pub bound_wall_ms: u64 = 13,
-        /// The second sandbox of a migrating VM instance: it has the addresses, but they are bound to the other one.
+        /// True for the inactive one of the two sandboxes in a live migration of a virtual machine.
+        /// It lists the addresses, but they are bound to the other sandbox.
         pub is_standby: bool = 220 => late,
-        /// The pod's owners, if facts have named them.
+        /// The pod's chain of owners, if the operator has reported it from Kubernetes.
         pub owners: Option<Owners> = 660 => (hash_owners),
-        /// The machine that `boot` is a boot of, if its shim has said so.
+        /// The ID of the machine that `boot` refers to, if the CNI plugin sent it.
         pub machine: Option<MachineId> = 830 => (hash_machine),
     }
 }
@@ -233,7 +265,8 @@ fn hash_machine(row: &Allocation, to: &mut Writer<'_>) {
     to.marked(83, &row.machine);
 }
 
-/// The owners get a mark of their own, because `is_standby` is late too.
+/// Hashes the owners, if set. They get their own marker byte to distinguish them from `is_standby`,
+/// which is also hashed only when set.
 fn hash_owners(row: &Allocation, to: &mut Writer<'_>) {
     if let Some(owners) = &row.owners {
         to.no_text(66);
@@ -242,86 +275,95 @@ fn hash_owners(row: &Allocation, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// A DEL that was seen: an ADD of the same key invoked earlier in that boot is refused.
+    /// Records a DEL, so that a delayed ADD is refused if it is for the same interface and was
+    /// invoked earlier in the same boot.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Tombstone {
-        /// The attachment that was deleted.
+        /// The pod interface that was deleted.
         pub key: Arc<AttachmentKey> = 1 => unhashed,
         pub boot: BootId = 2,
-        /// The DEL's `invoked_at`, ms.
+        /// The time at which the DEL was invoked, in ms since the node booted.
         pub invoked_at_ms: u64 = 3,
-        /// Forgotten at this ledger time.
+        /// The ledger time at which the tombstone is removed.
         pub expires_at_ms: u64 = 4,
     }
 }
 
 stored! {
-    /// The answer of a request that carried an id: successes only.
+    /// The stored result of a successful request that had an ID, so that a retry gets the same
+    /// result.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct RequestResult {
         /// The caller that sent the request.
         pub principal: Principal = 1 => unhashed,
         /// The id that the caller gave the request.
         pub id: RequestId = 2 => unhashed,
-        /// Digest of the command: the same id with another command is refused.
+        /// A digest of the command. A request that reuses the ID for a different command is
+        /// refused.
         pub command: [u8; 16] = 3,
         pub outcome: Outcome = 4,
-        /// Forgotten at this ledger time.
+        /// The ledger time at which the result is removed.
         pub expires_at_ms: u64 = 5,
     }
 }
 
 stored! {
-    /// A replica, as registered: a wiped or foreign directory cannot pass for it.
+    /// A registered server (Raft member). The row includes the ID of its data directory, so that a
+    /// server with a wiped or different directory cannot take its place.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Member {
-        /// The replica's id in raft.
+        /// The member's Raft ID.
         pub id: MemberId = 1 => (hash_member),
-        /// The name by which people know the member.
+        /// The member's human-readable name.
         pub name: NodeName = 2,
-        /// Where clients reach it.
+        /// The URL at which clients reach the member.
         pub client_endpoint: Endpoint = 3,
-        /// Where replicas reach it.
+        /// The URL at which the other members reach the member.
         pub peer_endpoint: Endpoint = 4,
-        /// Its store's uuid.
+        /// The UUID of the member's data directory.
         pub store: [u8; 16] = 5,
-        /// It was asked for as one that only receives: it gets no vote until an administrator promotes it.
+        /// True if the member was added as a non-voting learner. It gets a vote only when an
+        /// administrator promotes it.
         pub stays_learner: bool = 6 => unhashed,
     }
 }
 
 stored! {
-    /// What is true of the whole cluster. There is one, from the beginning on.
+    /// Cluster-wide state. The ledger always has exactly one such row.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct Cluster {
-        /// The version that the log is written at.
+        /// The cluster version, which determines the format and the features that the log may use.
         pub version: ClusterVersion = 1,
-        /// Tells this ledger's ENIs from those of another cluster with the same id. A restore keeps it; 0 = it has none yet.
+        /// A unique number that distinguishes this ledger's ENIs from those of another cluster with
+        /// the same cluster ID. A restore keeps it. It is 0 until it has been set.
         pub uid: u64 = 2 => late,
-        /// All ENIs go back to the cloud, and no new ones are created.
+        /// True if all ENIs are to be returned to the cloud, and no new ENIs may be created.
         pub is_released: bool = 3 => (hash_released),
-        /// Tells installations with the same id apart, ms since 1970. 0 = it began before cluster version 8.
+        /// The time of installation, in ms since 1970. It distinguishes installations that have the
+        /// same cluster ID. It is 0 for a cluster that was created before cluster version 8.
         pub founded_wall_ms: u64 = 4 => (hash_founded),
-        /// The last recovery after which the ledger has taken all its ENIs over; see [`crate::ledger::CloudGate`].
+        /// The last recovery after which this ledger was allowed to change all its ENIs again,
+        /// identified by its first revision. See [`crate::ledger::CloudGate`].
         pub took_over_in: Option<Revision> = 810 => (hash_took_over),
-        /// The last time that the wall clock jumped.
+        /// The most recent jump of the leader's wall clock, if any.
         pub clock_step: Option<ClockStep> = 811 => (hash_clock_step),
     }
 }
 
 stored! {
-    /// A jump of the wall clock that dates the events.
+    /// A jump of the wall clock from which the history's events get their timestamps.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
     pub struct ClockStep {
-        /// The first event by the new clock. The ledger sets it.
+        /// The revision of the first event after the jump. The ledger fills this in.
         pub revision: Revision = 1,
-        /// The first event by the old clock. None = the old clock was another leader's.
+        /// The revision of the first event that has a timestamp from the old clock. `None` if the
+        /// old clock belonged to a previous leader.
         pub since: Option<Revision> = 2,
-        /// What the old clock would have shown, ms since 1970.
+        /// The time that the clock would have shown without the jump, in ms since 1970.
         pub from_wall_ms: u64 = 3,
-        /// What the new clock showed.
+        /// The time that the clock showed after the jump, in ms since 1970.
         pub to_wall_ms: u64 = 4,
-        /// For how long the leader had used the old clock.
+        /// How long the leader had used the old clock before the jump.
         pub lasted_ms: u64 = 5,
     }
 }
@@ -329,7 +371,7 @@ stored! {
 // === impl Cluster ===
 
 impl Cluster {
-    /// The value of the tag that marks the ENIs created under this cluster id.
+    /// Returns the value of the cloud tag that marks the ENIs created under this cluster ID.
     pub fn cloud_owner(&self, id: &ClusterId) -> String {
         match self.uid {
             0 => id.to_string(),
@@ -338,9 +380,10 @@ impl Cluster {
     }
 }
 
-// What is hashed in a way of its own.
+// Custom hash functions for fields that are not hashed in the default way.
 
-/// A vSwitch of which nobody has said a fencing, or a name in the cloud, has the bytes of the first release.
+/// Hashes the vSwitch's network kind, cloud ID and lease setting. If neither a cloud ID nor a lease
+/// was ever set, the bytes are the same as in the first release.
 fn hash_network(row: &VSwitch, to: &mut Writer<'_>) {
     if row.lease != Lease::default() {
         to.leased();
@@ -372,7 +415,8 @@ fn hash_warm_target(row: &Node, to: &mut Writer<'_>) {
     to.warm_target(row.warm_target, row.pool);
 }
 
-/// The mark differs from that of `joined`, the late field before it, which is followed by 1.
+/// Hashes the endpoint, if set. The marker byte 2 distinguishes it from the preceding optional
+/// field, `joined`, which writes a 1 in that position.
 fn hash_endpoint(row: &Node, to: &mut Writer<'_>) {
     if let Some(endpoint) = &row.endpoint {
         to.no_text(2);
@@ -380,7 +424,8 @@ fn hash_endpoint(row: &Node, to: &mut Writer<'_>) {
     }
 }
 
-/// With a mark of its own, as the endpoint has.
+/// Hashes the Node object's UID, if set, with a marker byte that distinguishes it from the other
+/// optional fields.
 fn hash_uid(row: &Node, to: &mut Writer<'_>) {
     if let Some(uid) = &row.uid {
         to.no_text(3);
@@ -395,7 +440,8 @@ fn hash_security_groups(row: &Node, to: &mut Writer<'_>) {
     }
 }
 
-/// No member has the id before that of one that stays a learner.
+/// Hashes the member's ID. A permanent learner gets the prefix `u64::MAX`, which is never a real
+/// member ID.
 fn hash_member(row: &Member, to: &mut Writer<'_>) {
     if row.stays_learner {
         to.u64(u64::MAX);

@@ -1,4 +1,4 @@
-//! What a claim is for: its name, which says whose its addresses are.
+//! Claim names. A claim's name determines which pods may use its static addresses.
 
 use super::{
     AttachmentKey, ClaimId, ClaimKey, ClusterName, Error, InterfaceName, Namespace, PodIdentity,
@@ -10,45 +10,54 @@ use crate::version::{AUDIT, ClusterVersion, STATIC};
 use std::fmt;
 use std::net::IpAddr;
 
-/// Whose a claim's addresses are. Written "cluster/namespace/identity".
+/// The name of a claim, which determines the pods that may use its addresses. It is written as
+/// "cluster/namespace/identity".
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClaimName {
-    /// Which Kubernetes cluster.
+    /// The Kubernetes cluster that the claim belongs to.
     pub cluster: ClusterName,
-    /// The namespace, which is a border: no pod of another one gets them.
+    /// The claim's namespace. Pods of other namespaces never get the claim's addresses.
     pub namespace: Namespace,
     pub identity: ClaimIdentity,
 }
 
-/// Who in a namespace has a claim's addresses, one at a time.
+/// The last part of a claim's name. It determines which pods of the namespace may use the claim's
+/// addresses, one pod at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClaimIdentity {
-    /// The pod that has this name, incarnation after incarnation: "db-0".
+    /// The claim belongs to the pod with this name, each time that the pod is re-created. It is
+    /// written as "db-0".
     Pod(PodName),
-    /// Another interface of that pod than the cluster network's: "db-0@net1". In a box: names stand in every refusal, and few have this.
+    /// The claim belongs to a secondary interface of a pod, and is written as "db-0@net1". This
+    /// rare variant is boxed to keep the type small, because the ledger's error type contains a
+    /// claim name.
     Interface(Box<PodInterface>),
-    /// A slot of a claim template, for any pod of the workload that the template is for: "web#2".
+    /// The claim is a numbered slot of a claim template, and any pod of the template's workload may
+    /// use it. It is written as "web#2".
     Slot {
         template: TemplateName,
-        /// From 0 on.
+        /// The slot's number, starting at 0.
         number: u32,
     },
-    /// Any pod that asks for this key: "key=vip".
+    /// Any pod that requests this key may use the claim. It is written as "key=vip".
     Key(ClaimKey),
-    /// An interface of the virtual machine with this name, whatever its pods are called: "vm=db", or "vm=db@net1".
+    /// The claim belongs to an interface of a virtual machine, regardless of the names of the VM's
+    /// pods. It is written as "vm=db" or "vm=db@net1".
     Vm(Box<VmInterface>),
-    /// Any pod that names this IPAMClaim, and may use it: "ipamclaim=db.blue". Objects and pods have names of one form.
+    /// Any authorized pod that references this IPAMClaim object may use the claim. It is written as
+    /// "ipamclaim=db.blue". The name is a `PodName` because object names have the same format.
     IpamClaim(PodName),
-    /// No pod, because the selected ones share the addresses for their outgoing calls: "egress=partner".
+    /// An egress claim, written as "egress=partner". No single pod gets its addresses. Instead, the
+    /// selected pods share them as the source addresses of outgoing connections.
     Egress(PodName),
 }
 
 /// One interface of a virtual machine's pods.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VmInterface {
-    /// The machine's name.
+    /// The virtual machine's name.
     pub vm: PodName,
-    /// As the runtime names it in the pod.
+    /// The interface's name inside the pod.
     pub interface: InterfaceName,
 }
 
@@ -56,7 +65,7 @@ pub struct VmInterface {
 pub struct PodInterface {
     /// The pod that has the interface.
     pub pod: PodName,
-    /// As the runtime names it in the pod.
+    /// The interface's name inside the pod.
     pub interface: InterfaceName,
 }
 
@@ -64,26 +73,29 @@ stored! {
     /// A claim template's name. Written "cluster/namespace/name".
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub struct ClaimTemplateName {
-        /// Which Kubernetes cluster.
+        /// The Kubernetes cluster that the template belongs to.
         pub cluster: ClusterName = 1,
         /// The namespace of the workload and its pods.
         pub namespace: Namespace = 2,
-        /// Unique in it.
+        /// The template's name, which is unique within the namespace.
         pub name: TemplateName = 3,
     }
 }
 
-/// No pod's name has these characters, so that one text names one identity.
+/// The separator before a slot number, as in "web#2". Pod names cannot contain this or the other
+/// separators below, so a claim name can be parsed in only one way.
 const SLOT: char = '#';
 const AT: char = '@';
-/// Every container runtime calls a pod's interface in the cluster network so.
+/// The name that every container runtime gives to a pod's primary interface.
 const CLUSTER_INTERFACE: &str = "eth0";
 const KEY: &str = "key=";
 const ADDRESS: &str = "address-";
 const VM: &str = "vm=";
 const IPAM_CLAIM: &str = "ipamclaim=";
 const EGRESS: &str = "egress=";
-/// An id's lower bits are the revision that made the claim; revisions stay far below, as they jump by microseconds at most.
+/// The number of low bits in a claim ID that hold the revision that created the claim. Revisions
+/// stay far below this limit, because a recovery raises them only to about the number of
+/// microseconds since 1970.
 const REVISION_BITS: u32 = 56;
 
 // === impl ClaimName ===
@@ -97,7 +109,8 @@ impl ClaimName {
         }
     }
 
-    /// Of the interface that a sandbox' attachment is. Older cluster versions know one claim for a pod, whatever its interface.
+    /// Returns the name of the claim that belongs to this pod interface. Before cluster version 4,
+    /// all interfaces of a pod map to the same name.
     pub fn of_sandbox(key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> Self {
         let identity = match version < STATIC || key.is_of_cluster_network() {
             true => ClaimIdentity::Pod(pod.name.clone()),
@@ -110,7 +123,8 @@ impl ClaimName {
         }
     }
 
-    /// The one pod that it is for; none = it is for several, one at a time.
+    /// Returns the pod that the claim belongs to, or `None` if the claim is not tied to one pod
+    /// name.
     pub fn pod(&self) -> Option<&PodName> {
         match &self.identity {
             ClaimIdentity::Pod(pod) => Some(pod),
@@ -123,12 +137,14 @@ impl ClaimName {
         }
     }
 
-    /// Whether pods share its addresses for their outgoing calls.
+    /// Returns true if this is an egress claim, whose addresses several pods share for outgoing
+    /// connections.
     pub fn is_egress(&self) -> bool {
         matches!(self.identity, ClaimIdentity::Egress(_))
     }
 
-    /// Whether it lives as long as an object of Kubernetes: a virtual machine or an IPAMClaim.
+    /// Returns true if the claim belongs to a virtual machine or an IPAMClaim, and so follows the
+    /// lifetime of that Kubernetes object.
     pub fn has_owner(&self) -> bool {
         matches!(
             self.identity,
@@ -136,8 +152,12 @@ impl ClaimName {
         )
     }
 
-    /// Whether a sandbox may have it, as far as names say: a slot's and a key's own condition is a fact of Kubernetes. A pod's is for any of its
-    /// interfaces, because the cluster network may be another's. From version 7 on, a secondary interface's claim follows its network to any other.
+    /// Returns true if the claim's name allows this pod interface to use the claim. Slots and keys
+    /// have further conditions, which only Kubernetes state can confirm.
+    ///
+    /// A pod's own claim is valid for any of its interfaces, because another plugin may provide the
+    /// primary network. From cluster version 7 on, the claim of a secondary interface is valid for
+    /// any secondary interface of the pod, so that it can follow its network.
     pub fn admits(&self, key: &AttachmentKey, pod: &PodIdentity, version: ClusterVersion) -> bool {
         let may_follow = version >= AUDIT && !key.is_of_cluster_network();
         if matches!(&self.identity, ClaimIdentity::Interface(of) if of.interface != key.interface && !may_follow)
@@ -153,7 +173,8 @@ impl ClaimName {
             && self.pod().is_none_or(|name| *name == pod.name)
     }
 
-    /// The template whose slot it is.
+    /// Returns the name of the claim template that this claim is a slot of, or `None` if it is not
+    /// a slot.
     pub fn template(&self) -> Option<ClaimTemplateName> {
         match &self.identity {
             ClaimIdentity::Slot { template, .. } => Some(ClaimTemplateName {
@@ -172,7 +193,8 @@ impl fmt::Display for ClaimName {
     }
 }
 
-/// Which of the fields are there says who it is for.
+/// The encoding has no tag for the kind of claim. The reader infers the kind from the fields that
+/// are present.
 impl Message for ClaimName {
     const WHAT: &'static str = "claim name";
 
@@ -230,7 +252,8 @@ impl Message for ClaimName {
         })
     }
 
-    /// A pod's keeps the bytes that it always had.
+    /// Writes the bytes to hash. A plain pod claim has no marker, so that its hash stays the same
+    /// as in the first release.
     fn hash_fields(&self, to: &mut Writer<'_>) {
         to.put(&self.cluster);
         to.put(&self.namespace);
@@ -270,7 +293,8 @@ impl Message for ClaimName {
 // === impl AttachmentKey ===
 
 impl AttachmentKey {
-    /// Whether it is the pod's interface in the cluster network, and not one that was added to it.
+    /// Returns true if this is the pod's primary interface (`eth0`) rather than a secondary
+    /// interface.
     pub fn is_of_cluster_network(&self) -> bool {
         self.interface.as_str() == CLUSTER_INTERFACE
     }
@@ -279,17 +303,18 @@ impl AttachmentKey {
 // === impl ClaimIdentity ===
 
 impl ClaimIdentity {
-    /// Of another interface than the cluster network's.
+    /// Creates the identity of the claim for a pod's secondary interface.
     pub fn of_interface(pod: PodName, interface: InterfaceName) -> Self {
         Self::Interface(Box::new(PodInterface { pod, interface }))
     }
 
-    /// Of a virtual machine's interface.
+    /// Creates the identity of the claim for a virtual machine's interface.
     pub fn of_vm(vm: PodName, interface: InterfaceName) -> Self {
         Self::Vm(Box::new(VmInterface { vm, interface }))
     }
 
-    /// Reads what is written: "db-0", "db-0@net1", "web#2", "key=vip", "vm=db", "ipamclaim=db.blue", "egress=partner".
+    /// Parses an identity in one of these forms: "db-0", "db-0@net1", "web#2", "key=vip", "vm=db",
+    /// "ipamclaim=db.blue" or "egress=partner".
     pub fn parse(text: &str) -> Result<Self, Error> {
         if let Some(rest) = text.strip_prefix(VM) {
             let (vm, interface) = rest.split_once(AT).unwrap_or((rest, CLUSTER_INTERFACE));
@@ -307,7 +332,8 @@ impl ClaimIdentity {
         if let Some(key) = text.strip_prefix(KEY) {
             return ClaimKey::new(key).map(Self::Key);
         }
-        // Before a slot: an interface's name may have its character.
+        // Check for an interface before checking for a slot, because an interface name may contain
+        // '#'.
         if let Some((pod, interface)) = text.split_once(AT) {
             return Self::interface(pod, interface);
         }
@@ -322,7 +348,8 @@ impl ClaimIdentity {
         Ok(Self::Slot { template, number })
     }
 
-    /// The cluster network's has the pod's own claim, so that no address is kept under a name that nobody looks for.
+    /// Parses the two parts of "pod@interface". Rejects `eth0`, because that interface uses the
+    /// pod's own claim. A claim named "db-0@eth0" would keep an address that no ADD ever looks up.
     fn interface(pod: &str, interface: &str) -> Result<Self, Error> {
         let interface = InterfaceName::new(interface)?;
         let reason = match (pod, interface.as_str()) {
@@ -369,12 +396,13 @@ impl fmt::Display for ClaimIdentity {
 }
 
 impl ClaimKey {
-    /// Of the claim that keeps an address which a pod's annotation names.
+    /// Returns the key of the claim that keeps `address`, for a pod that requests this specific
+    /// address in an annotation.
     pub fn of_address(address: IpAddr) -> Result<Self, Error> {
         Self::new(&format!("{ADDRESS}{address}").replace(':', "-"))
     }
 
-    /// The reverse of [`Self::of_address`].
+    /// Returns the address that the key encodes, if the key was created by [`Self::of_address`].
     pub fn address(&self) -> Option<IpAddr> {
         let text = self.as_str().strip_prefix(ADDRESS)?;
         text.replace('-', ":").parse().ok()
@@ -384,7 +412,7 @@ impl ClaimKey {
 // === impl ClaimTemplateName ===
 
 impl ClaimTemplateName {
-    /// The claim of one of its slots.
+    /// Returns the name of the claim for the template's slot with this number.
     pub fn slot(&self, number: u32) -> ClaimName {
         let template = self.name.clone();
         ClaimName {
@@ -404,12 +432,13 @@ impl fmt::Display for ClaimTemplateName {
 // === impl ClaimId ===
 
 impl ClaimId {
-    /// Of the revision that makes it, and its place among the claims of that command; the first has the revision's number.
+    /// Builds a claim ID from the revision that creates the claim and the claim's index within that
+    /// command. For index 0, the ID equals the revision.
     pub fn of(revision: Revision, place: u8) -> Self {
         Self(revision.0 | u64::from(place) << REVISION_BITS)
     }
 
-    /// The revision that made it.
+    /// Returns the ledger revision that created the claim.
     pub fn revision(self) -> Revision {
         Revision(self.0 & ((1 << REVISION_BITS) - 1))
     }

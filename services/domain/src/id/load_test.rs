@@ -1,25 +1,26 @@
-//! The names that are reserved for `berth-loadtest`. The ledger treats them like any others; the leader keeps them from real nodes and pods.
+//! Recognizes the names that are reserved for `berth-loadtest`. The ledger mostly treats them like
+//! other names. The leader keeps them apart from real nodes and pods.
 
 use super::{ClusterName, NodeName, Zone};
 
 const PREFIX: &str = "berth-loadtest-";
 
 impl Zone {
-    /// Whether its vSwitches and nodes belong to a load test.
+    /// Returns true if the zone's vSwitches and nodes belong to a load test.
     pub fn is_load_test(&self) -> bool {
         self.as_str().starts_with(PREFIX)
     }
 }
 
 impl NodeName {
-    /// Whether a load test simulates this node.
+    /// Returns true if this node is simulated by a load test.
     pub fn is_load_test(&self) -> bool {
         self.as_str().starts_with(PREFIX)
     }
 }
 
 impl ClusterName {
-    /// Whether a load test simulates this cluster.
+    /// Returns true if this cluster is simulated by a load test.
     pub fn is_load_test(&self) -> bool {
         self.as_str().starts_with(PREFIX)
     }

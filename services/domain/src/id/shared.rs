@@ -1,4 +1,5 @@
-//! The text of a name that many rows have in common, such as a namespace: one pointer, to a copy that they share.
+//! Interned strings for names that many rows repeat, such as namespaces. Each row stores only a
+//! pointer to a shared copy.
 
 use super::text::Text;
 use foldhash::fast::RandomState;
@@ -8,23 +9,26 @@ use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// With fewer texts, a thread does not look for unused ones.
+/// A thread's table of interned strings must reach this size before unused strings are removed from
+/// it.
 const KEPT_MIN: usize = 256;
 
-/// Compares and hashes as its bytes do; whether two share their copy never shows.
+/// An interned string. It compares and hashes by its bytes, so it makes no difference whether two
+/// values share the same copy.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Shared(Arc<Text<46>>);
 
-/// The texts that one thread has made.
+/// The strings that one thread has interned.
 #[derive(Default)]
 struct Known {
     texts: HashSet<Shared, RandomState>,
-    /// How many were in use at the last look.
+    /// The number of strings that were still in use after the last cleanup.
     used: usize,
 }
 
 thread_local! {
-    /// Per thread, so that no lock is needed and threads do not count references on each other's cache lines.
+    /// Each thread has its own table, so that no lock is needed and threads do not contend for the
+    /// same reference counts.
     static KNOWN: RefCell<Known> = RefCell::default();
 }
 
@@ -34,7 +38,7 @@ impl Shared {
             .unwrap_or_else(|| KNOWN.with_borrow_mut(|known| known.add(text)))
     }
 
-    /// None if this thread has no such text yet.
+    /// Returns the interned copy of `text`, or `None` if this thread has not interned it yet.
     pub(super) fn without_allocating(text: &[u8]) -> Option<Self> {
         KNOWN.with_borrow(|known| known.texts.get(text).cloned())
     }

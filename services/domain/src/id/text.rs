@@ -1,11 +1,12 @@
-//! The text of a name: short ones stand in place, so that a row is one piece of memory and not a dozen.
+//! A string type that stores short names inline, so that a row needs one allocation rather than a
+//! dozen.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A text of at most `N` bytes in place, a longer one shared.
+/// A string that is stored inline if it has at most `N` bytes, and in an `Arc` otherwise.
 #[derive(Clone)]
 pub(super) enum Text<const N: usize> {
     Short { length: u8, bytes: [u8; N] },
@@ -19,7 +20,8 @@ impl<const N: usize> Text<N> {
         Self::without_allocating(text.as_bytes()).unwrap_or_else(|| Self::Long(text.into()))
     }
 
-    /// Of bytes that are known to be a text; none if they do not fit in place.
+    /// Stores `text` inline, or returns `None` if it does not fit. The caller must ensure that the
+    /// bytes are valid UTF-8.
     pub(super) fn without_allocating(text: &[u8]) -> Option<Self> {
         let mut bytes = [0; N];
         bytes.get_mut(..text.len())?.copy_from_slice(text);
@@ -38,7 +40,7 @@ impl<const N: usize> Text<N> {
 
     pub(super) fn as_str(&self) -> &str {
         match self {
-            // Whole texts are put in, so it is always one.
+            // Only complete UTF-8 strings are ever stored, so the conversion cannot fail.
             Self::Short { .. } => std::str::from_utf8(self.as_bytes()).unwrap_or_default(),
             Self::Long(text) => text,
         }
@@ -59,7 +61,7 @@ impl<const N: usize> PartialOrd for Text<N> {
     }
 }
 
-/// The order of the bytes, which is that of the characters.
+/// Compares the bytes, which for UTF-8 gives the same order as comparing the characters.
 impl<const N: usize> Ord for Text<N> {
     fn cmp(&self, other: &Self) -> Ordering {
         self.as_bytes().cmp(other.as_bytes())

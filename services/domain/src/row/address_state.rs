@@ -1,93 +1,103 @@
-//! What becomes of an address.
+//! The states that an address can be in, and their stored format.
 
 use crate::event::Writer;
 use crate::id::*;
 use crate::stored::{Error, Field, Input, Message, Output, Value, stored};
 use std::sync::Arc;
 
-/// The life of an address, drawn in OVERVIEW.md. An address without a row is free.
+/// The state of an address. An address without a row is free. OVERVIEW.md has a diagram of the
+/// transitions.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AddressState {
-    /// Used before, free since this revision. Reuse is oldest-free-first.
+    /// The address was used before, and has been free since this revision. The addresses that have
+    /// been free the longest are reused first.
     Free { since: Revision },
-    /// A job brings it onto an ENI of this node; nobody may use it before the cloud has confirmed that it is there.
+    /// A cloud job is adding the address to an ENI of this node. No pod may use it until the cloud
+    /// has confirmed that.
     Reserved {
-        /// The node whose ENI gets it.
+        /// The node whose ENI gets the address.
         node: NodeId,
-        /// Which job; it names the ENI.
+        /// The cloud job that adds the address. The job's row names the ENI.
         job: JobId,
     },
-    /// Warm: this node's alone. No ENI on a routed network.
+    /// The address is warm: it is pre-allocated to one node, ready for that node's next pod.
     Idle {
-        /// The node that keeps it warm.
+        /// The node that the address is pre-allocated to.
         node: NodeId,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the address, or `None` on a routed network.
         eni: Option<EniId>,
     },
-    /// Held by a live sandbox.
+    /// The address is assigned to a pod sandbox.
     Bound {
-        /// The node that the sandbox is on.
+        /// The node that the sandbox runs on.
         node: NodeId,
         key: Arc<AttachmentKey>,
-        /// Tells this bind from other binds of the same address.
+        /// Distinguishes this assignment from other assignments of the same address.
         generation: Generation,
     },
-    /// Given back; not available before `until_ms` of ledger time.
+    /// The address was released, and must wait until `until_ms` before it is reused.
     Cooling {
-        /// ms of ledger time.
+        /// The end of the waiting period, in ms of ledger time.
         until_ms: u64,
-        /// Where it still stands; none = nowhere.
+        /// The node whose ENI still carries the address, if any.
         node: Option<NodeId>,
-        /// On which ENI it still stands.
+        /// The ENI that still carries the address, if any.
         eni: Option<EniId>,
     },
-    /// A job takes it from its ENI.
+    /// A cloud job is removing the address from its ENI.
     Releasing {
-        /// Where it takes room; none = its node was removed.
+        /// The node whose capacity the address still counts against. `None` if the node was
+        /// removed, or the ENI is on no node.
         node: Option<NodeId>,
-        /// Which job; it names the ENI.
+        /// The cloud job that removes the address. The job's row names the ENI.
         job: JobId,
     },
-    /// Kept for its claim, without a live sandbox.
+    /// The address belongs to a claim that no sandbox currently uses. It is kept for the claim's
+    /// next pod.
     Held {
-        /// The claim that keeps it.
+        /// The claim that owns the address.
         claim: ClaimId,
-        /// Where it still stands; none = nowhere, as on a routed network.
+        /// The ENI that still carries the address. `None` if there is none, which is always the
+        /// case on a routed network.
         on: Option<OnEni>,
     },
-    /// Kept for its claim; that the old holder is gone is not proven yet.
+    /// The address belongs to a claim, but after a restore a node has reported a pod that may still
+    /// use it.
     Disputed {
-        /// The claim that keeps it.
+        /// The claim that owns the address.
         claim: ClaimId,
     },
-    /// Perhaps in use, nobody has said.
+    /// The address is withheld because a pod may still use it, typically after a restore.
     Quarantined { since: Revision },
-    /// Somebody outside of Berth uses it in the cloud.
+    /// Something outside Berth uses the address.
     Foreign,
-    /// A host on a node's link answers for it: somebody else's, until it is asked about anew. On a link nobody says that an address has
-    /// become free, as a cloud does.
+    /// An unknown host on a node's link answered a probe for the address. The address is withheld
+    /// for a fixed time and then probed again, because a link, unlike a cloud, never reports that
+    /// an address is free again.
     Answered {
-        /// The MAC of the host that answered.
+        /// The MAC address of the host that answered.
         by: EthernetAddress,
-        /// ms of ledger time; free from then on.
+        /// The ledger time at which the address becomes free again.
         until_ms: u64,
     },
-    /// Never given out.
+    /// The address is in an excluded or reserved range, and is never assigned.
     Excluded,
-    /// Idle, and the node's agent may give it to a pod without asking, when no leader answers. Nobody else has it, takes it back or lets
-    /// its ENI go, until the agent returns it or its node is confirmed dead.
+    /// The address is pre-allocated and lent to the node's agent, which may give it to a pod while
+    /// no leader is reachable. The ledger does not reassign it, take it back or delete its ENI
+    /// until the agent returns it or the node is confirmed dead.
     Lent {
-        /// The node whose agent has borrowed it.
+        /// The node whose agent has borrowed the address.
         node: NodeId,
-        /// On which ENI; none on a routed network.
+        /// The ENI that carries the address, or `None` on a routed network.
         eni: Option<EniId>,
-        /// From this revision on: a return that was said before is not of this lending.
+        /// The revision at which the address was lent. A return that refers to an earlier revision
+        /// belongs to an earlier loan, and is ignored.
         since: Revision,
     },
 }
 
 stored! {
-    /// An ENI of a node, where an address stands.
+    /// The ENI that carries an address, together with that ENI's node.
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub struct OnEni {
         /// The node that the ENI is attached to.
@@ -98,7 +108,8 @@ stored! {
 }
 
 impl AddressState {
-    /// The ENI that carries the address, unless a pod or a job has it. Their own rows name the ENI.
+    /// Returns the node and ENI that carry the address. Returns `None` if it is on no ENI, and also
+    /// if a pod or a cloud job has it, because then their rows name the ENI.
     pub fn on_eni(&self) -> Option<(NodeId, &EniId)> {
         match self {
             Self::Idle { node, eni } | Self::Lent { node, eni, .. } => Some((*node, eni.as_ref()?)),
@@ -109,7 +120,7 @@ impl AddressState {
     }
 }
 
-/// A node, and the ENI if there is one, in a message of their own.
+/// Writes a node and an optional ENI as a nested message in field `number`.
 fn write_place(to: &mut Output, number: u32, node: &impl Field, eni: &Option<EniId>) {
     to.message(number, |to| {
         to.field(1, node);
@@ -124,14 +135,16 @@ fn read_place<N: Field>(from: &mut Input<'_>, number: u32) -> Result<(N, Option<
 
 // === impl AddressState ===
 
-/// By hand: what one variant says here the first release spread over several messages, or put in another order.
+/// This encoding is written by hand to stay compatible with the first release, which split some
+/// variants over several messages or ordered their fields differently.
 impl Message for AddressState {
     const WHAT: &'static str = "address state";
 
     fn write_fields(&self, to: &mut Output) {
         match self {
             Self::Free { since } => to.one(1, since),
-            // 2 and 6 named an ENI instead of a job; no release ever wrote one.
+            // Do not reuse field numbers 2 and 6. They belonged to variants that named an ENI
+            // instead of a job, although no release ever wrote them.
             Self::Idle { node, eni } => write_place(to, 3, node, eni),
             Self::Bound {
                 node,
@@ -200,7 +213,8 @@ impl Message for AddressState {
     fn hash_fields(&self, to: &mut Writer<'_>) {
         match self {
             Self::Free { since } => to.numbered(0, since),
-            // 1 and 5 named an ENI, as above.
+            // Do not reuse the numbers 1 and 5. They belonged to variants that named an ENI instead
+            // of a job.
             Self::Idle { node, eni } => {
                 to.numbered(2, node);
                 to.put(eni);

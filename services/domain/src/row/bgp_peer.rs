@@ -1,4 +1,4 @@
-//! A router to which nodes announce addresses.
+//! BGP peers: the routers to which nodes announce pod addresses.
 
 use crate::event::Writer;
 use crate::id::{BgpPeerName, NodeName, Revision, VSwitchName};
@@ -8,9 +8,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// The kernel's TCP_MD5SIG_MAXKEYLEN.
+/// The maximum length of a BGP password, which is the kernel's `TCP_MD5SIG_MAXKEYLEN`.
 const PASSWORD_BYTES_MAX: usize = 80;
-/// The second halves of the communities 65535:N of RFC 1997, 3765, 7999 and 8326.
+/// Maps the names of the well-known BGP communities 65535:N to their N. They are defined in RFC
+/// 1997, 3765, 7999 and 8326.
 const WELL_KNOWN: [(&str, u16); 7] = [
     ("graceful-shutdown", 0),
     ("blackhole", 666),
@@ -22,73 +23,77 @@ const WELL_KNOWN: [(&str, u16); 7] = [
 ];
 
 stored! {
-    /// A BGP peer, and the nodes' side of its sessions.
+    /// A BGP router, and the settings that nodes use for their sessions with it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BgpPeer {
-        /// Unique.
+        /// The peer's unique name.
         pub name: BgpPeerName = 1,
-        /// The nodes' AS.
+        /// The AS number that the nodes use.
         pub my_asn: u32 = 2,
         pub peer_asn: u32 = 3,
         pub peer_address: IpAddr = 4,
-        /// In a command, 0 = the default.
+        /// The router's TCP port. In a command, 0 selects the default port.
         pub peer_port: u16 = 5,
-        /// None = the kernel chooses.
+        /// The local address from which a node connects. If `None`, the kernel chooses it.
         pub source_address: Option<IpAddr> = 6,
-        /// In a command, 0 = the default.
+        /// The BGP hold time. In a command, 0 selects the default.
         pub hold_time_s: u16 = 7,
-        /// 0 = a third of the hold time.
+        /// The interval between keepalive messages. If it is 0, a third of the hold time is used.
         pub keepalive_time_s: u16 = 8,
-        /// The stored history lacks it, so ask [`Self::has_password`]. A hash of it would let the history's readers test guesses.
+        /// The TCP MD5 password. Rows in the history omit it, so use [`Self::has_password`] to
+        /// check whether one is set. It is not hashed either, because readers of the history could
+        /// test guesses against the hash.
         pub password: Option<Password> = 9 => unhashed,
-        /// The revision that set the password; 0 = it has none. The ledger fills it in.
+        /// The revision that set the password, or 0 if there is no password. The ledger fills this
+        /// in.
         pub password_since: Revision = 10,
         pub ebgp_multi_hop: bool = 11,
-        /// The nodes that connect to it; none = all.
+        /// The nodes that connect to this peer. If `None`, all nodes do.
         pub nodes: Option<NodeNames> = 12,
-        /// Sorted in a row.
+        /// The BGP communities to attach to announced routes. The ledger stores them sorted.
         pub communities: Vec<Community> = 13,
-        /// Only for iBGP.
+        /// The `LOCAL_PREF` attribute of announced routes. Allowed only for iBGP.
         pub local_pref: Option<u32> = 14,
-        /// IPv4. None = each node derives its own.
+        /// The BGP router ID, which is an IPv4 address. If `None`, each node derives its own.
         pub router_id: Option<IpAddr> = 15,
         pub graceful_restart: bool = 16,
-        /// It gets only the routes of these, which need not exist; empty = of all. Sorted in a row. From cluster version 8 on.
+        /// The vSwitches whose routes the peer receives, or empty for all vSwitches. They need not
+        /// exist yet, and the ledger stores them sorted. Needs cluster version 8.
         pub vswitches: Vec<VSwitchName> = 17 => late,
     }
 }
 
 stored! {
-    /// Some nodes, which need not have joined yet.
+    /// A list of node names. The nodes need not have joined the cluster yet.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct NodeNames {
-        /// Sorted and in lower case in a row.
+        /// The names. The ledger stores them sorted and in lower case.
         pub names: Vec<NodeName> = 1,
     }
 }
 
 stored! {
-    /// A tag on the routes that a peer gets.
+    /// A BGP community, which is a tag on the routes that a peer receives.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub enum Community {
-        /// RFC 1997.
+        /// A standard community, as defined in RFC 1997.
         Standard { asn: u16 = 1, value: u16 = 2 } = 1 hashed 1,
-        /// RFC 8092.
+        /// A large community, as defined in RFC 8092.
         Large { asn: u32 = 1, function: u32 = 2, parameter: u32 = 3 } = 2 hashed 2,
     }
 }
 
-/// A key for TCP MD5. `Debug` does not show it.
+/// A TCP MD5 password for a BGP session. Its `Debug` output is redacted.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(Box<str>);
 
 impl BgpPeer {
-    /// BGP's own port.
+    /// The standard TCP port for BGP.
     pub const DEFAULT_PORT: u16 = 179;
-    /// As RFC 4271 suggests.
+    /// The default hold time, as suggested by RFC 4271.
     pub const DEFAULT_HOLD_TIME_S: u16 = 90;
 
-    /// For all nodes, with default settings.
+    /// Creates a peer with default settings, to which all nodes connect.
     pub fn new(name: BgpPeerName, my_asn: u32, peer_asn: u32, peer_address: IpAddr) -> Self {
         Self {
             name,
@@ -111,29 +116,32 @@ impl BgpPeer {
         }
     }
 
-    /// Also right for a row of the history.
+    /// Returns true if the peer has a password. This also works for rows from the history, which
+    /// omit the password itself.
     pub fn has_password(&self) -> bool {
         self.password_since != Revision(0)
     }
 
-    /// Whether its sessions are iBGP.
+    /// Returns true if the sessions are iBGP, which means that both sides have the same AS number.
     pub fn is_internal(&self) -> bool {
         self.my_asn == self.peer_asn
     }
 
-    /// Whether this node connects to it.
+    /// Returns true if this node should connect to the peer.
     pub fn selects(&self, node: &NodeName) -> bool {
         self.nodes
             .as_ref()
             .is_none_or(|nodes| nodes.names.binary_search(&node.small()).is_ok())
     }
 
-    /// Whether it gets this vSwitch's routes, if BGP announces them.
+    /// Returns true if the peer receives this vSwitch's routes, provided that the vSwitch is
+    /// announced by BGP.
     pub fn carries(&self, vswitch: &VSwitchName) -> bool {
         self.vswitches.is_empty() || self.vswitches.contains(vswitch)
     }
 
-    /// Whether a node would connect to the same address and port for both.
+    /// Returns true if the two peers have the same address and port, and some node would connect to
+    /// both.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         self.name != other.name
             && (self.peer_address, self.peer_port) == (other.peer_address, other.peer_port)
@@ -199,7 +207,7 @@ impl fmt::Display for Community {
 }
 
 impl Password {
-    /// A refusal does not quote it.
+    /// Validates a password. The error message never includes the password.
     pub fn new(text: &str) -> Result<Self, Refusal> {
         let reason = if !(1..=PASSWORD_BYTES_MAX).contains(&text.len()) {
             format!(
@@ -217,7 +225,7 @@ impl Password {
         })
     }
 
-    /// Only for the nodes.
+    /// Returns the password in plain text. Use this only to send it to the nodes.
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -1,4 +1,5 @@
-//! Changes of rows, and the records of a snapshot. Each kind of row is named once, in the table below.
+//! Defines `Change` (one row before and after a command) and `Record` (one row in a snapshot). Both
+//! are generated from the table of row kinds at the end of this file.
 
 use super::{
     Acknowledgement, AddressState, Allocation, BgpPeer, Claim, ClaimTemplate, Cluster, Eni,
@@ -11,7 +12,9 @@ use crate::stored::stored;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Each line: what it is, its row by what names it, then its numbers: in a change, hashed there, in a snapshot, hashed there.
+/// Generates the `Change` and `Record` enums from a table. Each entry lists the variant and its row
+/// type, the key fields, and the field numbers of `before` and `after`. It ends with the variant's
+/// stored number and hashed number, first for `Change` and then for `Record`.
 macro_rules! kinds {
     ($(
         $(#[$doc:meta])*
@@ -19,32 +22,34 @@ macro_rules! kinds {
         changed $change:literal hashed $changed:literal, recorded $record:literal hashed $recorded:literal;
     )*) => {
         stored! {
-            /// One row, before and after; an absent side means that the row is not there.
+            /// A change of one row, with its value before and after. `None` means that the row does
+            /// not exist.
             #[derive(Clone, Debug, PartialEq, Eq)]
             pub enum Change {
-                /// An address of a vSwitch.
+                /// A change of an address's state.
                 Address {
                     vswitch: VSwitchId = 1,
                     /// The address whose state changed.
                     address: IpAddr = 2,
-                    /// Absent = it was not there.
+                    /// The previous state, or `None` if the address had no row.
                     before: Option<AddressState> = 3,
-                    /// Absent = it is not there any more.
+                    /// The new state, or `None` if the address's row is removed.
                     after: Option<AddressState> = 4,
                 } = 1 hashed 0,
-                /// The cluster's own row.
+                /// A change of the row with the cluster-wide state.
                 Cluster {
-                    /// As it was.
+                    /// The row before the change.
                     before: Cluster = 1,
                     after: Cluster = 2,
                 } = 9 hashed 8,
-                /// Whether a node owes a report in the recovery that is open.
+                /// Adds a node to, or removes it from, the nodes that must still report their
+                /// running pods after a recovery.
                 OwedReport {
-                    /// The node that owes the report, or no longer does.
+                    /// The node that is added or removed.
                     node: NodeId = 1,
-                    /// Whether it owed one before the change.
+                    /// Whether the node's report was outstanding before the change.
                     before: bool = 2,
-                    /// Whether it owes one after the change.
+                    /// Whether the node's report is outstanding after the change.
                     after: bool = 3,
                 } = 11 hashed 10,
                 $($(#[$doc])* $kind {
@@ -52,9 +57,9 @@ macro_rules! kinds {
                         /// The key of the row that changed.
                         $key: $id = $at,
                     )*
-                    /// Absent = it was not there.
+                    /// The row before the change, or `None` if the change creates it.
                     before: Option<$row> = $before,
-                    /// Absent = it is not there any more.
+                    /// The row after the change, or `None` if the change deletes it.
                     after: Option<$row> = $after,
                 } = $change hashed $changed,)*
             }
@@ -64,25 +69,28 @@ macro_rules! kinds {
             /// One row of a snapshot.
             #[derive(Clone, Debug, PartialEq, Eq)]
             pub enum Record {
-                /// The first, and only once.
+                /// The snapshot's header. It is the first record, and appears only once.
                 Header(header: SnapshotHeader) = 1 hashed 0,
-                /// An address; never-used ones have none.
+                /// The state of an address. Addresses that were never used have no record.
                 Address {
                     vswitch: VSwitchId = 1,
                     /// The address that has this state.
                     address: IpAddr = 2,
                     state: AddressState = 3,
                 } = 4 hashed 6,
-                /// The cluster's own row; once, from state version 2 on.
+                /// The row with the cluster-wide state. It appears once, in snapshots of state
+                /// version 2 or later.
                 Cluster(row: Cluster) = 10 hashed 9,
-                /// An allocation that also stands for the records of its addresses; from state version 5 on.
+                /// An allocation whose addresses have no records of their own, because they are
+                /// implicitly bound to it. Used from state version 5 on.
                 Bound(row: Arc<Allocation>) = 31 hashed 31,
                 $($(#[$doc])* $kind(row: $row) = $record hashed $recorded,)*
             }
         }
 
         impl Change {
-            /// The change that brings a record's row into a ledger without it; none = it is not one row.
+            /// Converts a snapshot record into the change that inserts its row. Returns `None` for
+            /// the header and for `Record::Bound`, which do not correspond to exactly one row.
             pub(crate) fn of_record(record: Record) -> Option<Self> {
                 Some(match record {
                     Record::Header(_) | Record::Bound(_) => return None,
@@ -103,7 +111,8 @@ macro_rules! kinds {
                 })
             }
 
-            /// The same row without its values, which tells it from all other rows.
+            /// Returns a copy of the change with its `after` value cleared. For a change that
+            /// creates a row, only the row's key remains.
             pub(crate) fn key(&self) -> Self {
                 let mut key = self.clone();
                 match &mut key {
@@ -115,7 +124,8 @@ macro_rules! kinds {
                 key
             }
 
-            /// This change, starting from the value that an earlier change of the same row has left.
+            /// Returns this change with its `before` value set to the result of `earlier`, which is
+            /// a previous change of the same row.
             pub(crate) fn following(mut self, earlier: Self) -> Self {
                 match (&mut self, earlier) {
                     (Self::Address { before, .. }, Self::Address { after, .. }) => *before = after,
@@ -142,19 +152,21 @@ kinds! {
         changed 6 hashed 5, recorded 7 hashed 7;
     Request(Arc<RequestResult>) by { principal: Principal = 1, id: RequestId = 2 } 3 4,
         changed 7 hashed 6, recorded 8 hashed 8;
-    /// A replica.
+    /// A server (Raft member) of the cluster.
     Member(Arc<Member>) by { id: MemberId = 1 } 2 3,
         changed 8 hashed 7, recorded 9 hashed 3;
-    /// The last recovery: it begins or closes. In a snapshot several if it waits for many nodes, each with some of them.
+    /// The most recent recovery, which changes when it begins or closes. If it waits for many
+    /// nodes, a snapshot splits it into several records that each list some of those nodes.
     Recovery(Arc<Recovery>) by {} 1 2,
         changed 10 hashed 9, recorded 11 hashed 10;
-    /// A stray sandbox.
+    /// A stray: a running sandbox that a node reported after a recovery, and that the ledger could
+    /// not adopt.
     Stray(Arc<Stray>) by { node: NodeId = 1, key: Arc<AttachmentKey> = 2 } 3 4,
         changed 12 hashed 11, recorded 12 hashed 11;
-    /// An ENI of ours.
+    /// An ENI that Berth manages.
     Eni(Arc<Eni>) by { number: EniNumber = 1 } 2 3,
         changed 13 hashed 12, recorded 13 hashed 12;
-    /// A job of cloud calls.
+    /// A cloud job, which is a series of cloud API calls for one ENI.
     Job(Arc<Job>) by { id: JobId = 1 } 2 3,
         changed 14 hashed 13, recorded 14 hashed 13;
     NodePool(Arc<NodePool>) by { id: NodePoolId = 1 } 2 3,
@@ -168,13 +180,13 @@ kinds! {
         changed 230 hashed 230, recorded 230 hashed 230;
     ClaimTemplate(Arc<ClaimTemplate>) by { name: ClaimTemplateName = 1 } 2 3,
         changed 30 hashed 30, recorded 30 hashed 30;
-    /// A caller's identity.
+    /// The certificate and the revocations of one caller identity.
     Identity(Arc<Identity>) by { name: Principal = 1 } 2 3,
         changed 40 hashed 40, recorded 40 hashed 40;
-    /// A finding that an administrator accepts.
+    /// An administrator's acknowledgement of a problem that `berthctl check` reports.
     Acknowledgement(Arc<Acknowledgement>) by { finding: FindingId = 1 } 2 3,
         changed 560 hashed 56, recorded 560 hashed 56;
-    /// A router to which nodes announce addresses.
+    /// A BGP router to which nodes announce addresses.
     BgpPeer(Arc<BgpPeer>) by { name: BgpPeerName = 1 } 2 3,
         changed 480 hashed 48, recorded 480 hashed 48;
 }

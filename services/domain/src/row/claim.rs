@@ -1,4 +1,4 @@
-//! A claim: a durable right to addresses.
+//! Claims. A claim is the right to a static address, and it outlives the pods that use it.
 
 use super::{Allocation, Egress};
 use crate::event::Writer;
@@ -10,80 +10,96 @@ use crate::workload::renames_pods;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// When a claim gives its address back by itself.
+/// A claim's release policy, which determines when the claim is deleted automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Policy {
-    /// With its pod, virtual machine or IPAMClaim.
+    /// The claim is deleted when its pod, virtual machine or IPAMClaim is deleted.
     Delete,
-    /// So many ms of ledger time after its last holder.
+    /// The claim is deleted once no pod has used it for a fixed time.
     Ttl {
-        /// ms of ledger time.
+        /// How long the claim outlives its last pod, in ms of ledger time.
         ttl_ms: u64,
     },
-    /// Only by an administrator.
+    /// The claim is never deleted automatically. Only an administrator deletes it.
     Never,
-    /// When its workload has fewer replicas than its place among them; of a StatefulSet's pod or a template's slot.
+    /// The claim is deleted when its workload is scaled down so far that the claim's ordinal is no
+    /// longer needed. This applies to StatefulSet pods and to slots of claim templates.
     OnScaleDown,
 }
 
-/// Whether somebody lives at a claim's addresses.
+/// Whether a sandbox currently uses a claim's addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClaimState {
-    /// No sandbox has the addresses.
+    /// No sandbox has the addresses. They are kept for the claim's next pod.
     Held {
-        /// Since this ledger time.
+        /// The ledger time since which the claim has had no pod.
         since_ms: u64,
-        /// A new holder may bind from this ledger time on: the old one's link may outlive its DEL for 2 s.
+        /// The earliest ledger time at which another pod may get the addresses. The previous pod's
+        /// interface can still exist for up to 2 s after its DEL.
         settled_at_ms: u64,
-        /// The policy fires then; none = it does not.
+        /// The ledger time at which the claim's TTL expires, or `None` if no expiry is scheduled.
         release_at_ms: Option<u64>,
     },
-    /// This attachment does.
+    /// The addresses are assigned to a pod interface.
     Bound {
-        /// The attachment that has the addresses.
+        /// The pod interface that has the addresses.
         key: Arc<AttachmentKey>,
-        /// Tells this bind from other binds of the claim.
+        /// Distinguishes this assignment from other assignments of the claim's addresses.
         generation: Generation,
-        /// The node that the sandbox is on.
+        /// The node that the sandbox runs on.
         node: NodeId,
     },
 }
 
 stored! {
-    /// A durable right to addresses.
+    /// The right to a static address, or to two with dual stack. A claim outlives the pods that use
+    /// it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Claim {
         /// The id by which other rows refer to the claim.
         pub id: ClaimId = 1,
-        /// Says whom the claim is for. No other claim has this name.
+        /// The claim's unique name, which determines the pods that may use it.
         pub name: ClaimName = 2,
         pub vswitch: VSwitchId = 3,
-        /// IPv4 first; one per family.
+        /// The claim's addresses, one for each IP family, with IPv4 first.
         pub addresses: Vec<IpAddr> = 4,
-        /// When it ends by itself.
+        /// Determines when the claim is deleted automatically.
         pub policy: Policy = 5,
-        /// Who has it now.
+        /// Whether a pod currently uses the claim, and which one.
         pub state: ClaimState = flat,
-        /// Grows with every hand-over: the generation of the last bind, or of the creation.
+        /// The generation of the claim's latest assignment to a pod, or the revision that created
+        /// the claim if there was none. It increases with each new pod.
         pub generation: Generation = 8,
-        /// Somebody else has an address of it. It is tried again, and another one is never given instead; none = nobody has, as far as is known.
+        /// Set if something else in the cloud is known to have taken one of the claim's addresses.
+        /// Berth keeps trying to get that address back, and never substitutes another.
         pub lost: Option<Lost> = 40 => bare,
-        /// Of the ENI on which its addresses are used; empty = its pod's PodNetworking says it, or the node's pool.
+        /// The security groups of the ENI that carries the claim's addresses. If empty, the pod's
+        /// PodNetworking rule or the node's pool determines them.
         pub security_groups: Vec<SecurityGroup> = 41 => late,
-        /// Only of a bound claim whose virtual machine migrates, or has migrated.
+        /// The state of a live migration. Set only while the claim is in use by a virtual machine
+        /// that is migrating or has just migrated.
         pub migration: Option<Arc<Migration>> = 220 => (hash_migration),
         pub description: Option<Description> = 250 => (hash_description),
-        /// Only of a pod's own claim, from cluster version 7 on.
+        /// The network in which the claim was last used. Recorded only for claims that are named
+        /// after a pod, from cluster version 7 on.
         pub last_use: Option<Arc<LastUse>> = 300 => (hash_last_use),
-        /// Grows with each new holder once its vSwitch uses BGP; 0 until then. See [`crate::Ledger::handover`].
+        /// The hand-over number, which makes BGP routers prefer the route to the claim's newest
+        /// pod. It is 0 until the vSwitch uses BGP, and then increases with each new pod. See
+        /// [`crate::Ledger::handover`].
         pub handover: u32 = 480 => (hash_handover),
-        /// None while it has the holder that made it, and until something happens to a claim from before cluster version 8.
+        /// The parts of the claim's past that its release policy depends on. It is `None` while the
+        /// pod whose ADD created the claim still holds it. For a claim from before cluster version
+        /// 8, it is `None` until there is something to record.
         pub life_cycle: Option<Arc<LifeCycle>> = 560 => (hash_life_cycle),
-        /// An administrator created it, and no pod's ADD. Recorded only in a cloud's vSwitch, from cluster version 8 on.
+        /// True if an administrator created the claim, rather than a pod's ADD. Recorded only in
+        /// cloud vSwitches, from cluster version 8 on.
         pub is_explicit: bool = 561 => (hash_explicit),
-        /// When a pod's ADD made it, ms since 1970, from cluster version 9 on. It is 0 once somebody has moved or transferred it, or set its policy.
+        /// The time at which a pod's ADD created the claim, in ms since 1970. Recorded from cluster
+        /// version 9 on. It is reset to 0 when the claim is moved or transferred, or its policy is
+        /// set.
         pub first_add_wall_ms: u64 = 620 => (hash_first_add),
-        /// The pods and ports of an egress claim. None = it is another kind, or has no selector yet.
+        /// The pod selector and port blocks of an egress claim. `None` for other kinds of claims,
+        /// and for an egress claim that has no selector yet.
         pub egress: Option<Arc<Egress>> = 900 => (hash_egress),
     }
 }
@@ -106,22 +122,27 @@ fn hash_explicit(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// What a claim's policy needs to know of its past. A transfer begins it anew.
+    /// The parts of a claim's past that its release policy depends on. It is reset when the claim
+    /// is transferred to another owner.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct LifeCycle {
-        /// Until then no policy ends the claim.
+        /// True once a pod has used the claim. Until then, no release policy deletes the claim.
         pub had_holder: bool = 1,
-        /// Ledger time at which its last former holder got it; 0 = not known. Older facts cannot say that this pod was deleted.
+        /// The ledger time at which the previous pod got the claim, or 0 if unknown. Kubernetes
+        /// state from before this time cannot prove that the pod was deleted.
         pub bound_at_ms: u64 = 2,
-        /// Its pod's owner, if that gives every pod a new name.
+        /// The workload that owns the claim's pod, if that workload gives each of its pods a new
+        /// name.
         pub renaming_workload: Option<WorkloadName> = 3,
-        /// A recovery made the claim again, and no facts have said yet which policy its pod asks for.
+        /// True if a recovery re-created the claim with a default policy, and the operator has not
+        /// yet reported which policy the pod requests.
         pub is_policy_assumed: bool = 4,
-        /// It had a holder before it was transferred.
+        /// True if a pod used the claim before it was transferred to its current owner.
         pub had_former_owner: bool = 5,
-        /// The owners of its last former holder, if facts have named them.
+        /// The owners of the previous pod that used the claim, if the operator has reported them.
         pub owners: Option<Owners> = 660 => late,
-        /// The last former holder of a slot or key, if a later pod may have the same name. Recorded from cluster version 10 on.
+        /// The name of the previous pod that used this slot or key claim, unless that name was
+        /// generated and will not recur. Recorded from cluster version 10 on.
         pub last_pod: Option<PodName> = 835 => (hash_last_pod),
     }
 }
@@ -138,17 +159,20 @@ fn hash_life_cycle(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// Where a pod last used its claim. Multus numbers interfaces by position, so the claim's name does not say that.
+    /// Records the network in which a pod last used its claim. The claim's name does not identify
+    /// the network, because Multus numbers interfaces by their position.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LastUse {
         /// The network that the address belongs to.
         pub network: NetworkName = 1,
-        /// See [`super::Provenance::Legacy`].
+        /// True if the address was assigned without following the `ipam` settings in the network's
+        /// definition. See [`super::Provenance::Legacy`].
         pub is_legacy: bool = 2,
     }
 }
 
-/// With a mark of its own, so that it cannot be taken for another late field.
+/// Hashes `last_use`, if set, with a marker byte that distinguishes it from the other optional
+/// fields.
 fn hash_last_use(row: &Claim, to: &mut Writer<'_>) {
     if let Some(last_use) = &row.last_use {
         to.no_text(251);
@@ -156,7 +180,8 @@ fn hash_last_use(row: &Claim, to: &mut Writer<'_>) {
     }
 }
 
-/// With a mark of its own, so that it cannot be taken for another late field.
+/// Hashes the description, if set, with a marker byte that distinguishes it from the other optional
+/// fields.
 fn hash_description(row: &Claim, to: &mut Writer<'_>) {
     if let Some(description) = &row.description {
         to.no_text(250);
@@ -165,20 +190,23 @@ fn hash_description(row: &Claim, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// The live migration of the VM instance that holds a claim. The claim and its addresses are bound to the sandbox in which the guest runs.
+    /// The state of a live migration of the virtual machine that uses a claim. Of the VM's two
+    /// sandboxes, the claim and its addresses are bound to the one in which the guest runs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Migration {
-        /// The instance's name.
+        /// The name of the virtual machine instance.
         pub vm: PodName = 1,
         pub instance: PodUid = 2,
-        /// Its other sandbox: the target until the guest has arrived, then the source. None = one of the two has ended.
+        /// The sandbox in which the guest is not running: first the migration's target, and
+        /// afterwards its source. `None` once one of the two sandboxes has ended.
         pub standby: Option<Arc<AttachmentKey>> = 3,
-        /// Until this ledger time the link of a sandbox that has ended may still be there.
+        /// The ledger time until which the network interface of an ended sandbox may still exist.
         pub settled_at_ms: u64 = 4,
     }
 }
 
-/// With a mark of its own, because `security_groups` is late too.
+/// Hashes the migration, if set. It gets its own marker byte to distinguish it from
+/// `security_groups`, which is also hashed only when set.
 fn hash_migration(row: &Claim, to: &mut Writer<'_>) {
     if let Some(migration) = &row.migration {
         to.no_text(220);
@@ -196,17 +224,18 @@ fn hash_handover(row: &Claim, to: &mut Writer<'_>) {
 // === impl Claim ===
 
 impl Claim {
-    /// The network that it belongs to; none = that is not recorded.
+    /// Returns the network in which the claim was last used, or `None` if that is not recorded.
     pub fn network(&self) -> Option<&NetworkName> {
         self.last_use.as_ref().map(|last| &last.network)
     }
 
-    /// Whether another interface of this sandbox has it.
+    /// Returns true if the claim is bound to another interface of the same sandbox as `own`.
     pub fn is_bound_beside(&self, own: &AttachmentKey) -> bool {
         matches!(&self.state, ClaimState::Bound { key, .. } if key.container == own.container && key.interface != own.interface)
     }
 
-    /// True only if that is certain.
+    /// Returns true if a pod uses the claim or has certainly used it before. Returns false if an
+    /// older row leaves that unclear.
     pub fn had_a_holder(&self) -> bool {
         let ClaimState::Held {
             since_ms,
@@ -218,12 +247,15 @@ impl Claim {
         };
         match &self.life_cycle {
             Some(stored) if !planted::has(Planted::HolderInferred) => stored.had_holder,
-            // An older row shows a holder only if it has settled after a DEL, or was bound again. An agent's DEL needs no settling.
+            // The row has no life cycle, so infer the answer. A pod has used the claim if its DEL
+            // started a waiting period, or if the generation has changed. This misses a DEL sent by
+            // an agent, which needs no waiting period.
             _ => settled_at_ms > since_ms || self.generation.0 != self.id.revision().0,
         }
     }
 
-    /// Also before a transfer. Others know such an address, so it must stay taken in the VPC.
+    /// Returns true if a pod has ever used the claim, including before a transfer. Other systems
+    /// may rely on such an address, so it must stay allocated in the VPC.
     pub fn was_ever_used(&self) -> bool {
         self.had_a_holder()
             || self
@@ -232,12 +264,13 @@ impl Claim {
                 .is_some_and(|row| row.had_former_owner)
     }
 
-    /// Whether it certainly waits for its first holder.
+    /// Returns true if the claim is certainly still waiting for its first pod.
     pub fn is_unused(&self) -> bool {
         self.life_cycle.is_some() && !self.had_a_holder()
     }
 
-    /// Whether it ends with its pod, and its row is too old to say if that pod has come yet.
+    /// Returns true if the claim should be deleted together with its pod, but its row is too old to
+    /// show whether that pod has ever used it.
     pub fn is_in_doubt(&self) -> bool {
         self.policy == Policy::Delete
             && self.name.pod().is_some()
@@ -245,24 +278,28 @@ impl Claim {
             && !self.had_a_holder()
     }
 
-    /// See [`LifeCycle::is_policy_assumed`].
+    /// Returns true if a recovery re-created the claim, and its release policy is still only a
+    /// default.
     pub fn is_policy_assumed(&self) -> bool {
         self.life_cycle
             .as_ref()
             .is_some_and(|row| row.is_policy_assumed)
     }
 
-    /// See [`LifeCycle::renaming_workload`].
+    /// Returns the workload that owns the claim's pod, if that workload gives each of its pods a
+    /// new name.
     pub fn renaming_workload(&self) -> Option<&WorkloadName> {
         self.life_cycle.as_ref()?.renaming_workload.as_ref()
     }
 
-    /// See [`LifeCycle::owners`].
+    /// Returns the owners of the previous pod that used the claim, if they are known.
     pub fn owners(&self) -> Option<&Owners> {
         self.life_cycle.as_ref()?.owners.as_ref()
     }
 
-    /// Records who had the claim. Generated names are left out, or each restart would change the copy in Kubernetes.
+    /// Records the owners of the pod that used the claim, and for a slot or key claim also the
+    /// pod's name. Generated pod names are omitted, because otherwise every pod restart would
+    /// change the copy of the claims that is stored in Kubernetes.
     pub(crate) fn remember(&mut self, holder: Option<&Arc<Allocation>>, version: ClusterVersion) {
         let is_shared = matches!(
             self.name.identity,
@@ -280,7 +317,8 @@ impl Claim {
         }
     }
 
-    /// Only from cluster version 8 on.
+    /// Returns the claim's life cycle for modification, and creates it if it is missing. Call this
+    /// only from cluster version 8 on.
     pub(crate) fn life_cycle_mut(&mut self) -> &mut LifeCycle {
         let had_holder = self.had_a_holder();
         let row = Arc::make_mut(self.life_cycle.get_or_insert_default());
@@ -288,19 +326,21 @@ impl Claim {
         row
     }
 
-    /// The second sandbox of its holder, during a live migration.
+    /// Returns the inactive one of the virtual machine's two sandboxes, if a live migration is
+    /// under way.
     pub fn standby(&self) -> Option<&Arc<AttachmentKey>> {
         self.migration.as_ref()?.standby.as_ref()
     }
 }
 
 stored! {
-    /// Who took a claim's address in the cloud while it stood on no ENI of ours.
+    /// Records that something else in the cloud took a claim's address while the address was on
+    /// none of Berth's ENIs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Lost {
-        /// As far as the cloud says.
+        /// The resource that has the address now, as reported by the cloud.
         pub owner: Owner = 1,
-        /// Ledger time since which it is known.
+        /// The ledger time at which the loss was first detected.
         pub since_ms: u64 = 2,
     }
 }

@@ -1,4 +1,4 @@
-//! A claim template: the static addresses that the pods of one workload share.
+//! Claim templates, which give the pods of one workload a shared set of static addresses.
 
 use super::{LabelSelector, Policy};
 use crate::address::AddressRange;
@@ -8,26 +8,31 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// So many slots, each a claim of its own, for pods whose names do not come back.
+    /// A fixed number of claims, called slots, for a workload whose pods get a new name each time.
+    /// Each pod takes a free slot.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ClaimTemplate {
-        /// Its name; unique.
+        /// The template's unique name.
         pub name: ClaimTemplateName = 1,
-        /// The workload whose pods take the slots; empty = any. No other template of its vSwitch has the same workload and selector.
+        /// The workload whose pods take the slots, or empty for any workload. No other template of
+        /// the same namespace and vSwitch has the same workload and selector.
         pub workload: WorkloadName = 2,
-        /// Where the slots' addresses lie; for its life.
+        /// The vSwitch that the slots' addresses come from. It cannot be changed.
         pub vswitch: VSwitchId = 3,
-        /// How many: 0 to `slots` - 1.
+        /// The number of slots. They are numbered from 0 to `slots - 1`.
         pub slots: u32 = 4,
-        /// What a pod gets that finds none free.
+        /// What happens to a pod if all slots are in use.
         pub overflow: Overflow = 5,
-        /// When a slot gives its address back by itself; the next pod that takes it gets another.
+        /// Determines when an unused slot releases its address. The next pod that takes the slot
+        /// then gets a newly chosen address.
         pub policy: Policy = 6,
-        /// Of the ENIs on which the slots' addresses are used, for its life; empty = as [`super::Claim::security_groups`] says.
+        /// The security groups of the ENIs that carry the slots' addresses. They cannot be changed.
+        /// If empty, the default described at [`super::Claim::security_groups`] applies.
         pub security_groups: Vec<SecurityGroup> = 7 => late,
-        /// The list that the slots' addresses stay within, in its owner's order. It does not limit a family that it does not name.
+        /// The ranges that the slots' addresses must come from, in the order that the user gave. An
+        /// IP family without a range is not restricted.
         pub ranges: Vec<AddressRange> = 640 => (hash_ranges),
-        /// The labels that those pods must have.
+        /// The labels that a pod must have to take a slot.
         pub selector: Option<LabelSelector> = 660 => (hash_selector),
     }
 }
@@ -40,7 +45,7 @@ fn hash_selector(row: &ClaimTemplate, to: &mut Writer<'_>) {
 }
 
 impl ClaimTemplate {
-    /// Whether a slot may have these addresses.
+    /// Returns true if the template's ranges allow a slot to have these addresses.
     pub fn permits(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().all(|address| {
             let is_its_family = |range: &AddressRange| range.first.is_ipv4() == address.is_ipv4();
@@ -57,23 +62,23 @@ fn hash_ranges(row: &ClaimTemplate, to: &mut Writer<'_>) {
     }
 }
 
-/// What a pod gets that finds no slot free.
+/// What happens to a pod if all slots of its claim template are in use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Overflow {
-    /// Nothing, until a slot is free.
+    /// The pod waits until a slot is free.
     #[default]
     Wait,
-    /// A dynamic address.
+    /// The pod gets a dynamic address.
     Dynamic,
 }
 
 // === impl Overflow ===
 
 impl Overflow {
-    /// Every one, in the order of their numbers on the wire.
+    /// All variants, in the order of their stored numbers.
     pub const ALL: [Self; 2] = [Self::Wait, Self::Dynamic];
 
-    /// As people say it.
+    /// Returns the name that users see and type.
     pub fn name(self) -> &'static str {
         match self {
             Self::Wait => "wait",
