@@ -1,4 +1,5 @@
-//! The part of an egress claim that says whose calls get its address, and which nodes hold its ports.
+//! The state of egress claims. An egress claim is an address that selected pods share for their
+//! outgoing connections. Each node gets its own block of source ports.
 
 use super::LabelSelector;
 use crate::id::{NodeId, Revision};
@@ -7,47 +8,54 @@ use crate::stored::stored;
 use ipnet::IpNet;
 use std::fmt;
 
-/// Firewalls take lower ports for a server's.
+/// The lowest source port that a block may contain. Firewalls treat lower ports as server ports.
 const FIRST_PORT: u32 = 1_024;
-/// The number of ports that blocks are cut from.
+/// The number of source ports that can be divided into blocks for the nodes.
 pub const EGRESS_PORTS: u32 = (1 << 16) - FIRST_PORT;
-/// The default size of a block, which allows 32 nodes.
+/// The default number of source ports in a node's block. It allows 32 nodes to share one address.
 pub const PORTS_PER_NODE: u32 = 2_016;
-/// Nodes number their routing tables by a block's first port divided by this.
+/// The smallest allowed block of source ports. Nodes derive a routing table number by dividing a
+/// block's first port by this value.
 pub const PORTS_PER_NODE_MIN: u32 = 32;
 
 stored! {
-    /// The state of an address that many pods share for their outgoing calls.
+    /// The state of an address that many pods share for their outgoing connections.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Egress {
         pub spec: EgressSpec = 1,
-        /// The blocks in the order of their ports. No two overlap.
+        /// The blocks of source ports that are assigned to nodes, sorted by port. No two blocks
+        /// overlap.
         pub blocks: Vec<PortBlock> = 2,
-        /// Each announcer takes over when those before it are silent.
+        /// The nodes that announce the address to the network. Each takes over when the nodes
+        /// before it in the list stop responding.
         pub announcers: Vec<Announcer> = 3,
-        /// The nodes that may still announce the address, because they have not confirmed their replacement.
+        /// Nodes that were replaced as announcers, but have not confirmed that yet. They may still
+        /// announce the address.
         pub former_announcers: Vec<NodeId> = 4,
-        /// The last revision that took a block or a role away. A node's confirmation must be at least as new.
+        /// The last revision that revoked a port block or replaced an announcer. A node's
+        /// confirmation counts only if the node has seen this revision.
         pub revoked_at: Revision = 5,
-        /// The claim was deleted, and ends with its last block and announcer.
+        /// True if the claim was deleted. Its row is removed once no node has a port block or
+        /// announces the address.
         pub is_ending: bool = 6,
     }
 }
 
 stored! {
-    /// What a user declares about an egress claim.
+    /// The user's settings for an egress claim.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct EgressSpec {
-        /// The selector of pods in the claim's namespace.
+        /// Selects the pods in the claim's namespace that use the address.
         pub selector: LabelSelector = 1,
-        /// The hosts that see the address, sorted. Empty = all outside the cluster.
+        /// The destinations for which the address is used, sorted. If empty, it is used for all
+        /// destinations outside the cluster.
         pub destinations: Vec<IpNet> = 2,
         pub ports_per_node: u32 = 3,
     }
 }
 
 stored! {
-    /// A range of source ports that one node holds.
+    /// A range of source ports of a shared egress address that is assigned to one node.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct PortBlock {
         pub ports: PortRange = 1,
@@ -57,7 +65,7 @@ stored! {
 }
 
 stored! {
-    /// Consecutive ports, with both ends included.
+    /// An inclusive range of ports.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub struct PortRange {
         pub first: u16 = 1,
@@ -66,41 +74,44 @@ stored! {
 }
 
 stored! {
-    /// How far a block is on its way back.
+    /// The state of a node's block of source ports.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub enum BlockState {
-        /// The node translates into the block.
+        /// The node uses the block for source NAT.
         Granted = 1 hashed 1,
-        /// The node must stop, and has not confirmed that yet.
+        /// The node must stop using the block, but has not confirmed that yet.
         Revoked = 2 hashed 2,
-        /// Only the same node gets the block before this ledger time.
+        /// The block was released. Until this ledger time, only the same node can get it again.
         Cooling(until_ms: u64 = 1) = 3 hashed 3,
     }
 }
 
 stored! {
-    /// A node that draws the answers to the address, and passes them on.
+    /// A node that announces a shared egress address, so that it receives the reply packets and
+    /// forwards them.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Announcer {
         pub node: NodeId = 1,
-        /// The number grows with each new announcer, so routers prefer it to a dead predecessor. See [`crate::Ledger::handover`].
+        /// The hand-over number, which increases with each new announcer so that routers prefer it
+        /// to a dead predecessor. See [`crate::Ledger::handover`].
         pub handover: u32 = 2,
     }
 }
 
 impl Egress {
-    /// The blocks into which nodes translate now.
+    /// Returns the port blocks that nodes currently use for source NAT.
     pub fn granted(&self) -> impl Iterator<Item = &PortBlock> {
         let all = self.blocks.iter();
         all.filter(|block| block.state == BlockState::Granted)
     }
 
-    /// The block into which this node translates now.
+    /// Returns the port block that this node currently uses for source NAT, if any.
     pub fn block_of(&self, node: NodeId) -> Option<&PortBlock> {
         self.granted().find(|block| block.node == node)
     }
 
-    /// The nodes that may still send from the address, or announce it. A node may come twice.
+    /// Returns the nodes that may still send from the address or announce it. A node may appear
+    /// more than once.
     pub fn holders(&self) -> impl Iterator<Item = NodeId> {
         let held = self.blocks.iter().filter(|block| block.is_held());
         held.map(|block| block.node)
@@ -108,19 +119,21 @@ impl Egress {
             .chain(self.former_announcers.iter().copied())
     }
 
-    /// Whether the node has lost a block or a role, and has not confirmed that.
+    /// Returns true if the node has lost its port block or its role as announcer, and has not
+    /// confirmed that yet.
     pub fn awaits(&self, node: NodeId) -> bool {
         let is_revoked =
             |block: &PortBlock| block.node == node && block.state == BlockState::Revoked;
         self.former_announcers.contains(&node) || self.blocks.iter().any(is_revoked)
     }
 
-    /// The number of blocks that the address has.
+    /// Returns the number of port blocks that the address can be divided into.
     pub fn capacity(&self) -> u32 {
         EGRESS_PORTS / self.spec.ports_per_node
     }
 
-    /// The block that this node could get at this ledger time. Its last one comes first, because nobody else has used that.
+    /// Returns a range of ports that this node could be granted at `now_ms`, or `None` if all are
+    /// taken. The node's previous block is preferred, because no other node has used it since.
     pub fn free_ports(&self, node: NodeId, now_ms: u64) -> Option<PortRange> {
         let size = self.spec.ports_per_node;
         let mut own = self.blocks.iter().filter(|block| block.node == node);
@@ -145,7 +158,8 @@ impl Egress {
 }
 
 impl EgressSpec {
-    /// Whether some outside host would see both claims' addresses.
+    /// Returns true if the two egress claims have a destination in common. An empty list matches
+    /// every destination.
     pub fn overlaps(&self, other: &Self) -> bool {
         let meets = |own: &IpNet| {
             let mut others = other.destinations.iter();
@@ -158,14 +172,14 @@ impl EgressSpec {
 }
 
 impl PortBlock {
-    /// Whether the node may still send from these ports.
+    /// Returns true if the node may still send from these ports.
     pub fn is_held(&self) -> bool {
         !matches!(self.state, BlockState::Cooling(_))
     }
 }
 
 impl PortRange {
-    /// The number of ports.
+    /// Returns the number of ports in the range.
     pub fn size(self) -> u32 {
         (u32::from(self.last) + 1).saturating_sub(self.first.into())
     }

@@ -1,4 +1,4 @@
-//! Where other nodes send the packets for a node's pods.
+//! A node's endpoint: the addresses and port to which other nodes send packets for its pods.
 
 use crate::event::Writer;
 use crate::id::{MacAddress, Revision};
@@ -9,24 +9,26 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
 stored! {
-    /// A node's own addresses, and the port of its overlay.
+    /// A node's own IP addresses and the UDP port of its VXLAN overlay, as reported by its agent.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NodeEndpoint {
-        /// At most one of each family. Tunnels use the first.
+        /// The node's addresses, at most one for each IP family. Tunnels use the first address.
         pub addresses: Vec<IpAddr> = 1,
-        /// UDP; 0 = the node has no overlay.
+        /// The UDP port for VXLAN, or 0 if the node has no overlay.
         pub vxlan_port: u16 = 2,
-        /// The networks that the node is attached to. From cluster version 7 on.
+        /// The subnets that the node is directly attached to. Needs cluster version 7.
         pub networks: Vec<IpNet> = 3 => late,
-        /// Of its links to them, so that other nodes do not take it for a stranger. From cluster version 8 on.
+        /// The MAC addresses of the node's interfaces in those subnets, so that other nodes do not
+        /// mistake it for an unknown host. Needs cluster version 8.
         pub macs: Vec<MacAddress> = 4 => (hash_macs),
-        /// Set if another machine may have had the first address. It gives the node's tunnel a MAC of its own, and of two nodes with
-        /// one address, the one with the higher epoch gets the packets. From cluster version 11 on.
+        /// Set if another machine may have used the node's first address before. The epoch gives
+        /// the node's tunnel a distinct MAC address. If two nodes have the same address, packets go
+        /// to the node with the higher epoch. Needs cluster version 11.
         pub tunnel_epoch: Option<Revision> = 5 => (hash_tunnel_epoch),
     }
 }
 
-/// With a mark of its own, so that they cannot be taken for the networks.
+/// Hashes the MAC addresses, if any, with a marker byte that distinguishes them from `networks`.
 fn hash_macs(endpoint: &NodeEndpoint, to: &mut Writer<'_>) {
     if !endpoint.macs.is_empty() {
         to.no_text(60);
@@ -39,7 +41,7 @@ fn hash_tunnel_epoch(endpoint: &NodeEndpoint, to: &mut Writer<'_>) {
 }
 
 impl NodeEndpoint {
-    /// Refuses an endpoint to which other nodes could not send.
+    /// Validates the endpoint. Returns an error if other nodes could not send packets to it.
     pub fn check(&self) -> Result<(), Refusal> {
         let is_no_host = |address: &&IpAddr| {
             address.is_unspecified() || address.is_multicast() || **address == Ipv4Addr::BROADCAST

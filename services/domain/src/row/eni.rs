@@ -1,4 +1,5 @@
-//! An ENI of ours, from the intent to make it until the cloud has forgotten it.
+//! The row of an ENI that Berth manages. It exists from when the ENI is planned until the cloud has
+//! deleted it.
 
 use crate::event::Writer;
 use crate::id::*;
@@ -6,78 +7,92 @@ use crate::stored::stored;
 use std::net::IpAddr;
 
 stored! {
-    /// An elastic network interface that Berth has made, or is about to make. Others', and nodes' primary ones, have no row.
+    /// An elastic network interface that Berth has created or is about to create. ENIs of other
+    /// systems and the nodes' primary ENIs have no row.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Eni {
-        /// Its number here.
+        /// Berth's own number for the ENI.
         pub number: EniNumber = 1,
-        /// As the cloud names it; none until it is made.
+        /// The cloud's ID of the ENI, or `None` until it has been created.
         pub id: Option<EniId> = 2,
-        /// Its hardware address; none until it is made.
+        /// The ENI's MAC address, or `None` until it has been created.
         pub mac: Option<MacAddress> = 3,
-        /// For which node. The node may have been removed since: then the ENI is leaving. [`NO_NODE`] = it holds idle static addresses.
+        /// The node that the ENI belongs to. If that node has been removed, the ENI is being
+        /// deleted. [`NO_NODE`] marks a detached ENI that keeps unused static addresses.
         pub node: NodeId = 4,
         pub vswitch: VSwitchId = 5,
         pub kind: EniKind = 6,
-        /// Its security groups, sorted.
+        /// The ENI's security groups, sorted.
         pub security_groups: Vec<SecurityGroup> = 7,
-        /// Its primary address, which the cloud never takes from it.
+        /// The ENI's primary address, which cannot be removed from it.
         pub primary: IpAddr = 8,
-        /// How far it is.
+        /// The ENI's stage in its life cycle.
         pub state: EniState = 9,
-        /// A call that nobody heard the end of may still take it off a machine; none = there is none.
+        /// Set if a detach call with an unknown outcome may still take effect and remove the ENI
+        /// from an instance.
         pub late_detach: Option<LateDetach> = 40 => (hash_moves),
-        /// Of a member its VLAN id on the trunk that it is on. The cloud chooses it anew on each trunk.
+        /// The VLAN ID of a trunk member ENI. The cloud chooses a new one whenever the ENI is
+        /// attached to a trunk.
         pub vlan: Option<u16> = 41 => unhashed,
-        /// When it was planned, ledger time; none = before cluster version 5.
+        /// The ledger time at which the ENI was planned, or `None` if that was before cluster
+        /// version 5.
         pub planned_at_ms: Option<u64> = 42 => late,
-        /// Its groups are a PodNetworking's or a claim's, and it serves only pods that need them. Never set for a member; see [`Eni::follows_pool`].
+        /// True if the ENI's security groups come from a PodNetworking rule or a claim, so that it
+        /// serves only pods that need those groups. Never set for a trunk member. See
+        /// [`Eni::follows_pool`].
         pub has_own_groups: bool = 43 => (hash_own_groups),
-        /// The instance that it was on when it lost its node. A job may detach it from there.
+        /// The instance that the ENI was attached to when it lost its node. A cloud job may detach
+        /// it from that instance.
         pub last_instance: Option<NodeIdentity> = 810 => (hash_last_instance),
     }
 }
 
-/// Of an ENI that is on nothing and kept for its claim: the node that it is for. No node ever has this id.
+/// The node ID of an ENI that is attached to no node, and kept for the static addresses on it. No
+/// real node has this ID.
 pub const NO_NODE: NodeId = NodeId(0);
 
 stored! {
-    /// Back on that machine before this is over, the ENI could be taken from a living pod.
+    /// Records that an earlier detach call may still take effect. If the ENI returned to that
+    /// instance too early, the delayed call could remove it from a running pod.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct LateDetach {
-        /// Which machine; none = any.
+        /// The instance that the call detaches the ENI from, or `None` if it could be any instance.
         pub instance: Option<NodeIdentity> = 1,
-        /// Until this ledger time.
+        /// The ledger time until which the call may take effect.
         pub until_ms: u64 = 2,
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EniKind {
-    /// It carries addresses.
+    /// An ordinary ENI that carries pod addresses.
     Secondary,
-    /// It carries addresses, and ENIs of its own for single pods.
+    /// An ENI that carries pod addresses, and also the member ENIs of individual pods.
     Trunk,
-    /// It is one pod's, and on its node's trunk. It takes no slot of the instance.
+    /// An ENI for a single pod, attached to its node's trunk ENI. It does not use one of the
+    /// instance's ENI slots.
     Member,
 }
 
-/// How far an ENI is. The job that works on it says the rest.
+/// The stage of an ENI in its life cycle. While a cloud job works on the ENI, the job's step has
+/// the details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EniState {
-    /// It is to be made.
+    /// The ENI has yet to be created in the cloud.
     Planned,
-    /// It is made, and not on its instance yet.
+    /// The ENI exists, but is not attached to its instance yet.
     Available,
-    /// It is on its instance.
+    /// The ENI is attached to its instance.
     InUse,
-    /// It is to go: nothing comes onto it any more.
+    /// The ENI is being deleted, and gets no more addresses.
     Leaving,
-    /// It is on nothing, and its claim's: the cloud gives its addresses to nobody else.
+    /// The ENI is detached. It is kept so that the cloud does not give its static addresses to
+    /// anything else.
     Kept,
 }
 
-/// Before ENIs could move nothing followed.
+/// Hashes `late_detach` and `vlan`. Writes nothing if both are unset, so that rows from before
+/// these fields existed keep their hash.
 fn hash_moves(row: &Eni, to: &mut Writer<'_>) {
     if row.late_detach.is_some() || row.vlan.is_some() {
         to.put(&row.late_detach);
@@ -96,7 +111,8 @@ fn hash_last_instance(row: &Eni, to: &mut Writer<'_>) {
 }
 
 impl Eni {
-    /// Whether its security groups change with those of its node's pool. Other ENIs keep theirs for life.
+    /// Returns true if the ENI's security groups are updated when those of its node's pool change.
+    /// Other ENIs always keep their groups.
     pub fn follows_pool(&self) -> bool {
         self.kind != EniKind::Member && !self.has_own_groups
     }
@@ -105,10 +121,10 @@ impl Eni {
 // === impl EniKind ===
 
 impl EniKind {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 3] = [Self::Secondary, Self::Trunk, Self::Member];
 
-    /// For people: "secondary".
+    /// Returns the name for display, such as "secondary".
     pub fn name(self) -> &'static str {
         match self {
             Self::Secondary => "secondary",
@@ -121,7 +137,7 @@ impl EniKind {
 // === impl EniState ===
 
 impl EniState {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 5] = [
         Self::Planned,
         Self::Available,
@@ -130,7 +146,7 @@ impl EniState {
         Self::Kept,
     ];
 
-    /// For people: "in use".
+    /// Returns the name for display, such as "in use".
     pub fn name(self) -> &'static str {
         match self {
             Self::Planned => "planned",
@@ -145,7 +161,8 @@ impl EniState {
 // === impl LateDetach ===
 
 impl LateDetach {
-    /// Whether it may still take the ENI off that machine.
+    /// Returns true if the delayed call could still detach the ENI from `instance` at the time
+    /// `now_ms`.
     pub fn threatens(&self, instance: &NodeIdentity, now_ms: u64) -> bool {
         now_ms < self.until_ms && self.instance.as_ref().is_none_or(|of| of == instance)
     }

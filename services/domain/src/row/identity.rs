@@ -1,85 +1,95 @@
-//! An identity: the name in a caller's certificate, the certificate that it uses, and those that are revoked.
+//! Identities. An identity is the name in a caller's certificate. Its row records the certificate
+//! in use and any revocations.
 
 use crate::id::{AuthorityKeyId, NodeName, Principal, SerialNumber};
 use crate::stored::stored;
 
 stored! {
-    /// Only identities with a certificate or a revocation have a row.
+    /// The certificate and revocations of one caller. An identity that has neither has no row.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Identity {
-        /// With its role: "admin/eve". A node's is [`Identity::name_of_node`].
+        /// The identity's name, including its role, such as "admin/eve". [`Identity::name_of_node`]
+        /// builds the name for a node.
         pub name: Principal = 1,
-        /// The one that its node last spoke with. The node's removal revokes it.
+        /// For a node, the certificate that its agent last used. It is revoked when the node is
+        /// removed.
         pub certificate: Option<Certificate> = 2,
-        /// The oldest first.
+        /// The identity's revocations, oldest first.
         pub revocations: Vec<Revocation> = 3,
     }
 }
 
 stored! {
-    /// What the ledger knows of a certificate.
+    /// The fields of a certificate that the ledger stores.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Certificate {
-        /// Empty = any that was valid before `not_before_ms`.
+        /// The serial number. If it is empty, the row represents any certificate that became valid
+        /// before `not_before_ms`.
         pub serial: SerialNumber = 1,
-        /// ms since 1970.
+        /// The start of the validity period, in ms since 1970.
         pub not_before_ms: u64 = 2,
-        /// ms since 1970; 0 = unknown.
+        /// The end of the validity period, in ms since 1970, or 0 if unknown.
         pub not_after_ms: u64 = 3,
-        /// Who signed it.
+        /// The key identifier of the authority that signed the certificate.
         pub authority: AuthorityKeyId = 4,
     }
 }
 
 stored! {
-    /// Covers the certificate with a serial number, and all that were valid before a moment.
+    /// Revokes the certificate with a given serial number, and all certificates that became valid
+    /// before a given time.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Revocation {
-        /// Empty = none by its number.
+        /// The serial number to revoke. If it is empty, no certificate is revoked by its number.
         pub serial: SerialNumber = 1,
-        /// ms since 1970; 0 = none by its age, [`Revocation::ALL`] = every one.
+        /// Certificates that became valid before this time (in ms since 1970) are revoked. 0
+        /// matches none, and [`Revocation::ALL`] matches all.
         pub valid_before_ms: u64 = 2,
-        /// The ledger time by which the certificate has expired, so that this may be forgotten; none = never.
+        /// The ledger time by which the revoked certificate has expired, so that the revocation can
+        /// be deleted. If `None`, it is kept forever.
         pub expires_at_ms: Option<u64> = 3,
     }
 }
 
 impl Identity {
-    /// "node/worker-1"; none if the name is too long for any certificate that the servers accept.
+    /// Returns a node's identity, such as "node/worker-1". Returns `None` if the name is too long
+    /// for any certificate that the servers accept.
     pub fn name_of_node(node: &NodeName) -> Option<Principal> {
         Principal::new(&format!("node/{}", node.small())).ok()
     }
 
-    /// The node, if it is a node's identity.
+    /// Returns the node's name if this is the identity of a node.
     pub fn node(&self) -> Option<NodeName> {
         NodeName::new(self.name.as_str().strip_prefix("node/")?).ok()
     }
 
-    /// Whether this certificate of the identity is revoked.
+    /// Returns true if one of the identity's revocations covers this certificate.
     pub fn revokes(&self, certificate: &Certificate) -> bool {
         self.revocations.iter().any(|one| one.covers(certificate))
     }
 }
 
 impl Certificate {
-    /// What the removal of its node revokes: this one and all older ones. The moment of the removal would not do, because a
-    /// machine that takes the node's place has its certificate by then.
+    /// Returns the revocation to add when the certificate's node is removed. It covers this
+    /// certificate and all older ones. Using the time of the removal instead would also revoke the
+    /// certificate that a replacement machine may already have.
     pub fn revocation(&self, now_ms: u64) -> Revocation {
         let lifetime_ms = self.not_after_ms.checked_sub(self.not_before_ms);
         Revocation {
             serial: self.serial.clone(),
             valid_before_ms: self.not_before_ms,
-            // A whole lifetime in ledger time, so that no wrong wall clock ends it early.
+            // Keep the revocation for a whole certificate lifetime in ledger time, so that a wrong
+            // wall clock cannot end it early.
             expires_at_ms: lifetime_ms.map(|ms| now_ms.saturating_add(ms)),
         }
     }
 }
 
 impl Revocation {
-    /// As `valid_before_ms`: the whole identity.
+    /// The value of `valid_before_ms` that revokes all certificates of an identity.
     pub const ALL: u64 = u64::MAX;
 
-    /// Whether it revokes this certificate.
+    /// Returns true if this revocation applies to the certificate.
     pub fn covers(&self, certificate: &Certificate) -> bool {
         certificate.not_before_ms < self.valid_before_ms
             || !self.serial.as_str().is_empty() && self.serial == certificate.serial

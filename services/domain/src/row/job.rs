@@ -1,5 +1,5 @@
-//! A job: cloud calls that belong together, one step at a time. The intent of each step is here before the call is made, and
-//! what came of it before the next one.
+//! Cloud jobs. A job is a series of cloud API calls for one ENI, made one step at a time. The
+//! ledger records each step before its call is made, and the result before the next step begins.
 
 use crate::event::Writer;
 use crate::id::*;
@@ -7,126 +7,139 @@ use crate::stored::stored;
 use std::fmt;
 use std::net::IpAddr;
 
-/// How long a request may still take effect after it was sent and its end is not known, ms: the cloud takes a signature for
-/// 15 minutes, and a clock may be a minute off.
+/// How long a cloud API call with an unknown outcome may still take effect. The cloud accepts a
+/// request's signature for 15 minutes, and clocks may differ by another minute.
 pub const CALL_LIFE_MS: u64 = 16 * 60_000;
 
 stored! {
-    /// A change in the cloud that has begun and is not finished yet.
+    /// A cloud job: a change to an ENI that has started and is not finished yet.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Job {
         /// The id by which reports and addresses refer to the job.
         pub id: JobId = 1,
-        /// For which node. The node may have been removed since: then the ENI is leaving.
+        /// The node that the job works for. If that node has been removed, the ENI is being
+        /// deleted.
         pub node: NodeId = 2,
-        /// In which vSwitch the addresses are.
+        /// The vSwitch that the job's addresses belong to.
         pub vswitch: VSwitchId = 3,
         pub eni: EniNumber = 4,
         pub work: Work = 5 => (hash_work),
-        /// The addresses that are still the job's, IPv4 first, each family sorted; all of them reserved, or all releasing.
+        /// The addresses that the job still has to add or remove, sorted with IPv4 first. Either
+        /// all are in the state `Reserved`, or all are in the state `Releasing`.
         pub addresses: Vec<IpAddr> = 6,
         pub step: Step = 7,
-        /// How often this step was begun anew with another call: part of the call's token.
+        /// How often the current step was restarted with a new call. It is part of the call's
+        /// idempotency token.
         pub attempt: u32 = 8,
-        /// Ledger time of its begin.
+        /// The ledger time at which the job started.
         pub began_ms: u64 = 9,
-        /// Ledger time since which it is at this step.
+        /// The ledger time at which the current step started.
         pub step_since_ms: u64 = 10,
-        /// A call of this job, sent by somebody who never told how it ended, may take effect until this ledger time. None = there is none.
+        /// The ledger time until which an earlier call of this job with an unknown outcome may
+        /// still take effect. `None` if there is no such call.
         pub doubt_until_ms: Option<u64> = 11,
-        /// Why the last call did not succeed; none = none failed at this step.
+        /// Why the last call failed, or `None` if no call of this step has failed.
         pub trouble: Option<Cause> = 12,
-        /// The claim whose addresses it moves, or the first of several; none = it moves no static ones.
+        /// The claim whose addresses the job moves, or the first of several. `None` if it moves no
+        /// static addresses.
         pub claim: Option<ClaimId> = 13 => (hash_claim),
-        /// Addresses of the claim that it has let go before its doubt ended: a late call may still take them off this ENI, and off no other.
+        /// Static addresses that the job has already released, although a call with an unknown
+        /// outcome may still take effect. That call could remove them from this ENI again, but not
+        /// from any other.
         pub left: Vec<IpAddr> = 14 => unhashed,
-        /// What it takes its ENI away from, until the ENI has left it; none = nothing, or nobody knows what.
+        /// The node that the job detaches the ENI from. `None` once the ENI is detached, or if
+        /// there is no such node or it is unknown.
         pub from: Option<Origin> = 40 => bare,
-        /// Tells its calls from those of any other cluster's job with this id, also of one of this name that was there before; 0 = of a job
-        /// that was begun before cluster version 5.
+        /// A number that distinguishes this job's calls from those of a job with the same ID in
+        /// another cluster, including an earlier cluster with the same name. It is 0 for jobs that
+        /// started before cluster version 5.
         pub nonce: u64 = (fixed 160) => unhashed,
     }
 }
 
 stored! {
-    /// The node that an ENI leaves. Until then it takes a slot there.
+    /// The node that a moving ENI is being detached from. The ENI uses one of that node's slots
+    /// until it is detached.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Origin {
-        /// Which; it may be removed meanwhile.
+        /// The node's ID. The node may be removed while the job runs.
         pub node: NodeId = 1,
-        /// The cloud's id of that machine.
+        /// The cloud's ID of the node's instance.
         pub instance: NodeIdentity = 2,
     }
 }
 
-/// What a job is to do.
+/// The kind of change that a cloud job makes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Work {
-    /// An ENI is made with addresses on it, and attached.
+    /// Create an ENI with some addresses, and attach it.
     CreateEni,
-    /// Addresses go onto an ENI.
+    /// Add addresses to an ENI.
     Assign,
-    /// Addresses leave an ENI.
+    /// Remove addresses from an ENI.
     Unassign,
-    /// An ENI is detached and deleted, with all that is on it.
+    /// Detach an ENI, and delete it together with its addresses.
     DeleteEni,
-    /// An ENI leaves its node with a claim's addresses and comes to another one, or stays on nothing.
+    /// Detach an ENI with its addresses, and then attach it to another node or keep it detached.
     MoveEni,
 }
 
-/// A step: one call, or waiting until a look shows what a call has begun.
+/// A step of a cloud job. It either makes one cloud API call, or polls the cloud until an earlier
+/// call has taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// Call: make the ENI.
+    /// Call the cloud to create the ENI.
     Create,
-    /// Call: attach it.
+    /// Call the cloud to attach the ENI.
     Attach,
-    /// Look: until it is on the instance.
+    /// Poll until the ENI is attached to the instance.
     AwaitAttached,
-    /// Call: the IPv4 addresses go onto the ENI.
+    /// Call the cloud to add the IPv4 addresses to the ENI.
     AssignIpv4,
-    /// Call: the IPv6 addresses go onto the ENI.
+    /// Call the cloud to add the IPv6 addresses to the ENI.
     AssignIpv6,
-    /// Call: the IPv4 addresses leave the ENI.
+    /// Call the cloud to remove the IPv4 addresses from the ENI.
     UnassignIpv4,
-    /// Call: the IPv6 addresses leave the ENI.
+    /// Call the cloud to remove the IPv6 addresses from the ENI.
     UnassignIpv6,
-    /// Look: until none of them is on the ENI.
+    /// Poll until none of the job's addresses is on the ENI.
     AwaitUnassigned,
-    /// Call: detach it.
+    /// Call the cloud to detach the ENI.
     Detach,
-    /// Look: until it is on nothing.
+    /// Poll until the ENI is detached.
     AwaitDetached,
-    /// Call: delete it.
+    /// Call the cloud to delete the ENI.
     Delete,
-    /// Look: until it is not there.
+    /// Poll until the ENI no longer exists.
     AwaitDeleted,
 }
 
-/// Why a call did not succeed, as far as it matters for what comes next: a closed set.
+/// Why a cloud API call failed. Errors are distinguished only as far as that affects what Berth
+/// does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Cause {
-    /// Nobody knows whether it was done.
+    /// It is unknown whether the call took effect.
     Unknown,
-    /// An address is somebody else's.
+    /// Something else in the cloud already uses one of the addresses.
     AddressTaken,
-    /// The vSwitch has no address left, or its quota is used up.
+    /// The vSwitch has no free address, or has reached its quota.
     VSwitchFull,
-    /// The account, the instance or the ENI has as many as it can.
+    /// The account, the instance or the ENI has reached a limit.
     Quota,
-    /// The security group is gone, or has as many addresses as it can.
+    /// The security group no longer exists, or has reached its limit of addresses.
     SecurityGroup,
-    /// The instance or the vSwitch is gone, or in another zone.
+    /// The instance or the vSwitch no longer exists, or is in another zone.
     Elsewhere,
-    /// The ENI is in a state in which this cannot be done.
+    /// The ENI's current state does not allow the operation.
     WrongState,
-    /// The credentials are not accepted, or have no right to it.
+    /// The cloud rejected the credentials, or they lack the required permission.
     Credentials,
-    /// Anything else.
+    /// Any other error.
     Other,
 }
 
-/// No work has so high a number: a nonce follows.
+/// A flag in the hashed `Work` number which indicates that a nonce follows. No `Work` variant has
+/// such a high number.
 const WITH_NONCE: u8 = 1 << 7;
 
 fn hash_work(row: &Job, to: &mut Writer<'_>) {
@@ -136,7 +149,8 @@ fn hash_work(row: &Job, to: &mut Writer<'_>) {
     }
 }
 
-/// Before there were static addresses on ENIs nothing followed.
+/// Hashes `claim` and `left`. Writes nothing if both are unset, so that jobs from before these
+/// fields existed keep their hash.
 fn hash_claim(row: &Job, to: &mut Writer<'_>) {
     if row.claim.is_some() || !row.left.is_empty() {
         to.put(&row.claim);
@@ -145,12 +159,15 @@ fn hash_claim(row: &Job, to: &mut Writer<'_>) {
 }
 
 impl Job {
-    /// Whether the deletion of its ENI ends it. A call in doubt cannot change an ENI that is gone, because ids are never reused.
+    /// Returns true if deleting the ENI cancels this job. That applies to a job that adds or
+    /// removes addresses and has a call with an unknown outcome. Such a call cannot affect a
+    /// deleted ENI, because ENI IDs are never reused.
     pub fn yields_to_deletion(&self) -> bool {
         matches!(self.work, Work::Assign | Work::Unassign) && self.doubt_until_ms.is_some()
     }
 
-    /// Whether it only detaches an ENI, whose addresses stay what they are.
+    /// Returns true if the job only detaches an ENI, and does not change the state of its
+    /// addresses.
     pub fn only_detaches(&self) -> bool {
         self.work == Work::MoveEni && self.addresses.is_empty()
     }
@@ -159,7 +176,7 @@ impl Job {
 // === impl Work ===
 
 impl Work {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 5] = [
         Self::CreateEni,
         Self::Assign,
@@ -168,7 +185,7 @@ impl Work {
         Self::MoveEni,
     ];
 
-    /// For people: "create-eni".
+    /// Returns the name for display, such as "create-eni".
     pub fn name(self) -> &'static str {
         match self {
             Self::CreateEni => "create-eni",
@@ -179,7 +196,8 @@ impl Work {
         }
     }
 
-    /// Whether what it brings stays reserved until the cloud confirms it; else it takes away.
+    /// Returns true if the job adds addresses to a node, so that they stay `Reserved` until the
+    /// cloud confirms that. Returns false if the job removes addresses.
     pub fn brings(self) -> bool {
         matches!(self, Self::CreateEni | Self::Assign | Self::MoveEni)
     }
@@ -188,7 +206,7 @@ impl Work {
 // === impl Step ===
 
 impl Step {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 12] = [
         Self::Create,
         Self::Attach,
@@ -204,7 +222,7 @@ impl Step {
         Self::AwaitDeleted,
     ];
 
-    /// For people: "await-attached".
+    /// Returns the name for display, such as "await-attached".
     pub fn name(self) -> &'static str {
         match self {
             Self::Create => "create",
@@ -222,7 +240,7 @@ impl Step {
         }
     }
 
-    /// Whether it waits for what a call has begun; else it is a call.
+    /// Returns true if the step only polls the cloud for the effect of an earlier call.
     pub fn only_looks(self) -> bool {
         matches!(
             self,
@@ -234,7 +252,7 @@ impl Step {
 // === impl Cause ===
 
 impl Cause {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 9] = [
         Self::Unknown,
         Self::AddressTaken,

@@ -1,4 +1,5 @@
-//! What administrators note on a vSwitch: tags, reservations, and the namespaces that may use it.
+//! Optional settings of a vSwitch, such as its tags, its reserved ranges, and the namespaces that
+//! may use it.
 
 use super::VSwitch;
 use crate::address::{AddressRange, without};
@@ -7,29 +8,35 @@ use crate::id::{ClusterName, Description, Namespace, NetworkName, Reason, TagKey
 use crate::outcome::Refusal;
 use crate::stored::stored;
 
-/// Marks a vSwitch that was made for a definition, and grows with it. `berthctl import whereabouts` sets it too.
+/// The tag of a vSwitch that was created automatically for a network definition, and grows with
+/// that definition. `berthctl import whereabouts` also sets it.
 pub const MANAGED_TAG: (&str, &str) = ("managed-by", "definition");
 
 stored! {
-    /// A vSwitch's tags, reservations and namespaces.
+    /// The optional settings of a vSwitch, such as its tags, reserved ranges and allowed
+    /// namespaces.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Notes {
-        /// Sorted; each key once.
+        /// The vSwitch's tags, sorted, with unique keys.
         pub tags: Vec<Tag> = 1,
-        /// Sorted. They overlap neither each other nor an exclusion, so the end of one frees nothing else.
+        /// The reserved ranges, sorted. They overlap neither each other nor an exclusion, so
+        /// deleting a reservation frees only its own addresses.
         pub reservations: Vec<Reservation> = 2,
-        /// Only these get its addresses; empty = all do. Sorted, each once.
+        /// The namespaces that may get addresses from the vSwitch, sorted and without duplicates.
+        /// If empty, all namespaces may.
         pub namespaces: Vec<Namespace> = 3 => late,
-        /// What the vSwitch is for.
+        /// The administrator's description of the vSwitch.
         pub description: Option<Description> = 250 => (hash_description),
-        /// The networks that may use only parts of it, oldest first.
+        /// The CNI networks that are restricted to parts of the vSwitch, oldest first.
         pub networks: Vec<NetworkRanges> = 252 => (hash_networks),
-        /// Whether pods that name no vSwitch get its addresses. None = they do, from cluster version 11 on.
+        /// Whether pods that do not request a specific vSwitch get addresses from this one. From
+        /// cluster version 11 on, `None` means that they do.
         pub auto_assign: Option<bool> = 253 => (hash_auto_assign),
     }
 }
 
-/// With a mark of its own, so that it cannot be taken for another late field.
+/// Hashes the description, if set, with a marker byte that distinguishes it from the other optional
+/// fields.
 fn hash_description(notes: &Notes, to: &mut Writer<'_>) {
     if let Some(description) = &notes.description {
         to.no_text(250);
@@ -49,18 +56,23 @@ fn hash_networks(notes: &Notes, to: &mut Writer<'_>) {
 }
 
 stored! {
-    /// The addresses that a network's definition allows. They are stored for usage figures and claims; each ADD brings its own limits.
+    /// The address ranges that a CNI network's definition allows. They are stored for usage
+    /// statistics and for claims. An ADD does not depend on them, because it carries its own
+    /// ranges.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NetworkRanges {
         pub cluster: ClusterName = 1,
         pub network: NetworkName = 2,
-        /// Of both families; sorted and disjoint. Empty = all addresses.
+        /// The allowed ranges of both IP families, sorted and disjoint. If empty, all addresses are
+        /// allowed.
         pub ranges: Vec<AddressRange> = 3,
     }
 }
 
 impl NetworkRanges {
-    /// Whether this is an edit of `old`. Disjoint ranges of one name may belong to different nodes or namespaces.
+    /// Returns true if this entry is an edited version of `old`: it is for the same network, and
+    /// its ranges overlap the old ones or are empty. Definitions with the same name and disjoint
+    /// ranges may belong to different nodes or namespaces.
     pub fn replaces(&self, old: &Self) -> bool {
         let overlaps = |own: &AddressRange| old.ranges.iter().any(|its| its.overlaps(own));
         (&self.cluster, &self.network) == (&old.cluster, &old.network)
@@ -79,22 +91,24 @@ stored! {
 }
 
 stored! {
-    /// Addresses that are kept from pods for somebody.
+    /// A range of addresses that an administrator has set aside, so that no pod gets them.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Reservation {
-        /// A part of the vSwitch's `excluded`.
+        /// The reserved range. It is also included in the vSwitch's `excluded` ranges.
         pub range: AddressRange = 1,
-        /// The person or team that the addresses are kept for.
+        /// The person or team that the addresses are reserved for.
         pub owner: Reason = 2,
-        /// What they are kept for, in that owner's words.
+        /// A free-text note on the purpose of the reservation.
         pub comment: Reason = 3,
-        /// When it ends, ms since 1970; none = never.
+        /// The time at which the reservation expires, in ms since 1970. If `None`, it never
+        /// expires.
         pub until_wall_ms: Option<u64> = 4,
     }
 }
 
 impl Tag {
-    /// Whether key and value are printable ASCII without spaces. ENIs take no others, nor do clusters below version 6.
+    /// Returns true if the key and value are printable ASCII without spaces. Only such tags are
+    /// allowed on ENIs, and in clusters below cluster version 6.
     pub fn is_plain(&self) -> bool {
         let mut bytes = self.key.as_bytes().iter().chain(self.value.as_bytes());
         bytes.all(u8::is_ascii_graphic)
@@ -102,7 +116,7 @@ impl Tag {
 }
 
 impl Reservation {
-    /// "reserved for network-team (load balancers)"
+    /// Describes the reservation for users, as in "reserved for network-team (load balancers)".
     pub fn purpose(&self) -> String {
         match self.comment.as_str() {
             "" => format!("reserved for {}", self.owner),
@@ -110,35 +124,37 @@ impl Reservation {
         }
     }
 
-    /// Whether its end has come by then.
+    /// Returns true if the reservation has expired by the time `wall_ms`.
     pub fn is_due(&self, wall_ms: u64) -> bool {
         self.until_wall_ms.is_some_and(|until| until <= wall_ms)
     }
 }
 
 impl VSwitch {
-    /// Its tags, by key.
+    /// Returns the vSwitch's tags, sorted by key.
     pub fn tags(&self) -> &[Tag] {
         self.notes.as_ref().map_or(&[], |notes| &notes.tags)
     }
 
-    /// See [`MANAGED_TAG`].
+    /// Returns true if the vSwitch was created automatically for a network definition, and so has
+    /// the [`MANAGED_TAG`].
     pub fn is_managed(&self) -> bool {
         let mut tags = self.tags().iter();
         tags.any(|tag| (tag.key.as_str(), tag.value.as_str()) == MANAGED_TAG)
     }
 
-    /// The namespaces that it is limited to; empty = it is not limited.
+    /// Returns the namespaces that may use the vSwitch. If the list is empty, all namespaces may.
     pub fn namespaces(&self) -> &[Namespace] {
         self.notes.as_ref().map_or(&[], |notes| &notes.namespaces)
     }
 
-    /// See [`Notes::auto_assign`].
+    /// Returns whether pods that do not request a specific vSwitch may use this one, or `None` if
+    /// that was never set.
     pub fn auto_assign(&self) -> Option<bool> {
         self.notes.as_ref()?.auto_assign
     }
 
-    /// Whether this namespace may get its addresses; else the refusal.
+    /// Returns an error if this namespace is not allowed to get addresses from the vSwitch.
     pub fn check_namespace(&self, namespace: &Namespace) -> Result<(), Refusal> {
         let allowed = self.namespaces();
         match allowed.is_empty() || allowed.binary_search(namespace).is_ok() {
@@ -150,17 +166,17 @@ impl VSwitch {
         }
     }
 
-    /// The networks that may use only parts of it.
+    /// Returns the CNI networks that are restricted to parts of the vSwitch.
     pub fn networks(&self) -> &[NetworkRanges] {
         self.notes.as_ref().map_or(&[], |notes| &notes.networks)
     }
 
-    /// Its reservations, by address.
+    /// Returns the vSwitch's reserved ranges, sorted by address.
     pub fn reservations(&self) -> &[Reservation] {
         self.notes.as_ref().map_or(&[], |notes| &notes.reservations)
     }
 
-    /// The reservation that an address lies in.
+    /// Returns the reservation that contains the address, if any.
     pub fn reservation_of(&self, address: std::net::IpAddr) -> Option<&Reservation> {
         let all = self.reservations();
         let after = all.partition_point(|one| one.range.first <= address);
@@ -169,7 +185,7 @@ impl VSwitch {
             .filter(|one| one.range.contains(address))
     }
 
-    /// What it is for; empty = nobody has said.
+    /// Returns the vSwitch's description, or an empty string if it has none.
     pub fn description(&self) -> &str {
         let description = self
             .notes
@@ -178,7 +194,7 @@ impl VSwitch {
         description.map_or("", Description::as_str)
     }
 
-    /// What it excludes apart from its reservations.
+    /// Returns the excluded ranges of the vSwitch, without those that belong to reservations.
     pub fn exclusions(&self) -> Vec<AddressRange> {
         let reserved: Vec<_> = self.reservations().iter().map(|one| one.range).collect();
         without(self.excluded.clone(), &reserved)

@@ -1,4 +1,5 @@
-//! How a vSwitch's pods meet hosts outside the cluster, and which vSwitches that leaves for ordinary pods.
+//! A vSwitch's settings for traffic to and from hosts outside the cluster. This module also decides
+//! which vSwitches serve pods that do not request a specific one.
 
 use super::VSwitch;
 use crate::address::NetworkKind;
@@ -13,38 +14,43 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 stored! {
-    /// A routed vSwitch's settings for masquerading and announcing. The default is none.
+    /// A routed vSwitch's settings for masquerading and for announcing pod addresses. By default,
+    /// nothing is set.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct Outside {
-        /// Whether outside hosts see the pod's node. None = no if the vSwitch is announced, and else as the conflist says.
+        /// Whether traffic that leaves the cluster is masqueraded to the node's address. If `None`,
+        /// an announced vSwitch is not masqueraded, and other vSwitches follow the CNI
+        /// configuration.
         pub masquerade: Option<bool> = 1,
-        /// Destinations that see the pod's own address in any case. Sorted in a row.
+        /// The destinations for which traffic is never masqueraded. The ledger stores them sorted.
         pub exempt: Vec<IpNet> = 2,
         pub announce: Announce = 3,
-        /// For [`Announce::Link`]; none = each node chooses.
+        /// The node interface on which [`Announce::Link`] announces addresses. If `None`, each node
+        /// chooses it.
         pub interface: Option<InterfaceName> = 4,
-        /// The pods' packets leave through these, at most one of each family. Sorted in a row. From cluster version 8 on.
+        /// The routers through which the pods' packets leave, at most one for each IP family. The
+        /// ledger stores them sorted. Needs cluster version 8.
         pub routers: Vec<IpAddr> = 5 => late,
     }
 }
 
-/// How nodes tell the network where an address is.
+/// How nodes announce their pods' addresses to the surrounding network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Announce {
-    /// They do not.
+    /// The addresses are not announced.
     #[default]
     None,
-    /// By ARP and neighbour discovery.
+    /// The addresses are announced on the local link, by ARP and neighbour discovery.
     Link,
-    /// To their BGP peers.
+    /// The addresses are announced to the nodes' BGP peers.
     Bgp,
 }
 
 impl Announce {
-    /// The log numbers them in this order, so new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 3] = [Self::None, Self::Link, Self::Bgp];
 
-    /// As the API spells it.
+    /// Returns the name that the API uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -74,12 +80,12 @@ impl FromStr for Announce {
 }
 
 impl Outside {
-    /// Whether any setting differs from its default.
+    /// Returns true if any setting differs from its default.
     pub fn is_set(&self) -> bool {
         *self != Self::default()
     }
 
-    /// On the link or by BGP.
+    /// Returns true if the addresses are announced, either on the link or by BGP.
     pub fn is_announced(&self) -> bool {
         self.announce != Announce::None
     }
@@ -88,7 +94,8 @@ impl Outside {
         !self.routers.is_empty()
     }
 
-    /// With a mark of its own, so that it cannot be taken for another late field.
+    /// Hashes the settings unless they are the default, with a marker byte that distinguishes them
+    /// from the other optional fields.
     pub(crate) fn hash_if_set(&self, to: &mut Writer<'_>) {
         if self.is_set() {
             to.no_text(48);
@@ -98,8 +105,10 @@ impl Outside {
 }
 
 impl VSwitch {
-    /// Whether nodes keep its addresses warm. They route a warm address before anybody has probed it, which would cut off a host
-    /// on the link that has it.
+    /// Returns true if nodes may pre-allocate (keep warm) addresses of this vSwitch. They may not
+    /// if pods must request the vSwitch explicitly, or if it is announced on the link. A node
+    /// routes a warm address before probing it, which would cut off a host on the link that already
+    /// has that address.
     pub fn is_kept_warm<'a>(
         &self,
         version: ClusterVersion,
@@ -108,9 +117,11 @@ impl VSwitch {
         self.outside.announce != Announce::Link && !self.is_opt_in(version, zone)
     }
 
-    /// Whether only pods that name it get its addresses. `zone` has all vSwitches that the node can use, this one included.
+    /// Returns true if only pods that request this vSwitch explicitly get its addresses. `zone`
+    /// lists all vSwitches that the node can use, including this one.
     ///
-    /// Before cluster version 11 no row says it. It then holds for every announced vSwitch that does not look like the pod network.
+    /// Before cluster version 11, the setting is not stored. It is then assumed for every announced
+    /// vSwitch that does not look like the main pod network.
     pub fn is_opt_in<'a>(
         &self,
         version: ClusterVersion,
@@ -122,7 +133,8 @@ impl VSwitch {
         self.outside.is_announced() && zone.into_iter().any(|other| self.yields_to(other))
     }
 
-    /// Whether the other vSwitch looks more like the pod network than this one, by limits, size and age.
+    /// Returns true if `other` is more likely than this vSwitch to be the main pod network, judging
+    /// by their restrictions, size and age.
     pub(crate) fn yields_to(&self, other: &Self) -> bool {
         let is_for_all = |row: &Self| {
             row.kind == NetworkKind::Routed && row.namespaces().is_empty() && !row.is_managed()
@@ -134,7 +146,7 @@ impl VSwitch {
         is_for_all(other) && (!is_for_all(self) || comes_first)
     }
 
-    /// The number of addresses in its smaller subnet.
+    /// Returns the number of addresses in the vSwitch. With dual stack, the smaller subnet counts.
     pub(crate) fn size(&self) -> Option<u128> {
         self.subnets().map(|subnet| subnet.size()).min()
     }

@@ -1,4 +1,5 @@
-//! Which pods get their addresses from where, and whether they keep them: Terway's PodNetworking, with a priority said.
+//! PodNetworking rules, which determine where the selected pods get their addresses and whether
+//! they keep them. They are modelled on Terway's PodNetworking, with an explicit priority added.
 
 use super::{Policy, VSwitchChoice};
 use crate::event::Writer;
@@ -6,115 +7,125 @@ use crate::id::*;
 use crate::stored::{Error, Input, Message, Output, stored};
 
 stored! {
-    /// A rule for the pods that it selects. Of several one applies: see [`crate::pod_networking::resolve`].
+    /// A rule that sets the network options of the pods that it selects. If several rules select a
+    /// pod, [`crate::pod_networking::resolve`] picks one.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct PodNetworking {
         /// The key of the rule's row.
         pub id: PodNetworkingId = 1,
-        /// Its name; unique.
+        /// The rule's unique name.
         pub name: PodNetworkingName = 2,
         pub spec: PodNetworkingSpec = 3,
     }
 }
 
 stored! {
-    /// What a PodNetworking says. It is for pods that come: who has an address keeps it.
+    /// The settings of a PodNetworking rule. They apply only to new pods. Running pods keep their
+    /// addresses.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct PodNetworkingSpec {
-        /// Of several that select a pod the one with the highest applies; of equals the one whose name comes first.
+        /// If several rules select a pod, the highest priority wins. A tie goes to the rule whose
+        /// name sorts first.
         pub priority: i32 = (signed 1) => (hash_priority),
         /// The pods that the rule applies to.
         pub selector: PodSelector = flat,
-        /// Where their addresses come from; empty = from where they would without the rule.
+        /// The vSwitches that the pods' addresses come from. If empty, the rule does not affect
+        /// that choice.
         pub vswitches: Vec<VSwitchId> = 5,
-        /// Which of those in the node's zone is taken first.
+        /// How to choose among the listed vSwitches in the node's zone.
         pub choice: VSwitchChoice = 6,
-        /// Of the pods' ENIs, sorted; empty = those of the node's pool.
+        /// The security groups of the pods' ENIs, sorted. If empty, those of the node's pool apply.
         pub security_groups: Vec<SecurityGroup> = 7,
         pub eni_type: EniType = 8,
-        /// Whether the pods keep their addresses.
+        /// Whether the pods get static or dynamic addresses.
         pub allocation: AllocationType = flat,
     }
 }
 
 stored! {
-    /// Which pods. Both selectors have to match; one that is absent leaves the choice to the other, and without any nobody is selected.
+    /// Selects pods by their own labels and those of their namespace. A pod must match every
+    /// selector that is set. If none is set and `match_all` is false, no pod is selected.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct PodSelector {
-        /// By their own labels.
+        /// The selector for the pod's own labels.
         pub pods: Option<LabelSelector> = 2,
-        /// By those of their namespace.
+        /// The selector for the labels of the pod's namespace.
         pub namespaces: Option<LabelSelector> = 3,
-        /// Every pod, by an explicit word; then there are no selectors.
+        /// Selects every pod. If this is set, both selectors must be `None`.
         pub match_all: bool = 4,
     }
 }
 
 stored! {
-    /// A Kubernetes label selector: all requirements have to be met. Without any it selects everything.
+    /// A Kubernetes label selector. All requirements must be met, and an empty selector matches
+    /// everything.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct LabelSelector {
-        /// Sorted, each once.
+        /// The requirements, sorted and without duplicates.
         pub requirements: Vec<LabelRequirement> = 1,
     }
 }
 
 stored! {
-    /// One requirement. What Kubernetes has in `matchLabels` is `In` with one value.
+    /// One requirement of a label selector. An entry of Kubernetes' `matchLabels` is stored as `In`
+    /// with one value.
     #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
     pub struct LabelRequirement {
         pub key: LabelKey = 1,
-        /// What is required of it.
+        /// How the label is tested.
         pub operator: LabelOperator = 2,
-        /// Sorted, each once; some with `In` and `NotIn`, none with the others.
+        /// The values to compare with, sorted and without duplicates. `In` and `NotIn` need at
+        /// least one value, and the other operators take none.
         pub values: Vec<LabelValue> = 3,
     }
 }
 
-/// As Kubernetes defines them (apimachinery, `LabelSelectorOperator`).
+/// The operators of a label selector, as defined by `LabelSelectorOperator` in Kubernetes'
+/// apimachinery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LabelOperator {
-    /// The label is there, with one of the values.
+    /// The label exists and has one of the listed values.
     In,
-    /// The label is not there, or has another value.
+    /// The label is missing, or has none of the listed values.
     NotIn,
-    /// The label is there.
+    /// The label exists.
     Exists,
-    /// The label is not there.
+    /// The label does not exist.
     DoesNotExist,
 }
 
-/// On what kind of ENI a pod's address has to be.
+/// The kind of ENI that must carry a pod's address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EniType {
-    /// On what its node has.
+    /// The kind of ENI that the pod's node normally uses.
     #[default]
     Default,
-    /// On one of the pod's own: only exclusive nodes have those.
+    /// An ENI for this pod alone. Only nodes in exclusive mode have such ENIs.
     Eni,
-    /// On a member of the node's trunk.
+    /// A member ENI on the node's trunk ENI.
     Trunk,
 }
 
-/// Whether pods keep their addresses.
+/// Whether the pods that a PodNetworking rule selects get static or dynamic addresses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AllocationType {
-    /// They do not, unless a pod asks for a static one itself.
+    /// Pods get dynamic addresses, unless a pod requests a static address itself.
     #[default]
     Elastic,
-    /// They do: each gets a claim, which ends by this policy. Only of pods that come back under their name.
+    /// Each pod gets a static address, through a claim with this release policy. This applies only
+    /// to pods that keep their name when they are re-created.
     Fixed(Policy),
-    /// They do not, and who asks for a static one is refused.
+    /// Pods get dynamic addresses, and requests for a static address are refused.
     ElasticOnly,
 }
 
 // === impl LabelOperator ===
 
 impl LabelOperator {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 4] = [Self::In, Self::NotIn, Self::Exists, Self::DoesNotExist];
 
-    /// Whether it compares with values.
+    /// Returns true if the operator compares the label with a list of values.
     pub fn has_values(self) -> bool {
         matches!(self, Self::In | Self::NotIn)
     }
@@ -123,10 +134,10 @@ impl LabelOperator {
 // === impl EniType ===
 
 impl EniType {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 3] = [Self::Default, Self::Eni, Self::Trunk];
 
-    /// For people, and as they say it: "trunk".
+    /// Returns the name that users see and type, such as "trunk".
     pub fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
@@ -143,7 +154,7 @@ fn hash_priority(spec: &PodNetworkingSpec, to: &mut Writer<'_>) {
 
 // === impl AllocationType ===
 
-/// Its number, and the policy of a fixed one.
+/// Stored as the variant's number, followed by the release policy if the variant is `Fixed`.
 impl Message for AllocationType {
     const WHAT: &'static str = "allocation type";
 
@@ -179,10 +190,10 @@ impl Message for AllocationType {
 }
 
 impl AllocationType {
-    /// Every name of [`AllocationType::name`].
+    /// All names that [`AllocationType::name`] can return.
     pub const NAMES: [&str; 3] = ["elastic", "fixed", "elastic-only"];
 
-    /// For people, and as they say it: "fixed".
+    /// Returns the name that users see and type, such as "fixed".
     pub fn name(self) -> &'static str {
         match self {
             Self::Elastic => "elastic",

@@ -1,4 +1,5 @@
-//! A pool of nodes that are alike: how their pods get at ENIs, and from where.
+//! Node pools. A pool determines how its nodes use ENIs, and which vSwitches and security groups
+//! those ENIs get.
 
 use super::{Node, Tag};
 use crate::capacity::NodeMode;
@@ -7,72 +8,84 @@ use crate::id::*;
 use crate::stored::{Error, Field, Input, Output, stored};
 
 stored! {
-    /// Nodes of one mode, with the vSwitches and security groups that their pods' ENIs get.
+    /// A group of nodes that share their ENI mode, and the vSwitches and security groups of their
+    /// ENIs.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NodePool {
         /// The id by which nodes refer to the pool.
         pub id: NodePoolId = 1,
-        /// Its name; unique.
+        /// The pool's unique name.
         pub name: NodePoolName = 2,
-        /// How pods get at ENIs. It does not change while the pool has nodes.
+        /// Whether pods share ENIs or get their own. It cannot be changed while the pool has nodes.
         pub mode: NodeMode = 3,
-        /// Where pods' ENIs may be, apart from the nodes' own: VPC's, of the same families. The order is that of
-        /// [`VSwitchChoice::Ordered`].
+        /// The vSwitches in which ENIs for pods are created. All are in a VPC and have the same IP
+        /// families. [`VSwitchChoice::Ordered`] tries them in this order.
         pub vswitches: Vec<VSwitchId> = 4,
-        /// Those of them that nothing new comes from.
+        /// The pool's vSwitches that are being phased out. No new ENIs or addresses come from them.
         pub draining: Vec<VSwitchId> = 5,
-        /// Which of those in the node's zone is taken first.
+        /// How to choose among the pool's vSwitches in the node's zone.
         pub choice: VSwitchChoice = 6,
-        /// For every ENI; at most 10, sorted. Empty = those of each node's instance.
+        /// The security groups of the pool's ENIs, sorted, and at most 10. If empty, each node uses
+        /// the groups of its instance.
         pub security_groups: Vec<SecurityGroup> = 7,
-        /// Warm sets of addresses that each node keeps.
+        /// How many warm (pre-allocated) addresses each node keeps.
         pub idle: IdleSettings = (among 8),
-        /// ENIs that nothing new comes onto, and that go once nothing is on them; sorted.
+        /// The ENIs that are being phased out, sorted. They get no new pods or addresses, and are
+        /// deleted once they are unused.
         pub blocked: Vec<EniId> = 10,
-        /// What an ENI of its nodes has to be tagged with: new ones get it, any other without it is left alone; sorted, each key once.
+        /// The tags that the pool's ENIs must have, sorted, with unique keys. New ENIs get these
+        /// tags, and Berth does not touch other ENIs that lack them.
         pub eni_tags: Vec<Tag> = 12,
-        /// Its nodes' data path is accelerated (DataPath V2, IPVLAN); never of exclusive nodes.
+        /// True if the nodes use an accelerated data path (DataPath V2 or IPVLAN). Not allowed in
+        /// exclusive mode.
         pub acceleration: bool = 13,
-        /// Has no effect; released programs store it.
+        /// Has no effect. The field remains because earlier releases store it.
         pub network_policy: bool = 14,
-        /// Its nodes enforce no NetworkPolicies.
+        /// True if the pool's nodes do not enforce NetworkPolicies.
         pub network_policy_exempt: bool = 15 => late,
     }
 }
 
-/// How many warm sets of addresses each node keeps, and when those it does not need go back.
+/// How many warm (pre-allocated) addresses each node keeps, and when it returns the surplus. With
+/// dual stack, an IPv4 and an IPv6 address count as one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IdleSettings {
-    /// At least.
+    /// The minimum number of warm addresses.
     pub min: u32,
-    /// At most.
+    /// The maximum number of warm addresses.
     pub max: u32,
-    /// A new node has so many sets once before these bounds count, bound ones included; more than `max` may be. A leader that finds
-    /// ENIs on a node when it begins takes it for warmed up.
+    /// The number of addresses, including those in use, that a new node gets once before `min` and
+    /// `max` apply. It may exceed `max`. A new leader skips this warm-up for nodes that already
+    /// have ENIs.
     pub warm_up: u32,
-    /// A set above `min` that was idle for so long goes back, ms; 0 = only what is above `max` does.
+    /// How long a warm address above `min` may stay unused before it is returned. If 0, only
+    /// addresses above `max` are returned.
     pub reclaim_after_ms: u64,
-    /// So many go back at once; 0 = all.
+    /// How many addresses are returned in one batch, or 0 for all at once.
     pub reclaim_batch: u32,
-    /// Between two batches, ms.
+    /// The interval between two batches of returned addresses.
     pub reclaim_every_ms: u64,
 }
 
-/// Which vSwitch of a zone a new ENI is made in. One that is full, or that the cloud refuses, is passed over.
+/// How to choose the vSwitch for a new ENI among those in a zone. A vSwitch is skipped if it is
+/// full or the cloud rejects it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VSwitchChoice {
-    /// The first that has room.
+    /// Use the first listed vSwitch that has free addresses.
     #[default]
     Ordered,
-    /// Any that has room.
+    /// Use a random vSwitch that has free addresses.
     Random,
-    /// The one with most free addresses; those on their way onto an ENI are not free.
+    /// Use the vSwitch with the most free addresses. Addresses that are being added to an ENI do
+    /// not count as free.
     MostFree,
 }
 
 // === impl IdleSettings ===
 
-/// Three fields: the bounds, and a message with what came later, with the number behind the next field's.
+/// Stored as three fields of the enclosing message: `min` at `number`, `max` at `number + 1`, and a
+/// nested message with the newer settings at `number + 3`. The enclosing message uses `number + 2`
+/// for another field.
 impl Field for IdleSettings {
     fn write(&self, number: u32, to: &mut Output) {
         to.field(number, &self.min);
@@ -122,7 +135,9 @@ impl Field for IdleSettings {
 // === impl NodePool ===
 
 impl NodePool {
-    /// The security groups that this node's ENIs should have, sorted. Empty until the cloud has reported its instance's.
+    /// Returns the security groups that this node's ENIs should have, sorted. If the pool has none,
+    /// these are the groups of the node's instance, which are empty until the cloud has reported
+    /// them.
     pub fn groups_of<'a>(&'a self, node: &'a Node) -> &'a [SecurityGroup] {
         match self.security_groups.is_empty() {
             true => &node.security_groups,
@@ -130,7 +145,7 @@ impl NodePool {
         }
     }
 
-    /// Whether new ENIs and addresses may come from a vSwitch.
+    /// Returns true if new ENIs and addresses may come from this vSwitch.
     pub fn takes_from(&self, vswitch: VSwitchId) -> bool {
         self.vswitches.contains(&vswitch) && !self.draining.contains(&vswitch)
     }
@@ -139,10 +154,10 @@ impl NodePool {
 // === impl VSwitchChoice ===
 
 impl VSwitchChoice {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 3] = [Self::Ordered, Self::Random, Self::MostFree];
 
-    /// For people, and as they say it: "most-free".
+    /// Returns the name that users see and type, such as "most-free".
     pub fn name(self) -> &'static str {
         match self {
             Self::Ordered => "ordered",

@@ -1,24 +1,28 @@
-//! Whether an allocation follows its network's definition. Networks from before an upgrade are recognised by those that do not.
+//! Records whether an allocation follows the `ipam` settings in its network's definition.
+//! Allocations that do not follow them identify networks that existed before an upgrade.
 //!
-//! The answer is kept in the last bytes of `Allocation::parameters`, so it adds nothing to the ledger's most numerous row.
+//! The answer is encoded in the last bytes of `Allocation::parameters`, so that the ledger's most
+//! numerous row does not grow.
 
 use super::{Allocation, BOUND_AHEAD, UNKNOWN_PARAMETERS};
 
 const MARK: [u8; 6] = *b"ipam/1";
 
-/// How an allocation relates to the keys of its network's `ipam`.
+/// Whether an allocation follows the `ipam` settings in its CNI network's definition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Provenance {
-    /// All keys were honoured. Recorded from cluster version 7 on.
+    /// The ADD honoured all `ipam` settings. Recorded from cluster version 7 on.
     Defined,
-    /// It is older, its network had no such keys, or it got an exception from them.
+    /// The allocation predates cluster version 7, its network had no such settings, or it was
+    /// exempted from them.
     Legacy,
-    /// No ADD has asked for it: it was imported, recovered or bound ahead.
+    /// No ADD requested the allocation. It was imported, recovered, or created in advance together
+    /// with another interface.
     Unknown,
 }
 
 impl Provenance {
-    /// An ADD's digest, marked as [`Self::Defined`].
+    /// Overwrites the end of an ADD's digest with the marker for [`Self::Defined`].
     pub fn marked(mut digest: [u8; 16]) -> [u8; 16] {
         digest[16 - MARK.len()..].copy_from_slice(&MARK);
         digest
@@ -26,7 +30,7 @@ impl Provenance {
 }
 
 impl Allocation {
-    /// Whether it follows its network's definition.
+    /// Returns whether the allocation follows the `ipam` settings in its network's definition.
     pub fn provenance(&self) -> Provenance {
         match self.parameters {
             UNKNOWN_PARAMETERS | BOUND_AHEAD => Provenance::Unknown,
@@ -35,7 +39,8 @@ impl Allocation {
         }
     }
 
-    /// Whether it was imported or recovered, and so existed before its row.
+    /// Returns true if the allocation was imported or recovered, so that its pod had the addresses
+    /// before the row existed.
     pub fn is_adopted(&self) -> bool {
         self.parameters == UNKNOWN_PARAMETERS
     }

@@ -1,19 +1,20 @@
-//! How many addresses a namespace may have.
+//! Quotas, which limit the number of addresses that a namespace may have.
 
 use crate::id::{ClusterName, Namespace};
 use crate::stored::stored;
 
 stored! {
-    /// The limits of one namespace; at least one is set. An IPv4 and an IPv6 address of one interface count once.
+    /// The address limits of one namespace, of which at least one is set. With dual stack, the two
+    /// addresses of an interface count as one.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Quota {
-        /// The Kubernetes cluster.
+        /// The Kubernetes cluster that the namespace belongs to.
         pub cluster: ClusterName = 1,
-        /// Never empty.
+        /// The namespace that the quota applies to. It is never empty.
         pub namespace: Namespace = 2,
-        /// Dynamic addresses and claims together; none = no limit.
+        /// The limit for dynamic addresses and claims together, or `None` for no limit.
         pub addresses: Option<u32> = 3,
-        /// Claims, with or without a pod; none = no limit.
+        /// The limit for claims, whether or not a pod uses them, or `None` for no limit.
         pub static_addresses: Option<u32> = 4,
     }
 }

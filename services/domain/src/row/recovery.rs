@@ -1,4 +1,5 @@
-//! What a restore or a forced recovery leaves open: which nodes still owe their word, and what they said that does not fit.
+//! The state of a recovery, such as a restore from a backup. It tracks which nodes must still
+//! report their running pods, and the reported pods that conflict with the ledger.
 
 use super::{Allocation, Policy, UNKNOWN_PARAMETERS};
 use crate::address::Subnet;
@@ -11,113 +12,135 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The nodes that the ledger does not know: they joined after what was restored. Only an administrator can say that there
-/// are none, or that they are gone.
+/// A pseudo node ID for all nodes that the restored ledger lacks, because they joined after the
+/// backup. Only an administrator can confirm that no such nodes exist, or that they are gone.
 pub const UNKNOWN_NODES: NodeId = NodeId(0);
 
-/// How long a recovery in place waits for silent nodes: three renewals of a session.
+/// How long an in-place recovery waits for the nodes' reports. It equals three session renewal
+/// intervals.
 pub const REPORTS_WITHIN_MS: u64 = 45_000;
 
-/// Why the cluster was begun anew.
+/// The reason for a recovery, which determines what the ledger may have missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum RecoveryKind {
-    /// From a backup: whatever came after it is not known.
+    /// The ledger was restored from a backup, and lacks all later changes.
     Restored,
-    /// From one member's directory, its quorum being lost: what the others alone had committed is not known.
+    /// The cluster lost its quorum, and was restarted from one member's data directory. The ledger
+    /// lacks changes that only the other members had committed.
     Forced,
-    /// A node has seen more than the ledger has: the servers' disks were rolled back or emptied.
+    /// A node has seen changes that the ledger lacks, because the servers' disks were rolled back
+    /// or wiped.
     RolledBack,
-    /// After a mistaken restore: what the restored cluster did meanwhile is not known.
+    /// The original cluster was put back into service after a mistaken restore. The ledger lacks
+    /// the changes that the restored cluster made meanwhile.
     Reinstated,
 }
 
 stored! {
-    /// The last recovery. It is open until every node that could have pods has said what lives on it.
+    /// The most recent recovery, such as a restore from a backup. It stays open, and no addresses
+    /// are assigned, until every node has reported its running pods.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Recovery {
-        /// Counts the recoveries of this ledger, from 1.
+        /// The sequence number of the recovery, starting at 1.
         pub number: u64 = 1 => (hash_number),
         /// How the cluster was recovered.
         pub kind: RecoveryKind = 2,
-        /// The cluster's id until then.
+        /// The cluster's ID before the recovery.
         pub former: ClusterId = 3,
-        /// Its ids before that one, the oldest first: what it made in the cloud bears the id of its time.
+        /// The cluster's IDs before `former`, oldest first. They are needed because cloud resources
+        /// are tagged with the ID under which they were created.
         pub earlier: Vec<ClusterId> = 13 => unhashed,
-        /// The cluster's id from then on.
+        /// The cluster's ID after the recovery.
         pub cluster: ClusterId = 4,
-        /// The last revision before it.
+        /// The last revision before the recovery.
         pub follows: Revision = 5,
-        /// Its own revision, the next after the jump.
+        /// The revision of the recovery itself. A recovery skips many revisions, and this is the
+        /// first one after that gap.
         pub began: Revision = 6,
-        /// ms of ledger time.
+        /// The ledger time at which the recovery began.
         pub began_ms: u64 = 7,
-        /// ms since 1970; only shown.
+        /// The wall-clock time at which the recovery began, in ms since 1970.
         pub began_wall_ms: u64 = 8,
         pub ordered_by: Principal = 9,
-        /// Why, in his words.
+        /// The reason that the caller gave for the recovery.
         pub reason: Reason = 10,
-        /// Who owes a report. [`UNKNOWN_NODES`] stands for all that the ledger does not know. Nodes stay here after a timeout.
+        /// The nodes that have not reported their running pods yet. [`UNKNOWN_NODES`] represents
+        /// all nodes that the ledger lacks. If the recovery times out, the remaining nodes stay in
+        /// this set.
         pub waiting: BTreeSet<NodeId> = 11,
-        /// The last word came with this revision; none = it is open.
+        /// The revision at which the recovery closed, or `None` while it is open.
         pub closed: Option<Revision> = 12,
-        /// See [`crate::ledger::Position::restored_wall_ms`]. None before cluster version 8.
+        /// The time at which an administrator last restored or reinstated the cluster. See
+        /// [`crate::ledger::Position::restored_wall_ms`]. `None` before cluster version 8.
         pub restored_wall_ms: Option<u64> = 560 => late,
-        /// The revision of the newer copy of claims and settings that was applied. From cluster version 10 on.
+        /// Set if the recovery also applied the operator's newer copy of the claims and settings.
+        /// The value is the revision of that copy. Recorded from cluster version 10 on.
         pub copied: Option<Revision> = 820 => (hash_copied),
-        /// The [`Recovery::last_loss`] of the recovery before this one. From cluster version 11 on.
+        /// The start of the last earlier recovery that may have lost claims (the previous row's
+        /// [`Recovery::last_loss`]). Recorded from cluster version 11 on.
         pub earlier_loss: Option<Revision> = 840 => (hash_earlier_loss),
     }
 }
 
 stored! {
-    /// A sandbox that lives by its node's word, with addresses that the ledger cannot call its own. Nobody else gets them.
+    /// A running sandbox that a node reported after a recovery, and that the ledger could not
+    /// record as a normal allocation. No new pod gets its addresses.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Stray {
-        /// The attachment by which its node knows it.
+        /// The pod interface that the node reported.
         pub key: Arc<AttachmentKey> = 1,
         pub node: NodeId = 2,
         pub boot: BootId = 3,
-        /// When its shim started, boot-time clock, ms.
+        /// The time at which the CNI plugin was invoked for the sandbox, in ms since the node
+        /// booted.
         pub invoked_at_ms: u64 = 4,
-        /// The pod that the sandbox runs.
+        /// The pod that the sandbox belongs to.
         pub pod: PodIdentity = 5,
-        /// What it uses.
+        /// The addresses that the sandbox uses.
         pub addresses: Vec<IpAddr> = 6,
-        /// Why they are not its own.
+        /// Why the sandbox could not be recorded as a normal allocation.
         pub cause: StrayCause = 7,
-        /// Known since this revision; an administrator who ends it names it as the generation.
+        /// The revision at which the sandbox was reported. To release it, an administrator passes
+        /// this as the generation.
         pub since: Revision = 8,
-        /// None if it was reported before cluster version 7.
+        /// The data needed to turn the sandbox into an allocation later. `None` if it was reported
+        /// before cluster version 7.
         pub details: Option<StrayDetails> = 310 => late,
     }
 }
 
 stored! {
-    /// What it takes to adopt a stray later.
+    /// The data needed to later adopt a stray, which is a reported sandbox that does not fit the
+    /// restored ledger yet.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct StrayDetails {
-        /// Its agent knows it by this number, which it keeps when it is adopted.
+        /// The generation by which the agent identifies the sandbox. It stays the same when the
+        /// sandbox is adopted.
         pub generation: Generation = 1,
-        /// None on a routed network.
+        /// The ENI that carries the sandbox's addresses, or `None` on a routed network.
         pub eni: Option<EniId> = 2,
-        /// None if its agent is of an older release.
+        /// The agent's record of the original assignment, or `None` if the agent is too old to
+        /// report it.
         pub bind: Option<ReportedBind> = 3,
     }
 }
 
 stored! {
-    /// What an agent remembers of a bind that the lost cluster made.
+    /// An agent's record of an address assignment that was made before the ledger lost data.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ReportedBind {
-        /// In the lost cluster, where the later of two binds of one address had ended the earlier.
+        /// The assignment's generation before the data was lost. If two sandboxes report the same
+        /// address, the one with the higher generation replaced the other.
         pub generation: Generation = 1,
-        /// None = the addresses are dynamic, as far as the agent knows.
+        /// The claim that the addresses belong to, or `None` if the agent considers them dynamic.
         pub claim: Option<ClaimName> = 2,
-        /// For the claim, if the backup lacks it.
+        /// The claim's release policy, which is used to re-create the claim if the backup lacks it.
         pub policy: Policy = 3,
-        /// The target of a live migration, which the guest has not reached.
+        /// True if the sandbox is the target of a live migration, and the guest does not run in it
+        /// yet.
         pub is_standby: bool = 4,
-        /// For the routes, if the backup lacks the vSwitch.
+        /// The subnets of the addresses, which are used for routing if the backup lacks the
+        /// vSwitch.
         pub subnets: Vec<Subnet> = 5,
     }
 }
@@ -131,35 +154,39 @@ fn hash_earlier_loss(row: &Recovery, to: &mut Writer<'_>) {
 }
 
 impl ReportedBind {
-    /// In place of a generation: the servers had stopped listing the bind, but its link is still there.
+    /// A substitute generation that ranks below all others. The agent reports it if the servers had
+    /// stopped listing the sandbox, but its interface still exists.
     pub const OLDEST: Generation = Generation(1);
-    /// In place of a generation: the agent answered the ADD by itself, or has lost its record.
+    /// A substitute generation that ranks above all others. The agent reports it if it answered the
+    /// ADD without the servers, or has lost its record.
     pub const NEWEST: Generation = Generation(u64::MAX);
 }
 
 impl Stray {
-    /// What its agent remembers of its bind.
+    /// Returns the agent's record of how the sandbox originally got its addresses, if it reported
+    /// one.
     pub fn bind(&self) -> Option<&ReportedBind> {
         self.details.as_ref()?.bind.as_ref()
     }
 
-    /// The name of the claim that it held in the lost cluster.
+    /// Returns the name of the claim that the sandbox used before the ledger lost data, if any.
     pub fn claim(&self) -> Option<&ClaimName> {
         self.bind()?.claim.as_ref()
     }
 
-    /// The number by which its agent knows it.
+    /// Returns the generation by which the agent identifies the sandbox.
     pub fn generation(&self) -> Generation {
         let details = self.details.as_ref();
         details.map_or(Generation(self.since.0), |details| details.generation)
     }
 
-    /// Whether a release that names this generation means it.
+    /// Returns true if a release request with this generation refers to this sandbox.
     pub fn has_generation(&self, named: Generation) -> bool {
         named == self.generation() || named.0 == self.since.0
     }
 
-    /// For those who treat all running pods alike. It has no vSwitch and no claim.
+    /// Converts the sandbox into an `Allocation`, for code that treats all running pods alike. The
+    /// result has no vSwitch and no claim.
     pub fn allocation(&self) -> Allocation {
         Allocation {
             key: self.key.clone(),
@@ -185,39 +212,42 @@ impl Stray {
     }
 }
 
-/// Why a living sandbox could not be taken over.
+/// Why a running sandbox that a node reported after a recovery could not be recorded as a normal
+/// allocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StrayCause {
-    /// An address lies in no vSwitch, or is excluded.
+    /// One of its addresses is excluded, or outside every vSwitch.
     OutOfRange,
-    /// It has not one address of each family of one vSwitch.
+    /// The sandbox does not have exactly one address for each IP family of one vSwitch.
     Families,
-    /// An address is bound to another sandbox.
+    /// One of its addresses is assigned to another sandbox.
     BoundToAnother,
-    /// An address is kept for another pod's claim.
+    /// One of its addresses belongs to another pod's claim.
     HeldForAnother,
-    /// Another node, or another sandbox of this one, uses an address too.
+    /// Another sandbox, on this or another node, also uses one of the addresses.
     UsedTwice,
-    /// The same sandbox is bound on another node, or with other addresses.
+    /// The ledger has the same sandbox on another node, or with other addresses.
     BoundElsewhere,
-    /// Another node may report a later holder of its addresses.
+    /// Another node may still report a newer pod with the same addresses.
     Undecided,
 }
 
 // === impl Recovery ===
 
 impl Recovery {
-    /// Whether somebody owes a report.
+    /// Returns true if the recovery is still waiting for nodes to report their running pods.
     pub fn is_open(&self) -> bool {
         self.closed.is_none() && !planted::has(Planted::GrantsAfterRestore)
     }
 
-    /// Whether the ENI's row is older than this recovery, and so may be out of date.
+    /// Returns true if the ENI's row is older than this recovery, and so may be out of date.
     pub fn inherits(&self, eni: EniNumber) -> bool {
         eni.0 < self.began.0
     }
 
-    /// When the last recovery began that may have lost claims. One from the operator's copy loses none, but brings none back either.
+    /// Returns the start of the last recovery that may have lost claims. A recovery that applied
+    /// the operator's copy of the claims loses none, but does not bring back claims that were lost
+    /// earlier.
     pub fn last_loss(&self) -> Option<Revision> {
         match self.copied {
             Some(_) => self.earlier_loss,
@@ -225,18 +255,20 @@ impl Recovery {
         }
     }
 
-    /// Whether it no longer waits for silent nodes at this ledger time.
+    /// Returns true if this is an in-place recovery whose wait for the nodes' reports has timed out
+    /// by `now_ms`.
     pub fn is_overdue(&self, now_ms: u64) -> bool {
         self.kind.is_in_place() && now_ms >= self.began_ms.saturating_add(REPORTS_WITHIN_MS)
     }
 
-    /// Every id that the cluster had before this one, the oldest first.
+    /// Returns all IDs that the cluster had before its current one, oldest first.
     pub fn formers(&self) -> impl Iterator<Item = &ClusterId> {
         let former = Some(&self.former).filter(|_| !self.kind.is_in_place());
         self.earlier.iter().chain(former)
     }
 
-    /// Why nothing is given out while it is open. `name` knows the nodes' names.
+    /// Builds the error for requests that are refused while the recovery is open. `name` looks up a
+    /// node's name.
     pub fn refusal(&self, name: impl Fn(NodeId) -> Option<NodeName>) -> Refusal {
         let known = self.waiting.iter().find(|node| **node != UNKNOWN_NODES);
         Refusal::Recovering {
@@ -251,7 +283,8 @@ impl Recovery {
         }
     }
 
-    /// As it is after a node's [`crate::row::Change::OwedReport`].
+    /// Adds the node to, or removes it from, the nodes that must still report. This applies a
+    /// [`crate::row::Change::OwedReport`].
     pub fn owe(&mut self, node: NodeId, owes: bool) {
         match owes {
             true => self.waiting.insert(node),
@@ -260,7 +293,9 @@ impl Recovery {
     }
 }
 
-/// A first recovery keeps the bytes that it always had: no kind has the number 2.
+/// Hashes the recovery's number and the earlier cluster IDs. The IDs are written only if there are
+/// any, so a first recovery keeps the hash that it had in older releases. Their marker is 2, which
+/// the following `kind` field could not be in those releases.
 fn hash_number(row: &Recovery, to: &mut Writer<'_>) {
     to.put(&row.number);
     if !row.earlier.is_empty() {
@@ -271,7 +306,7 @@ fn hash_number(row: &Recovery, to: &mut Writer<'_>) {
 // === impl RecoveryKind ===
 
 impl RecoveryKind {
-    /// Every one. The log numbers them as they stand here: new ones come last.
+    /// All variants. The log stores a variant by its position here, so add new variants at the end.
     pub const ALL: [Self; 4] = [
         Self::Restored,
         Self::Forced,
@@ -279,7 +314,7 @@ impl RecoveryKind {
         Self::Reinstated,
     ];
 
-    /// As the API has it.
+    /// Returns the name that the API uses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Restored => "restored",
@@ -289,7 +324,8 @@ impl RecoveryKind {
         }
     }
 
-    /// Whether the running cluster recovers under its own id. It then waits for its nodes only [`REPORTS_WITHIN_MS`].
+    /// Returns true if the running cluster recovers in place and keeps its ID. Such a recovery
+    /// waits at most [`REPORTS_WITHIN_MS`] for the nodes' reports.
     pub fn is_in_place(self) -> bool {
         matches!(self, Self::RolledBack | Self::Reinstated)
     }
@@ -298,7 +334,7 @@ impl RecoveryKind {
 // === impl StrayCause ===
 
 impl StrayCause {
-    /// All of them, in the order of their numbers.
+    /// All variants, in the order of their stored numbers.
     pub const ALL: [Self; 7] = [
         Self::OutOfRange,
         Self::Families,
@@ -309,7 +345,7 @@ impl StrayCause {
         Self::Undecided,
     ];
 
-    /// What is wrong, in words.
+    /// Returns an explanation for users.
     pub fn text(self) -> &'static str {
         match self {
             Self::OutOfRange => "one of its addresses is excluded or outside every vSwitch",

@@ -1,4 +1,5 @@
-//! The session of a node's agent: its time-limited right to speak for the node, and what its end proves.
+//! Sessions. A session is an agent's time-limited right to act for its node. With the fencing mode
+//! `lease`, an expired session proves that the node has blocked its static addresses.
 
 use super::VSwitch;
 use crate::address::NetworkKind;
@@ -6,32 +7,41 @@ use crate::event::Writer;
 use crate::id::{BootId, ClaimId, Generation, NodeId, Revision, SessionEpoch};
 use crate::stored::stored;
 
-/// So many ended boots are remembered: a request of an older one would have been under way through as many reboots.
+/// How many of a node's previous boot IDs are stored to reject delayed requests. A request from an
+/// older boot would have been in flight through that many reboots.
 pub const ENDED_BOOTS_MAX: usize = 8;
 
 stored! {
-    /// The last session of a node. It is opened and ended by commands only; what keeps it alive is in the leader's memory.
+    /// The most recent session of a node's agent. Commands open and expire it. Renewals are tracked
+    /// only in the leader's memory.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Session {
-        /// The node that the agent speaks for.
+        /// The node whose agent has the session.
         pub node: NodeId = 1,
-        /// In which boot. Nothing of another one lives there.
+        /// The node's boot ID. No sandbox from another boot can still be running.
         pub boot: BootId = 2,
-        /// Which: the revision that opened it.
+        /// Identifies the session. It is the revision that opened the session.
         pub epoch: SessionEpoch = 3,
-        /// Since then the agent has the kernel silence every static address that it is told of on a network with fencing `lease` when the
-        /// session is not renewed; for this boot, through as many sessions as it had. None = it cannot, and the session's end proves nothing.
+        /// The revision since which the agent supports the fencing mode `lease`. In that mode, the
+        /// kernel blocks the static addresses that the agent was sent as soon as the session is not
+        /// renewed.
+        ///
+        /// The value carries over to later sessions in the same boot. If it is `None`, the agent
+        /// cannot fence, and an expired session proves nothing.
         pub fences_since: Option<Revision> = 7,
-        /// By the agent's word it does so with all that the node had at this revision; 0 = it has not said so, and only what was bound
-        /// through it is known to be fenced.
+        /// The agent has confirmed that it fences all static addresses that the node had at this
+        /// revision. If it is 0, only the addresses that were requested through the agent are known
+        /// to be fenced.
         pub fenced: Revision = 4,
-        /// The revision at which it expired; none = it is open.
+        /// The revision at which the session expired, or `None` while it is open.
         pub expired: Option<Revision> = 5,
-        /// Boots that are over, oldest first: what comes of them comes too late.
+        /// The node's previous boot IDs, oldest first. Requests from these boots are rejected as
+        /// outdated.
         pub ended_boots: Vec<BootId> = 6,
-        /// The revision at which the agent, as it ended, got a long lease. None once its successor has renewed every fence.
+        /// The revision at which a stopping agent got an extended lease, to cover its restart.
+        /// `None` once the next agent has renewed every fence.
         pub long_lease: Option<Revision> = 8 => (hash_long_lease),
-        /// The boots of other machines that have used the node's name, oldest first.
+        /// The boot IDs of other machines that have tried to use this node's name, oldest first.
         pub refused_boots: Vec<BootId> = 9 => (hash_refused_boots),
     }
 }
@@ -44,26 +54,32 @@ fn hash_refused_boots(session: &Session, to: &mut Writer<'_>) {
     to.marked(9, &session.refused_boots);
 }
 
-/// How it is made sure that a static address never has two live holders.
+/// The fencing mode, which is how Berth ensures that two running pods never use the same static
+/// address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fencing {
-    /// The cloud confirms that the address has left its old place.
+    /// The cloud confirms that the address has left its old ENI.
     Cloud,
-    /// Running pods are never cut off; a hand-over waits for a proof, and the end of a session is none.
+    /// Running pods are never cut off. The next pod waits for proof that the old pod is gone, and
+    /// an expired session is not enough.
     Manual,
-    /// An address sends only while its node's session is renewed, so that the session's end is a proof.
+    /// A pod can send from the address only while its node's session is renewed. So an expired
+    /// session proves that the old pod is cut off.
     Lease,
-    /// The proofs of `Manual` count, and one more: the other nodes drop the packets of an evicted pod whose node is off or hangs.
+    /// Works like `Manual`. In addition, if an evicted pod's node is down or hangs, the other nodes
+    /// drop that pod's packets, so that its address can move.
     Overlay,
 }
 
 stored! {
-    /// Whether a routed vSwitch has fencing `lease`. By default nobody has ever said so.
+    /// Records whether a routed vSwitch uses the fencing mode `lease`. The default value means that
+    /// the mode was never turned on.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Lease {
-        /// Whether the vSwitch has fencing `lease` now.
+        /// True if the vSwitch currently uses the fencing mode `lease`.
         pub is_on: bool = 1,
-        /// The revision that said it last; agents that heard of the vSwitch before have to be told.
+        /// The revision at which the setting last changed. Agents that received the vSwitch's
+        /// settings earlier must be updated.
         pub since: Revision = 2,
     }
 }
@@ -71,15 +87,18 @@ stored! {
 // === impl Session ===
 
 impl Session {
-    /// Whether this boot of the node is over.
+    /// Returns true if `boot` is one of the node's recorded previous boots.
     pub fn has_ended(&self, boot: &BootId) -> bool {
         self.ended_boots.contains(boot)
     }
 
-    /// Whether the session's end proves that the static address of this bind on its node is silent.
+    /// Returns true if the session has expired, and this proves that the node has blocked the
+    /// static address of the allocation with this generation.
     ///
-    /// The agent has fenced what it was told of: what was bound at [`Session::fenced`], and what was bound through it since. In both
-    /// cases the vSwitch must have had its fencing by then, and the address must have been the claim's: one can be made for what a pod has already.
+    /// The agent fences only addresses that it was sent: those assigned up to [`Session::fenced`],
+    /// and those requested through it since. In both cases, the vSwitch must already have used the
+    /// fencing mode `lease`, and the address must already have belonged to the claim. The latter
+    /// matters because a claim can be created for a running pod's address.
     pub fn silences(&self, generation: Generation, claim: ClaimId, vswitch: &VSwitch) -> bool {
         let bound = Revision(generation.0);
         let through_it = self.fences_since.is_some_and(|since| bound > since);
@@ -94,7 +113,8 @@ impl Session {
             && self.expired.is_some_and(|expired| bound < expired)
     }
 
-    /// What the agent was told up to: later changes of a fencing it has to hear of.
+    /// Returns the revision up to which the agent is known to be up to date. Later changes to
+    /// fencing must still be sent to it.
     pub fn told(&self) -> Revision {
         self.fenced.max(Revision(self.epoch.0))
     }
@@ -103,7 +123,7 @@ impl Session {
 // === impl Fencing ===
 
 impl Fencing {
-    /// As people write it.
+    /// Returns the name that users see and type.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cloud => "cloud",
@@ -117,7 +137,8 @@ impl Fencing {
 // === impl VSwitch ===
 
 impl VSwitch {
-    /// How its static addresses are handed over.
+    /// Returns the vSwitch's fencing mode, which determines when a static address may move to
+    /// another pod.
     pub fn fencing(&self) -> Fencing {
         match self.kind {
             NetworkKind::Vpc => Fencing::Cloud,

@@ -1,4 +1,4 @@
-//! Which state of an address may follow which: one table, drawn in OVERVIEW.md.
+//! The table of allowed transitions between address states. OVERVIEW.md has a diagram.
 
 mod claim;
 
@@ -7,36 +7,41 @@ pub use claim::{CLAIM_TRANSITIONS, ClaimPhase, claim_allowed};
 use super::AddressState;
 use std::net::IpAddr;
 
-/// An address's state without its details; an address without a row was never used.
+/// The state of an address without its details, such as the node or the claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Free, and without a row: it was never anything else, or has been free for long.
+    /// The address is free and has no row. It was never used, or has been free for so long that its
+    /// row was dropped.
     NeverUsed,
-    /// See [`AddressState::Free`].
+    /// The address was used before, and is free again.
     Free,
-    /// See [`AddressState::Reserved`].
+    /// A cloud job is adding the address to an ENI.
     Reserved,
-    /// See [`AddressState::Idle`] and [`AddressState::Lent`].
+    /// The address is pre-allocated to a node. This covers both [`AddressState::Idle`] and
+    /// [`AddressState::Lent`].
     Idle,
-    /// See [`AddressState::Bound`].
+    /// The address is assigned to a pod sandbox.
     Bound,
-    /// See [`AddressState::Cooling`].
+    /// The address was released recently, and cannot be reused yet.
     Cooling,
-    /// See [`AddressState::Releasing`].
+    /// A cloud job is removing the address from an ENI.
     Releasing,
-    /// See [`AddressState::Held`].
+    /// The address is kept for its claim's next pod.
     Held,
-    /// See [`AddressState::Disputed`].
+    /// The address belongs to a claim, but a pod that was reported after a restore may still use
+    /// it.
     Disputed,
-    /// See [`AddressState::Quarantined`].
+    /// The address is withheld because a pod may still use it, typically after a restore.
     Quarantined,
-    /// See [`AddressState::Foreign`] and [`AddressState::Answered`].
+    /// Something outside Berth uses the address. This covers both [`AddressState::Foreign`] and
+    /// [`AddressState::Answered`].
     Foreign,
-    /// See [`AddressState::Excluded`].
+    /// The address is in an excluded or reserved range.
     Excluded,
 }
 
-/// Every transition that some command makes, and which one. What is not here never happens.
+/// All allowed transitions between address states, as (from, to, the commands that cause it). Any
+/// other transition is a bug.
 pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
     use Phase::*;
     &[
@@ -232,7 +237,7 @@ pub const TRANSITIONS: &[(Phase, Phase, &str)] = {
     ]
 };
 
-/// Whether some command makes this change.
+/// Returns true if [`TRANSITIONS`] allows an address to change between these two states.
 pub fn allowed(before: Option<&AddressState>, after: Option<&AddressState>) -> bool {
     let (before, after) = (Phase::of(before), Phase::of(after));
     TRANSITIONS
@@ -258,7 +263,7 @@ impl Phase {
         Self::Excluded,
     ];
 
-    /// Of a row, or of an address that has none.
+    /// Returns the phase of an address state. `None` represents an address without a row.
     pub fn of(state: Option<&AddressState>) -> Self {
         match state {
             None => Self::NeverUsed,
@@ -276,7 +281,7 @@ impl Phase {
         }
     }
 
-    /// Its name as people read it: "never used", "free".
+    /// Returns the name for display, such as "never used" or "free".
     pub fn name(self) -> &'static str {
         match self {
             Self::NeverUsed => "never used",
@@ -298,7 +303,7 @@ impl Phase {
 // === impl Change ===
 
 impl super::Change {
-    /// An address's change.
+    /// Creates the change of an address from one state to another.
     pub(crate) fn address(
         vswitch: crate::id::VSwitchId,
         address: IpAddr,

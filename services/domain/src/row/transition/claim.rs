@@ -1,19 +1,21 @@
-//! Which state of a claim may follow which, and by which command: one table, drawn in OVERVIEW.md.
+//! The table of allowed transitions between claim states, with the commands that may cause each.
+//! OVERVIEW.md summarizes it.
 
 use crate::row::{Claim, ClaimState};
 
-/// A claim's state without its details.
+/// The state of a claim without its details.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ClaimPhase {
-    /// It is not there: not yet, or not any more.
+    /// The claim does not exist: it has not been created yet, or has been deleted.
     Gone,
-    /// See [`ClaimState::Held`].
+    /// The claim exists, but no pod uses it.
     Held,
-    /// See [`ClaimState::Bound`].
+    /// A pod uses the claim.
     Bound,
 }
 
-/// Every step that some command makes, and which commands, as the history names them. What is not here never happens.
+/// All allowed transitions between claim states, as (from, to, the names of the commands that may
+/// cause it). Any other transition is a bug.
 pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
     use ClaimPhase::*;
     &[
@@ -49,7 +51,8 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "note-claim",
                 "set-claim-template",
                 "set-cluster-version",
-                // The guest moves, or one of its two sandboxes ends.
+                // These commands occur in a live migration, when the guest moves or one of its two
+                // sandboxes ends.
                 "switch-sandbox",
                 "release",
                 "open-session",
@@ -57,7 +60,9 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
                 "repair",
             ],
         ),
-        // Its time, name, address or policy changes; somebody took its address in the cloud; a stray that used it is gone.
+        // A claim without a pod can get a new expiry time, name, address or policy. Its row also
+        // changes if its address is taken in the cloud, or if a pod that was reported at that
+        // address after a restore ends.
         (
             Held,
             Held,
@@ -97,7 +102,7 @@ pub const CLAIM_TRANSITIONS: &[(ClaimPhase, ClaimPhase, &[&str])] = {
     ]
 };
 
-/// Whether this command makes this step.
+/// Returns true if the named command is allowed to change a claim between these two states.
 pub fn claim_allowed(before: Option<&Claim>, after: Option<&Claim>, command: &str) -> bool {
     let step = (ClaimPhase::of(before), ClaimPhase::of(after));
     { CLAIM_TRANSITIONS.iter() }.any(|(from, to, by)| (*from, *to) == step && by.contains(&command))
@@ -106,7 +111,7 @@ pub fn claim_allowed(before: Option<&Claim>, after: Option<&Claim>, command: &st
 // === impl ClaimPhase ===
 
 impl ClaimPhase {
-    /// Of a row, or of a claim that has none.
+    /// Returns the phase of a claim. `None` represents a claim that does not exist.
     pub fn of(claim: Option<&Claim>) -> Self {
         match claim.map(|claim| &claim.state) {
             None => Self::Gone,
@@ -115,7 +120,7 @@ impl ClaimPhase {
         }
     }
 
-    /// Its name as people read it.
+    /// Returns the name for display.
     pub fn name(self) -> &'static str {
         match self {
             Self::Gone => "gone",
