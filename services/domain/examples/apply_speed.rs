@@ -1,6 +1,8 @@
-//! How fast the ledger applies with a million live allocations, and how long freezing it makes an entry wait.
+//! Measures how fast the ledger applies commands with a million allocations, and how much cloning
+//! it for a snapshot delays a log entry.
 //!
-//! Time is this thread's own processor time, so that what else runs on the machine does not count.
+//! It measures the thread's own CPU time, so that other load on the machine does not affect the
+//! results.
 //!
 //! `cargo run --release -p berth-domain --example apply_speed [live allocations] [--json]`
 
@@ -12,20 +14,23 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// As in the server.
+/// Uses the same memory allocator as the server.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Commands in an entry, as the journal packs them.
+/// The number of commands in each log entry. It matches the largest batch that the server writes.
 const ENTRY: u64 = 512;
+/// The number of simulated nodes.
 const NODES: u64 = 5_000;
-/// Commands measured per round.
+/// The number of commands that are measured in each round.
 const ROUND: u64 = 200_000;
+/// How often the measurement of binds and releases is repeated.
 const ROUNDS: u32 = 3;
-/// 10.0.0.0/8; the network address is never given out.
+/// The first address to assign, 10.0.0.1. The subnet is 10.0.0.0/8, and its network address is
+/// never assigned.
 const FIRST: u32 = 0x0a00_0001;
 
-/// Where pods come to be.
+/// The nodes and the vSwitch on which the simulated pods are created.
 #[derive(Clone)]
 struct Pods {
     nodes: Arc<[NodeId]>,
@@ -36,13 +41,14 @@ struct Load {
     ledger: Ledger,
     time_ms: u64,
     pods: Pods,
-    /// Longest entry since it was reset.
+    /// The longest time that one log entry took since this field was last reset.
     worst: Duration,
 }
 
 impl Load {
-    /// Applies commands in entries; only the ledger's own time counts. The commands of an entry are made just before it,
-    /// as a server decodes them: made long before, they would lie in memory that is handed back to the system meanwhile.
+    /// Applies the commands in batches, and returns the time spent in the ledger. Each batch is
+    /// built just before it is applied, as a server would decode it. If all were built in advance,
+    /// their memory would be returned to the system during the measurement.
     fn apply(&mut self, commands: impl Iterator<Item = Command>) -> Duration {
         let mut spent = Duration::ZERO;
         let mut commands = commands.map(proposal).peekable();
@@ -69,7 +75,8 @@ impl Load {
 // === impl Pods ===
 
 impl Pods {
-    /// Pods in an order that has nothing to do with that of their addresses.
+    /// Builds the bind command for one pod. Pod properties are scrambled, so that their order is
+    /// unrelated to the order of the addresses.
     fn bind(&self, sequence: u64, address: u64) -> Command {
         let pod = scrambled(sequence);
         Command::Bind(Bind {
@@ -94,10 +101,11 @@ impl Pods {
     }
 }
 
-/// What was measured, in order: by name, the unit last.
+/// The measurements in the order taken. Each has a name that ends with its unit.
 struct Figures {
     measured: Vec<(String, f64)>,
-    /// Lines for people are shown as they come.
+    /// True if the results are printed as JSON at the end. Otherwise each is printed as soon as it
+    /// is measured.
     json: bool,
 }
 
@@ -130,7 +138,8 @@ fn main() {
             ROUND,
             load.apply((next..next + ROUND).map(|n| pods.bind(n, n))),
         );
-        // Every fifth of those that live, so that neighbours in memory stay.
+        // Release a fifth of the allocations (by default), scattered so that their neighbours in
+        // memory remain.
         let gone = (next - live..next - live + ROUND).map(|n| release(scattered(n, live)));
         figures.rate(&format!("release, round {round}"), ROUND, load.apply(gone));
         next += ROUND;
@@ -140,8 +149,11 @@ fn main() {
     figures.end();
 }
 
-/// A frozen copy lives for some entries, as long as a snapshot takes to be encoded, and is dropped.
+/// Measures the cost of a snapshot for writers. It clones the ledger, keeps the clone for about as
+/// long as encoding a snapshot takes, and then drops it.
 fn freeze(figures: &mut Figures, load: &mut Load, mut next: u64, live: u64) {
+    /// The number of log entries that are applied while the clone exists, and again after it is
+    /// dropped.
     const ENTRIES: u64 = 100;
     let pods = load.pods.clone();
     let mut longest = Duration::ZERO;
@@ -229,9 +241,11 @@ fn scrambled(n: u64) -> u64 {
     n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20
 }
 
-/// The n-th to be released: each of the first `live` once, far from the one before.
+/// Returns the sequence number of the n-th allocation to release. It visits each of the first
+/// `live` allocations once, with large steps in between.
 fn scattered(n: u64, live: u64) -> u64 {
-    // A prime that divides no round number of allocations, so that the walk meets each of them once.
+    // The multiplier is a prime that divides no round number of allocations, so each allocation is
+    // visited exactly once.
     n.wrapping_mul(7_368_787) % live
 }
 
@@ -294,7 +308,7 @@ impl Figures {
         self.number(&format!("{what}: ms"), took.as_secs_f64() * 1_000.0);
     }
 
-    /// The names are ours: nothing in them has to be escaped.
+    /// Prints the results as JSON, if requested. The names are fixed strings that need no escaping.
     fn end(&self) {
         let pair = |(what, value): &(String, f64)| format!("  {what:?}: {value:.3}");
         let pairs: Vec<String> = self.measured.iter().map(pair).collect();

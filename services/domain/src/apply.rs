@@ -1,6 +1,8 @@
-//! What each command does: one file per command, each a pure decision from the ledger to changes or a refusal.
+//! The logic of each command, with one file per command. Each file has a pure function that reads
+//! the ledger and returns either a list of row changes or a refusal.
 //!
-//! A decision installs nothing. All that it sees is the ledger, the command, and the time of the entry's header.
+//! These functions never modify the ledger. Their only inputs are the ledger, the command, and the
+//! time in the log entry's header.
 
 mod acknowledgement;
 mod adopt;
@@ -94,32 +96,37 @@ pub use reclaim::settled_at_ms;
 pub use recover::{JUMP_MIN, revision_jump};
 pub use set_claim_template::{SLOTS_MAX, open_slots};
 
-/// A tombstone outlives the longest ADD (120 s) and the delivery of its message by far.
+/// How long the ledger remembers a DEL, in order to refuse a delayed ADD for the same interface.
+/// This is far longer than the longest ADD (120 s) plus its delivery time.
 pub const TOMBSTONE_MS: u64 = 300_000;
-/// Without an agent a link may outlive its DEL by this: some plugins call the IPAM plugin's DEL first.
+/// How long a static address must wait after a DEL before another pod gets it, if no agent has
+/// confirmed that the old interface is gone. Some plugins call the IPAM plugin's DEL before they
+/// remove the interface.
 pub const SETTLE_MS: u64 = 2_000;
-/// For which a host on a link answers is free again after this, and asked about before its next use. A host with an address of its own is
-/// there for days; a sandbox that should be gone, for minutes.
+/// How long an address is withheld after an unknown host answered for it on the link. It is then
+/// free again, and is probed before its next use. A host that owns the address stays for days, but
+/// a leftover sandbox disappears within minutes.
 pub const FOREIGN_MS: u64 = 600_000;
-/// How long a request's result is remembered.
+/// How long the result of a request with an ID is stored, so that a retry gets the same result.
 pub const REQUEST_MS: u64 = 600_000;
-/// How many results are remembered; the oldest go first.
+/// The maximum number of stored request results. The oldest are dropped first.
 pub const REQUESTS_MAX: usize = 100_000;
-/// Addresses in one command: what fits an entry's share of the log.
+/// The maximum number of addresses in one command, so that the command fits into a log entry.
 pub const ADDRESSES_MAX: usize = 512;
 
-/// What a decision may look at.
+/// The inputs that a command's logic may read, besides the command itself.
 pub(crate) struct Context<'a> {
     pub(crate) ledger: &'a Ledger,
-    /// The command's own, if it takes effect.
+    /// The revision that the command gets if it changes something.
     pub(crate) revision: Revision,
-    /// Ledger time.
+    /// The current ledger time, which never decreases and drives every expiry.
     pub(crate) now_ms: u64,
-    /// Wall time. No address depends on it.
+    /// The current wall-clock time. It never affects which address a pod gets.
     pub(crate) wall_ms: u64,
 }
 
-/// What a command does, all of it or nothing. Without changes it takes no revision.
+/// The result of an accepted command. Its changes are installed atomically. A command without
+/// changes does not use up a revision.
 pub(crate) struct Decision {
     pub(crate) changes: Vec<Change>,
     pub(crate) outcome: Outcome,
@@ -127,6 +134,8 @@ pub(crate) struct Decision {
 
 pub(crate) type Decided = Result<Decision, Refusal>;
 
+/// Decides what a command does, without modifying the ledger. After the command's own logic, it
+/// runs the checks that apply to all commands, such as references between rows and quotas.
 pub(crate) fn decide(context: &Context, proposal: &Proposal) -> Decided {
     timely(context, &proposal.command)?;
     request::once(context, proposal, |context| {
@@ -189,7 +198,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
         Command::Lend(command) => lend::decide(context, command),
         Command::BindLent(command) => bind::decide_lent(context, command),
         Command::BindAll(command) => bind_all::decide(proposal, command),
-        // Each step is a decision of its own: see `ledger/import.rs`.
+        // `ledger/import.rs` applies each step of an import as a separate command, so there is
+        // nothing to do here.
         Command::Import(_) => Ok(Decision::nothing(Outcome::Done)),
         Command::DescribeClaim(command) => describe_claim::decide(context, command),
         Command::SetClaimTemplate(command) => set_claim_template::decide(context, command),
@@ -209,7 +219,8 @@ fn decide_command(context: &Context, proposal: &Proposal) -> Decided {
     }
 }
 
-/// The journal does not propose what the cluster version does not allow; should one do so, every replica refuses it.
+/// Refuses a command that needs a higher cluster version than the current one. The leader should
+/// never propose such a command, but if it does, every replica refuses it alike.
 fn timely(context: &Context, command: &Command) -> Result<(), Refusal> {
     let (needed, current) = (command.since(), context.ledger.version());
     match needed <= current {
@@ -259,7 +270,9 @@ impl<'a> Context<'a> {
         self.ledger.vswitches.get(id).ok_or_else(missing)
     }
 
-    /// See [`crate::row::Job::nonce`]: of the hash of all that happened before, which begins with the stores' ids and the time.
+    /// Returns a number that is unique to this cluster and revision, for example for
+    /// [`crate::row::Job::nonce`]. It comes from the hash of the whole history, which begins with
+    /// the IDs of the servers' data directories and the time. Returns 0 before cluster version 5.
     fn nonce(&self) -> u64 {
         let [a, b, c, d, e, f, g, h, ..] = self.ledger.chain().0;
         match self.ledger.version() >= MACHINES {

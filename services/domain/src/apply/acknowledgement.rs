@@ -1,4 +1,5 @@
-//! Sets and deletes acknowledgements of findings.
+//! Sets and deletes acknowledgements, with which an administrator accepts a problem that
+//! `berthctl check` reports.
 
 use super::{Context, Decided, Decision, invalid};
 use crate::command::{Acknowledge, Unacknowledge};
@@ -6,9 +7,10 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Acknowledgement, Change};
 use std::sync::Arc;
 
-/// All of them are listed in one message.
+/// The maximum number of acknowledgements, so that all of them fit into one response message.
 const ROWS_MAX: usize = 500;
-/// Ended rows that one command deletes. It adds at most one, so they do not pile up.
+/// How many expired acknowledgements one command deletes. Each command adds at most one row, so
+/// expired rows do not pile up.
 const ENDED_MAX: usize = 8;
 
 pub(super) fn set(context: &Context, Acknowledge { row }: &Acknowledge) -> Decided {

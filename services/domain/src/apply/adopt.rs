@@ -1,7 +1,8 @@
-//! Records addresses that a running pod has from another IPAM.
+//! Records the addresses that a running pod got from another IPAM system.
 //!
-//! Unlike a bind it ends nothing, and asks no claim or rule: an importer cannot tell which of a pod's sandboxes is the newest,
-//! and the pod uses the addresses whatever a rule says.
+//! Unlike an ADD, this ends no older sandbox, because an importer cannot tell which of a pod's
+//! sandboxes is the newest. It also ignores claims and PodNetworking rules, because the pod uses
+//! the addresses regardless.
 
 use super::{Context, Decided, Decision, given, invalid, recovering, withhold};
 use crate::command::Adopt;
@@ -90,7 +91,8 @@ fn vswitch<'a>(context: &Context<'a>, command: &Adopt) -> Result<&'a VSwitch, Re
     Ok(vswitch)
 }
 
-/// The address' state, if nobody has it.
+/// Returns the current state of the address if an import may take it, because it is free or was
+/// withheld for an unknown user. Otherwise returns an error.
 fn available(
     context: &Context,
     vswitch: &VSwitch,
@@ -104,7 +106,7 @@ fn available(
         .map_err(|taken| given::in_use(context.ledger, address).unwrap_or(taken))
 }
 
-/// The ENI of this node on which the address is warm.
+/// Returns the ENI of this node on which the address is pre-allocated, if any.
 fn eni_of(context: &Context, node: NodeId, address: IpAddr) -> Option<EniId> {
     match context.ledger.address_state(address)? {
         AddressState::Idle { node: on, eni } if on == node => eni,
@@ -112,7 +114,8 @@ fn eni_of(context: &Context, node: NodeId, address: IpAddr) -> Option<EniId> {
     }
 }
 
-/// The address' state, if it is warm on the allocation's ENI.
+/// Returns the current state of the address if it is pre-allocated on the allocation's ENI.
+/// Otherwise returns an error.
 fn warm(
     context: &Context,
     allocation: &Allocation,
@@ -126,7 +129,8 @@ fn warm(
 }
 
 fn allocation(context: &Context, command: &Adopt, node: &Node, vswitch: &VSwitch) -> Allocation {
-    // Only the agent's word is used: a wrong boot would pass for a reboot, which ends the node's other pods.
+    // Use only a boot ID that the agent has reported. A wrong ID would look like a reboot, which
+    // releases the addresses of the node's other pods.
     let boot = context
         .ledger
         .open_session(node.id)
@@ -137,7 +141,7 @@ fn allocation(context: &Context, command: &Adopt, node: &Node, vswitch: &VSwitch
         generation: Generation(context.revision.0),
         node: node.id,
         boot: boot.unwrap_or_else(|| BootId::new("").expect("allowed")), // the empty text is a valid boot id
-        // Older than every DEL.
+        // Use time 0, so that every DEL counts as newer than this allocation.
         invoked_at_ms: 0,
         pod: command.pod.clone(),
         vswitch: vswitch.id,

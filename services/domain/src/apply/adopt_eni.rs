@@ -1,4 +1,5 @@
-//! Records an ENI that another IPAM has created. Its addresses become warm, or stay their claim's.
+//! Records an ENI that another IPAM system has created. Its free addresses become the node's warm
+//! (pre-allocated) addresses, and static addresses stay with their claims.
 
 use super::begin_job::{check_slot, check_trunk, check_zone};
 use super::{Context, Decided, Decision, given, invalid, recovering, security_groups};
@@ -33,7 +34,7 @@ pub(super) fn decide(context: &Context, command: &AdoptEni) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-/// The ENI's row, if its node has room for it.
+/// Builds the row for the imported ENI. Returns an error if its node has no capacity for it.
 pub(super) fn new_row(
     context: &Context,
     command: &AdoptEni,
@@ -61,7 +62,8 @@ pub(super) fn new_row(
     })
 }
 
-/// The ENI's node, if it has room for it.
+/// Looks up the ENI's node, and checks that the ENI fits the node's zone and limits. Returns
+/// `NO_NODE` for a detached ENI.
 fn node(context: &Context, command: &AdoptEni, vswitch: &VSwitch) -> Result<NodeId, Refusal> {
     let Some(name) = &command.node else {
         return Ok(NO_NODE);

@@ -1,7 +1,9 @@
-//! What came of a job's step: the next step, the way back, or the end.
+//! Applies the result of a cloud job's step. The job then moves to its next step, starts to roll
+//! back, or ends.
 //!
-//! An address becomes idle only by a report that the cloud has it on the ENI, and free only by one that the cloud has it nowhere,
-//! with no call of the job under way that could change this.
+//! An address becomes available to pods only after the cloud has confirmed that it is on the ENI.
+//! It becomes free only after the cloud has confirmed that it is not, and no call of the job can
+//! still change that.
 
 mod assign;
 mod create_eni;
@@ -39,7 +41,8 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
     }
     let next = match (job.step, &command.report) {
         (_, Report::Unknown) => unknown(working),
-        // Its ENI ended without us: nothing is on it, and its name never comes back.
+        // The ENI was deleted outside Berth, so its addresses are gone and its ID will never be
+        // reused. That report is invalid while the ENI is still being created.
         (Step::Create, Report::Deleted) => None,
         (_, Report::Deleted) => Some(delete_eni::gone(working)),
         (_, report) if job.work == Work::MoveEni && !working.is_leaving() => {
@@ -65,8 +68,9 @@ pub(super) fn decide(context: &Context, command: &AdvanceJob) -> Decided {
     Ok(working.decision())
 }
 
-/// The call may take effect until its signature has ended. Where that could take an address away, or bring one that was given up,
-/// nothing is concluded before.
+/// Handles a call whose outcome is unknown. The call may take effect until its signature expires.
+/// If that could add or remove an address, the job draws no conclusion before then. Returns `None`
+/// for polling steps, where this report is invalid.
 fn unknown(mut working: Working) -> Option<Working> {
     if working.job.step.only_looks() {
         return None;
@@ -78,7 +82,9 @@ fn unknown(mut working: Working) -> Option<Working> {
     Some(working)
 }
 
-/// Attaching twice, and detaching or deleting an ENI that is to go, harm nobody: its name is never used again. One that moves may come back.
+/// Returns true if a delayed call of the job's current step could do harm. Attaching twice is
+/// harmless. So is detaching or deleting an ENI that is being deleted, because its ID is never
+/// reused. But a moving ENI may return to the instance that a delayed call detaches it from.
 fn matters(job: &Job) -> bool {
     match job.step {
         Step::Detach => job.work == Work::MoveEni,

@@ -1,5 +1,6 @@
-//! Interfaces that were bound ahead, with another one of their sandbox, and that no runtime has asked for yet. None would say the DEL of
-//! what it never asked for, so they end with any that it did.
+//! Handles interfaces that got their addresses in advance, together with another interface of the
+//! same sandbox. The runtime never sends a DEL for an interface that it has not added. So until
+//! their own ADD arrives, they are released together with any other interface of the sandbox.
 
 use super::bind::Lending;
 use super::ending::{self, Ending};
@@ -11,8 +12,9 @@ use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, ClaimState};
 use crate::version::MACHINES;
 use std::sync::Arc;
 
-/// What was bound ahead for the interface that this ADD is for. Its pod names networks by their definitions in Kubernetes, and the configuration
-/// in one, which is all that a plugin is told of it, may have another name.
+/// Finds an allocation that was made in advance for this ADD's interface, but under another network
+/// name. The names can differ because a pod refers to networks by their Kubernetes objects, whereas
+/// the plugin sees only the name inside the CNI configuration.
 pub(super) fn under_another_name(
     context: &Context,
     command: &Bind,
@@ -31,12 +33,13 @@ pub(super) fn under_another_name(
             && row.key.network != key.network
             && (row.node, &row.boot, &row.pod) == (command.node, &command.boot, pod)
     };
-    // In no order: slots differ between replicas.
+    // The lookup order differs between replicas, so pick the oldest match to stay deterministic.
     let its = of_pod.filter(is_it);
     its.min_by_key(|row| row.generation).cloned()
 }
 
-/// It is the ADD's from now on, under the name that its runtime uses.
+/// Transfers an allocation that was made in advance to this ADD. It is stored under the network
+/// name that the runtime uses, with a new generation.
 pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocation>) -> Decided {
     if command.addresses != ahead.addresses {
         let address = command.addresses.first().or(ahead.addresses.first());
@@ -93,7 +96,8 @@ pub(super) fn take_over(context: &Context, command: &Bind, ahead: &Arc<Allocatio
     })
 }
 
-/// Ends those beside `ended`, which the command ends itself.
+/// Releases the allocations that were made in advance for the same sandboxes as `ended`. The caller
+/// releases `ended` itself.
 pub(super) fn end(context: &Context, changes: &mut Vec<Change>, ended: &[Arc<Allocation>]) {
     let mut ahead: Vec<Arc<Allocation>> = Vec::new();
     for allocation in ended {

@@ -1,5 +1,6 @@
-//! The default of [`crate::row::Notes::auto_assign`]. A vSwitch that gets a special purpose beside a pod network is closed to pods that
-//! name none. That is stored, so no later limit or deletion opens it.
+//! Sets the default of [`crate::row::Notes::auto_assign`]. If a vSwitch gets a special purpose
+//! while another vSwitch is the main pod network, it stops serving pods that do not request it.
+//! That choice is stored, so that restricting or deleting another vSwitch later does not undo it.
 
 use super::Context;
 use crate::address::NetworkKind;
@@ -10,7 +11,9 @@ use crate::row::{Change, PodNetworking, VSwitch};
 use crate::version::LOSSES;
 use std::sync::Arc;
 
-/// Adds the defaults that follow from a command's changes.
+/// Turns off auto-assignment for the vSwitches that get a special purpose through this command, by
+/// extending `changes`. On the upgrade to cluster version 11, it also stores the values that were
+/// inferred until then.
 pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut Vec<Change>) {
     let ledger = context.ledger;
     let is_stored = ledger.version() >= LOSSES;
@@ -29,7 +32,7 @@ pub(super) fn set_defaults(context: &Context, command: &Command, changes: &mut V
         if row.auto_assign().is_some() || row.kind != NetworkKind::Routed {
             continue;
         }
-        // Comparing every pair of vSwitches would hold up the log.
+        // Skip unaffected vSwitches early, because comparing every pair would delay the log.
         if !is_upgrade && !may_get_a_purpose(row, changes) {
             continue;
         }
@@ -56,7 +59,8 @@ fn rows_after(ledger: &Ledger, changes: &[Change]) -> Vec<Arc<VSwitch>> {
     rows
 }
 
-/// The other open vSwitches that this one's nodes can use.
+/// Returns the other vSwitches that this vSwitch's nodes can use, and that still serve pods without
+/// an explicit vSwitch.
 fn open_neighbours<'a>(
     ledger: &Ledger,
     row: &VSwitch,
@@ -74,13 +78,14 @@ fn open_neighbours<'a>(
     rows.iter().filter(is_open_neighbour).collect()
 }
 
-/// A larger vSwitch counts even if it is limited to namespaces.
+/// Returns true if `other` looks more like the main pod network than `row`. A larger vSwitch counts
+/// even if it is restricted to some namespaces.
 fn is_pod_network_beside(other: &VSwitch, row: &VSwitch) -> bool {
     let is_larger = other.kind == NetworkKind::Routed && other.size() > row.size();
     row.yields_to(other) || is_larger && !other.is_managed()
 }
 
-/// Whether [`gets_a_purpose`] can hold beside any other vSwitch.
+/// A cheap pre-check that returns false if [`gets_a_purpose`] cannot be true for this vSwitch.
 fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
     let concerns_it = |change: &Change| match change {
         Change::VSwitch { id, .. } => *id == row.id,
@@ -93,7 +98,9 @@ fn may_get_a_purpose(row: &VSwitch, changes: &[Change]) -> bool {
     row.outside.is_announced() || changes.iter().any(concerns_it)
 }
 
-/// Whether the command shows that the row is meant for some pods only. A vSwitch with pods is closed only by announcing it.
+/// Returns true if the changes show that `row` is meant only for some pods, for example because it
+/// is now announced or a PodNetworking rule lists it. For a vSwitch that already has pods, only
+/// announcing it counts.
 fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Change]) -> bool {
     let before = ledger.vswitch(row.id);
     let was_announced = before.is_some_and(|before| before.outside.is_announced());
@@ -113,7 +120,8 @@ fn gets_a_purpose(ledger: &Ledger, row: &VSwitch, other: &VSwitch, changes: &[Ch
             let names = |rule: &Option<Arc<PodNetworking>>, id| {
                 rule.iter().any(|rule| rule.spec.vswitches.contains(&id))
             };
-            // A rule may also name the pod network, so a limited vSwitch does not count here.
+            // A rule may also list the main pod network. So here `row` does not count as special
+            // merely because a larger, restricted vSwitch exists.
             names(after, row.id)
                 && !names(before, row.id)
                 && !names(after, other.id)

@@ -1,4 +1,5 @@
-//! The intent of cloud calls for a node's ENIs. From here on a crash loses nothing: whoever leads next finds the job.
+//! Starts cloud jobs. A job is stored before its first cloud API call, so that the next leader can
+//! continue it after a crash.
 
 mod assign;
 mod create_eni;
@@ -29,7 +30,8 @@ use crate::version::{INTEGRITY, LIFE_CYCLE, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Addresses of one family in one job: what one call of the cloud takes.
+/// The maximum number of addresses of one IP family in a cloud job. It is the cloud's limit for one
+/// call. A job that adds only IPv4 addresses may have more.
 pub const JOB_ADDRESSES_MAX: usize = 10;
 
 pub(super) fn decide(context: &Context, command: &BeginJob) -> Decided {
@@ -82,7 +84,7 @@ fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
             take_over::decide(context, node()?, *claim, *generation)
         }
         Plan::MoveEni { eni, holder } => move_eni::come(context, node()?, *eni, *holder),
-        // These two also of no node.
+        // These two plans also accept `NO_NODE`, for an ENI that is detached.
         Plan::KeepEni { eni } => move_eni::stay(context, command.node, *eni),
         Plan::DeleteEni { eni, trunk_too } => {
             delete_eni::decide(context, command.node, *eni, *trunk_too)
@@ -90,7 +92,7 @@ fn decide_plan(context: &Context, command: &BeginJob) -> Decided {
     }
 }
 
-/// A job at its first step.
+/// Builds the row of a new cloud job, at its first step.
 pub(super) fn job(context: &Context, eni: &Eni, work: Work, addresses: Vec<IpAddr>) -> Job {
     Job {
         id: JobId::of(context.revision, 0),
@@ -130,13 +132,14 @@ fn first_step(work: Work, addresses: &[IpAddr]) -> Step {
     }
 }
 
-/// IPv4 first, each family sorted.
+/// Sorts the addresses, which puts IPv4 before IPv6.
 pub(super) fn in_order(mut addresses: Vec<IpAddr>) -> Vec<IpAddr> {
     addresses.sort();
     addresses
 }
 
-/// The begun job with the changes of its addresses and ENI.
+/// Builds the decision that stores a new job, together with the given changes to its addresses and
+/// ENI.
 fn begun(job: Job, mut changes: Vec<Change>) -> Decision {
     let id = job.id;
     changes.push(Change::Job {
@@ -150,7 +153,7 @@ fn begun(job: Job, mut changes: Vec<Change>) -> Decision {
     }
 }
 
-/// The change that removes a job's row.
+/// Returns the change that deletes a job's row.
 pub(super) fn ended(job: &Arc<Job>) -> Change {
     Change::Job {
         id: job.id,
@@ -159,7 +162,7 @@ pub(super) fn ended(job: &Arc<Job>) -> Change {
     }
 }
 
-/// An ENI of this node that is on its instance.
+/// Returns the ENI with this number, or an error unless it is attached to this node.
 fn in_use<'a>(
     context: &Context<'a>,
     node: NodeId,
@@ -183,7 +186,8 @@ fn in_use<'a>(
     }
 }
 
-/// An ENI of any node or of none, on which no job works.
+/// Returns the ENI with this number, or an error if a cloud job is still working on it. The ENI may
+/// be attached or detached.
 fn at_rest<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
     let missing = || Refusal::NotFound {
         what: "ENI",
@@ -210,7 +214,7 @@ fn at_rest<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>,
     })
 }
 
-/// At most one call's worth of each family.
+/// Checks that the addresses are distinct, and that each IP family fits into one cloud API call.
 fn one_call(addresses: &[IpAddr]) -> Result<(), Refusal> {
     given::distinct(addresses)?;
     for family in Family::ALL {
@@ -226,7 +230,8 @@ fn one_call(addresses: &[IpAddr]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// As many of the one family as of the other where the vSwitch has both: a pod gets both on one ENI, or none.
+/// Checks that the addresses match the vSwitch's IP families. With dual stack, there must be
+/// equally many of each family, because a pod needs both addresses on the same ENI.
 fn paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let of = |family| {
         addresses
@@ -253,7 +258,7 @@ fn paired(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
     }
 }
 
-/// The cloud gives ENIs in a VPC's vSwitches only.
+/// Returns the vSwitch, or an error unless it is in a VPC. Only such vSwitches can have ENIs.
 fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitch>, Refusal> {
     let vswitch = &context.vswitch(id)?.row;
     match vswitch.kind {
@@ -268,7 +273,8 @@ fn of_a_cloud<'a>(context: &Context<'a>, id: VSwitchId) -> Result<&'a Arc<VSwitc
     }
 }
 
-/// A static address moves with the other one of its pair, and with nothing else: so it is whole or nowhere.
+/// Checks that a list with a static address contains all addresses of that claim and no others.
+/// This ensures that a claim's addresses always move together.
 fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let claims = addresses
         .iter()
@@ -286,7 +292,8 @@ fn whole_claim(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The same for an assign, which from cluster version 10 on can bring several whole claims.
+/// Like `whole_claim`, but from cluster version 10 on it also accepts the complete addresses of
+/// several claims. Used when adding addresses to an ENI.
 fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let is_whole = |at: &IpAddr| {
         context
@@ -300,7 +307,8 @@ fn whole_claims(context: &Context, addresses: &[IpAddr]) -> Result<(), Refusal> 
     whole_claim(context, addresses)
 }
 
-/// The address is free, or a claim's that stands nowhere; what it was.
+/// Returns the current state of an address that can be added to an ENI, because it is free, or
+/// static and on no ENI. Otherwise returns an error.
 fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.address_state(address) {
         Some(held @ AddressState::Held { on: None, .. }) if context.ledger.version() >= STATIC => {
@@ -311,8 +319,9 @@ fn homeless(context: &Context, address: IpAddr) -> Result<Option<AddressState>, 
     }
 }
 
-/// Before cluster version 8 the node's total was checked beside each ENI's. It counts trunk members too, so unused addresses could keep
-/// a pod out although its ENI had room.
+/// Checks the node's total address capacity. From cluster version 8 on, nodes in pools skip this
+/// check and rely on the limit of each ENI. The total also counts trunk members, so it could reject
+/// a pod whose ENI still had room.
 fn check_total(
     context: &Context,
     node: &nodes::Entry,
@@ -328,7 +337,8 @@ fn check_total(
     Ok(())
 }
 
-/// The addresses, which are free or a claim's, are the job's from now on.
+/// Returns the changes that reserve the job's addresses for it. Each must be free, or static and on
+/// no ENI.
 fn reserve(context: &Context, vswitch: &VSwitch, job: &Job) -> Result<Vec<Change>, Refusal> {
     if job.node != NO_NODE {
         check_total(context, context.node(job.node)?, &job.addresses)?;
@@ -350,7 +360,8 @@ fn reserve(context: &Context, vswitch: &VSwitch, job: &Job) -> Result<Vec<Change
     job.addresses.iter().map(reserved).collect()
 }
 
-/// The addresses, which are idle or held on this ENI, are the job's from now on.
+/// Returns the changes that mark the job's addresses as being removed from the ENI. Each must be on
+/// that ENI, and not used by a pod.
 fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Refusal> {
     let after = AddressState::Releasing {
         node: Some(eni.node).filter(|node| *node != NO_NODE),
@@ -362,10 +373,11 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
             Some(AddressState::Idle { node, eni: on }) if *node == eni.node && *on == eni.id => {}
             Some(AddressState::Held { on: Some(on), .. })
                 if on.node == eni.node && Some(&on.eni) == eni.id.as_ref() => {}
-            // The deletion has ended the job that had it.
+            // The address belonged to another job, which the ENI's deletion cancels.
             Some(AddressState::Reserved { .. } | AddressState::Releasing { .. })
                 if job.work == Work::DeleteEni => {}
-            // It cools anew after the deletion.
+            // The address is in its cooling period on a removed node's ENI. The deletion need not
+            // wait for that period to end.
             Some(AddressState::Cooling {
                 node: Some(NO_NODE),
                 ..
@@ -382,7 +394,8 @@ fn take_back(context: &Context, eni: &Eni, job: &Job) -> Result<Vec<Change>, Ref
     job.addresses.iter().map(released).collect()
 }
 
-/// The ENI's row once it has lost its node.
+/// Returns a copy of the ENI's row that is marked as detached. From cluster version 10 on, it
+/// records the instance that the ENI was on.
 pub(super) fn kept(context: &Context, eni: &Eni) -> Eni {
     let node = context
         .ledger

@@ -1,4 +1,5 @@
-//! Addresses come onto an ENI: all of them, some, or none.
+//! Handles the result of adding addresses to an ENI. The cloud may have added all, some or none of
+//! them.
 
 use super::work::Working;
 use crate::address::Family;
@@ -14,7 +15,8 @@ pub(super) fn assign<'a>(
 ) -> Result<Option<Working<'a>>, Refusal> {
     let there = match report {
         Report::Assigned { addresses } => addresses.as_slice(),
-        // See `create_eni`: a call that nobody heard of again may still bring them.
+        // An earlier call with an unknown outcome may still add the addresses, so keep them
+        // reserved despite this refusal.
         Report::Refused { cause, .. } if working.in_doubt() => {
             working.trouble(*cause);
             return Ok(Some(working));
@@ -28,7 +30,9 @@ pub(super) fn assign<'a>(
     };
     check(&working, there)?;
     if there.len() < of(&working, family(&working)).len() && working.in_doubt() {
-        // Some are there by a call whose end is not known: the others may come yet. Of pairs nothing is known before both have come.
+        // Only some addresses are on the ENI, and an earlier call with an unknown outcome may still
+        // add the rest. Release the added ones to pods now, unless the job has IPv6 addresses,
+        // because a pod needs both families.
         if of(&working, Family::V6).is_empty() {
             working.idle(there);
         }
@@ -68,7 +72,8 @@ fn check(working: &Working, there: &[IpAddr]) -> Result<(), Refusal> {
     }
 }
 
-/// Of IPv6 there will be as many as IPv4 has come.
+/// Handles the result of adding the IPv4 addresses. Frees those that the cloud did not add, and
+/// keeps only as many IPv6 addresses as there are IPv4 addresses.
 fn ipv4(working: &mut Working, there: &[IpAddr], foreign: &[IpAddr]) {
     let ipv4 = of(working, Family::V4);
     let missing: Vec<IpAddr> = ipv4.into_iter().filter(|at| !there.contains(at)).collect();
@@ -82,7 +87,8 @@ fn ipv4(working: &mut Working, there: &[IpAddr], foreign: &[IpAddr]) {
     }
 }
 
-/// What has no partner goes back.
+/// Handles the result of adding the IPv6 addresses. IPv4 addresses that are left without an IPv6
+/// partner are removed from the ENI again.
 fn ipv6(working: &mut Working, there: &[IpAddr], foreign: &[IpAddr]) {
     let ipv6 = of(working, Family::V6);
     let missing: Vec<IpAddr> = ipv6.into_iter().filter(|at| !there.contains(at)).collect();

@@ -1,4 +1,5 @@
-//! An ENI is made and attached, or what was made of it goes again.
+//! Handles the results of creating and attaching an ENI. If attaching fails, the job deletes the
+//! ENI again.
 
 use super::work::Working;
 use crate::apply::invalid;
@@ -19,7 +20,8 @@ pub(super) fn create<'a>(
             mac,
             addresses,
         } => created(working, (eni, mac), addresses).map(Some),
-        // A call that nobody heard of again may still make it: its addresses are nobody's until it cannot.
+        // An earlier call with an unknown outcome may still create the ENI, so keep its addresses
+        // reserved despite this refusal.
         Report::Refused { cause, .. } if working.in_doubt() => {
             working.trouble(*cause);
             Ok(Some(working))
@@ -59,7 +61,7 @@ fn created<'a>(
     }
     working.eni.id = Some(eni.clone());
     working.eni.mac = Some(mac.clone());
-    // The same call again is the same token: it has had its effect.
+    // Retries use the same idempotency token, so a delayed call cannot create a second ENI.
     working.no_doubt();
     let missing = working
         .job
@@ -87,7 +89,8 @@ pub(super) fn attach<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
         (Step::Attach, Report::Accepted) if !planted::has(Planted::GrantedBeforeAttached) => {
             working.go(Step::AwaitAttached);
         }
-        // The first of these only where the bug is planted.
+        // The `Accepted` pattern is reached only in tests that inject the bug
+        // `GrantedBeforeAttached`.
         (Step::Attach, Report::Accepted)
         | (_, Report::Attached | Report::AttachedToTrunk { .. }) => {
             working.eni.state = EniState::InUse;
@@ -99,7 +102,8 @@ pub(super) fn attach<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
         (step, Report::Refused { cause, .. }) => {
             working.eni.state = EniState::Leaving;
             working.withdraw();
-            // An attach that did not come to its end may have left it half attached.
+            // If the attach call was rejected, delete the ENI directly. If it was accepted but
+            // never completed, the ENI may be half attached, so detach it first.
             let back = match step {
                 Step::Attach => Step::Delete,
                 _ => Step::Detach,

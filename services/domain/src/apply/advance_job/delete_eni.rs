@@ -1,4 +1,5 @@
-//! An ENI goes, with all that is on it. It is forward only: whatever the cloud says, it is tried again until the ENI is not there.
+//! Handles the results of detaching and deleting an ENI. This is never rolled back: failed calls
+//! are retried until the ENI no longer exists.
 
 use super::work::Working;
 use crate::command::Report;
@@ -17,7 +18,8 @@ pub(super) fn detach<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
 pub(super) fn delete<'a>(mut working: Working<'a>, report: &Report) -> Option<Working<'a>> {
     match (working.job.step, report) {
         (Step::Delete, Report::Accepted) => working.go(Step::AwaitDeleted),
-        // A late attach, or a detach that did not hold.
+        // The ENI is attached after all, because of a delayed attach call or a failed detach.
+        // Detach it again.
         (_, Report::Refused { cause, .. }) if *cause == Cause::WrongState => {
             working.again(Step::Detach, *cause);
         }
@@ -27,7 +29,8 @@ pub(super) fn delete<'a>(mut working: Working<'a>, report: &Report) -> Option<Wo
     Some(working)
 }
 
-/// The cloud has forgotten the ENI: what was on it is nowhere.
+/// Handles a report that the ENI no longer exists in the cloud. Frees the job's addresses and ends
+/// the job.
 pub(super) fn gone(mut working: Working) -> Working {
     if working.job.only_detaches() {
         working.take_whole_eni();
@@ -35,7 +38,8 @@ pub(super) fn gone(mut working: Working) -> Working {
     let addresses = working.job.addresses.clone();
     working.free(&addresses, &[]);
     working.end();
-    // Where only some of its addresses are the job's, the others are found missing by whoever compares cloud and ledger.
+    // A job that adds or removes addresses covers only some of the ENI's addresses, so it leaves
+    // the ENI's row in place. The next comparison of the ledger with the cloud cleans up the rest.
     if ends_with_the_job(working.job.step) {
         working.end_eni();
     }

@@ -1,5 +1,6 @@
-//! An ENI changes its node with a claim's addresses on it. Forward only: what leaves its node comes to the next one, or stays on nothing and is its
-//! claim's there. Whoever wants it next asks for it again.
+//! Handles the results of moving an ENI to another node, together with its claim's addresses. A
+//! move is never rolled back. If the ENI cannot be attached to the new node, it stays detached
+//! until a pod needs it again.
 
 use super::work::Working;
 use crate::apply::begin_job::origin;
@@ -26,7 +27,9 @@ pub(super) fn advance<'a>(mut working: Working<'a>, report: &Report) -> Option<W
     Some(working)
 }
 
-/// The proof that nobody answers at its addresses any more.
+/// Handles confirmation that the ENI is detached, which proves that the old node no longer uses its
+/// addresses. Moves on to attaching it, unless there is no target node or a delayed detach call
+/// could remove it from that node again.
 fn detached(working: &mut Working) {
     working.remember_late_detach();
     working.job.from = None;
@@ -39,7 +42,8 @@ fn detached(working: &mut Working) {
     }
 }
 
-/// The cloud does not let it onto that node. What may be there, or half there, leaves it again.
+/// Handles the cloud's refusal to attach the ENI to the new node. If the ENI may be fully or partly
+/// attached to some instance, the job detaches it again.
 fn give_up(working: &mut Working, cause: Cause) {
     let (step, node) = (working.job.step, working.eni.node);
     working.eni.node = NO_NODE;
@@ -50,14 +54,16 @@ fn give_up(working: &mut Working, cause: Cause) {
     working.job.node = NO_NODE;
     working.job.from = match step {
         Step::AwaitAttached => working.node(node).map(|node| origin(node)),
-        // It is on something, and not by this call: a look says on what.
+        // The ENI is attached to an unknown instance, and not by this call. Querying the cloud will
+        // show which one.
         _ => None,
     };
     working.go(Step::Detach);
     working.trouble(cause);
 }
 
-/// On nothing, as long as there is a claim to keep it for.
+/// Handles an ENI that ends up on no node. Keeps it if a claim still owns its addresses or the job
+/// was only meant to detach it, and deletes it otherwise.
 fn stay(working: &mut Working) {
     if working.is_for_a_claim() || working.job.only_detaches() {
         return rest(working, EniState::Kept);
@@ -68,7 +74,7 @@ fn stay(working: &mut Working) {
     working.go(Step::Delete);
 }
 
-/// It is where it stays for now.
+/// Ends the job, leaves the ENI in `state`, and makes its addresses usable again.
 fn rest(working: &mut Working, state: EniState) {
     working.eni.state = state;
     let addresses = working.job.addresses.clone();

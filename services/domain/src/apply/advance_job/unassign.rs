@@ -1,4 +1,5 @@
-//! Addresses leave an ENI. They are free when a look shows that they are gone, and no call that could take them away again is left.
+//! Handles the results of removing addresses from an ENI. They become free once the cloud shows
+//! that they are gone, and no delayed call can remove them again.
 
 use super::work::Working;
 use crate::command::Report;
@@ -12,7 +13,9 @@ pub(super) fn unassign<'a>(mut working: Working<'a>, report: &Report) -> Option<
         (Step::UnassignIpv4 | Step::UnassignIpv6, Report::Accepted) => {
             working.go(Step::AwaitUnassigned);
         }
-        // Given out again on this ENI, the late call would take it from its new pod. A claim's address goes on to another one.
+        // The addresses are gone, but a delayed call could remove them from this ENI again after a
+        // new pod got them. So keep waiting. Static addresses are released now, because they can
+        // safely move to another ENI.
         (step, Report::Unassigned) if working.in_doubt() => {
             working.let_go();
             if step != Step::AwaitUnassigned {
@@ -24,7 +27,8 @@ pub(super) fn unassign<'a>(mut working: Working<'a>, report: &Report) -> Option<
             working.free(&addresses, &[]);
             working.end();
         }
-        // Nothing is left to be taken off: only the doubt is waited for.
+        // No addresses are left to remove. The job only waits until its delayed call can no longer
+        // take effect.
         (Step::AwaitUnassigned, Report::Refused { cause, .. })
             if working.job.addresses.is_empty() =>
         {

@@ -1,4 +1,4 @@
-//! One job in hand: what it becomes, and what changes with it.
+//! A working copy of a cloud job, which collects the changes that result from one step.
 
 use crate::apply::{Context, Decision, begin_job, ending, recovering};
 use crate::id::{NodeId, Owner};
@@ -11,7 +11,8 @@ use crate::version::INTEGRITY;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The job and its ENI as they become, and the changes so far.
+/// Modifiable copies of a cloud job and its ENI, together with the address changes collected so
+/// far.
 pub(super) struct Working<'a> {
     context: &'a Context<'a>,
     before: &'a Arc<Job>,
@@ -21,7 +22,8 @@ pub(super) struct Working<'a> {
     changes: Vec<Change>,
     ended: bool,
     eni_ended: bool,
-    /// Who has an address of the job's claim from now on; none = it stays as it was.
+    /// The new value for the `lost` field of the job's claim. The outer `None` leaves the field
+    /// unchanged.
     lost: Option<Option<Lost>>,
 }
 
@@ -42,7 +44,7 @@ impl<'a> Working<'a> {
         }
     }
 
-    /// On to another step; what was unknown of the last one has been found out.
+    /// Moves the job to `step`, and resets its attempt counter and last error.
     pub(super) fn go(&mut self, step: Step) {
         self.job.step = step;
         self.job.attempt = 0;
@@ -50,7 +52,7 @@ impl<'a> Working<'a> {
         self.job.trouble = None;
     }
 
-    /// The step is begun anew.
+    /// Moves the job to `step` as a new attempt, after a call failed with `cause`.
     pub(super) fn again(&mut self, step: Step, cause: Cause) {
         let attempt = self.job.attempt.saturating_add(1);
         self.go(step);
@@ -62,7 +64,8 @@ impl<'a> Working<'a> {
         self.job.trouble = Some(cause);
     }
 
-    /// A call of this job may take effect until then.
+    /// Records that a call has an unknown outcome, and may still take effect during the next
+    /// `CALL_LIFE_MS`.
     pub(super) fn doubt(&mut self) {
         self.job.doubt_until_ms = Some(self.context.now_ms.saturating_add(CALL_LIFE_MS));
     }
@@ -71,19 +74,20 @@ impl<'a> Working<'a> {
         self.job.doubt_until_ms = None;
     }
 
-    /// Whether a call whose end is not known may still take effect.
+    /// Returns true if an earlier call with an unknown outcome may still take effect.
     pub(super) fn in_doubt(&self) -> bool {
         let until_ms = self.job.doubt_until_ms;
         until_ms.is_some_and(|until_ms| until_ms > self.context.now_ms)
     }
 
-    /// A node as it is now.
+    /// Returns the node's current row from the ledger.
     pub(super) fn node(&self, id: NodeId) -> Option<&'a Arc<Node>> {
         self.context.ledger.node(id)
     }
 
-    /// A detach whose end nobody knows may take the ENI off that machine once more, should it come back in time. Of two machines it is
-    /// remembered as of any.
+    /// Records on the ENI that a detach call with an unknown outcome could detach it again if it
+    /// returns to the same instance soon. If such calls exist for two different instances, the
+    /// record applies to every instance.
     pub(super) fn remember_late_detach(&mut self) {
         let now_ms = self.context.now_ms;
         let before = { self.eni.late_detach.take() }.filter(|late| now_ms < late.until_ms);
@@ -100,13 +104,13 @@ impl<'a> Working<'a> {
         };
     }
 
-    /// Whether what it moves is still a claim's.
+    /// Returns true if any of the job's addresses still belongs to a claim.
     pub(super) fn is_for_a_claim(&self) -> bool {
         let mut addresses = self.job.addresses.iter();
         addresses.any(|at| self.context.ledger.claim_with(*at).is_some())
     }
 
-    /// Whether a late detach may take the ENI off the node that it is for.
+    /// Returns true if a delayed detach call could remove the ENI from its target node.
     pub(super) fn is_threatened(&self) -> bool {
         let (late, node) = (&self.eni.late_detach, self.node(self.eni.node));
         let now_ms = self.context.now_ms;
@@ -114,7 +118,7 @@ impl<'a> Working<'a> {
         { late.as_ref().zip(node) }.is_some_and(|(late, node)| threatens(late, node))
     }
 
-    /// The job's. One that has other addresses by now is not concerned.
+    /// Returns the job's claim, or `None` if the claim no longer has any of the job's addresses.
     fn claim(&self) -> Option<&'a Arc<Claim>> {
         let claim = self.context.ledger.claim(self.before.claim?)?;
         let mut addresses = self.before.addresses.iter();
@@ -122,7 +126,8 @@ impl<'a> Working<'a> {
         has_one.then_some(claim)
     }
 
-    /// Sorts addresses of one family for pairing with those that are `there`. A claim's address pairs only with its own.
+    /// Sorts addresses of one IP family so that the best partners for the addresses in `there` come
+    /// first. A claim's address can be paired only with the same claim's other address.
     pub(super) fn partners_first(
         &self,
         mut addresses: Vec<IpAddr>,
@@ -136,7 +141,9 @@ impl<'a> Working<'a> {
         addresses
     }
 
-    /// Somebody else has an address of the job's claim. Several claims are tried again one by one, which shows the lost one.
+    /// Records that `owner`, which is another resource in the cloud, has taken an address of the
+    /// job's claim. Does nothing if the job covers several claims. Those are retried one by one,
+    /// which shows the affected claim.
     pub(super) fn lose(&mut self, owner: &Owner) {
         if self
             .claim()
@@ -163,7 +170,8 @@ impl<'a> Working<'a> {
         })
     }
 
-    /// The job is done with these addresses: the cloud has them on the ENI.
+    /// Removes the addresses from the job, because the cloud has confirmed that they are on the
+    /// ENI. They become warm (pre-allocated), or are kept for their claim.
     pub(super) fn idle(&mut self, addresses: &[IpAddr]) {
         if !addresses.is_empty() {
             self.lost = Some(None);
@@ -176,7 +184,9 @@ impl<'a> Working<'a> {
         self.leave(addresses);
     }
 
-    /// The job is done with these addresses: the cloud has them nowhere of ours. What was in use on a node that is gone rests first.
+    /// Removes the addresses from the job, because the cloud has confirmed that they are not on the
+    /// ENI. They become free, unless they belong to a claim or are listed in `foreign`. If their
+    /// node was removed, they first wait for the cooling period.
     pub(super) fn free(&mut self, addresses: &[IpAddr], foreign: &[IpAddr]) {
         let is_parking =
             self.eni.node == NO_NODE && !matches!(self.job.work, Work::DeleteEni | Work::MoveEni);
@@ -189,7 +199,8 @@ impl<'a> Working<'a> {
         };
         let held = self.kept(None);
         self.pass(addresses, |address| match held(address) {
-            // Whoever has it now: nobody else gets it, and its claim tries again.
+            // A static address stays with its claim even if something else in the cloud took it.
+            // The claim will try to get it again.
             Some(held) => held,
             None if foreign.contains(&address) => AddressState::Foreign,
             None => after.clone(),
@@ -197,7 +208,9 @@ impl<'a> Working<'a> {
         self.leave(addresses);
     }
 
-    /// The cloud has the claim's addresses on this ENI no more, but a late call may come.
+    /// Returns static addresses to their claim after they have left the ENI, although a delayed
+    /// call may still take effect. The job records them in `left`, so that they are not added to
+    /// this ENI again too early.
     pub(super) fn let_go(&mut self) {
         let addresses = self.job.addresses.clone();
         let mut claims = addresses
@@ -209,7 +222,8 @@ impl<'a> Working<'a> {
         }
     }
 
-    /// A claim's address stays the claim's, wherever it stands.
+    /// Returns a function that gives a static address the state `Held` on the ENI `on`. For a
+    /// dynamic address, that function returns `None`.
     fn kept(&self, on: Option<OnEni>) -> impl Fn(IpAddr) -> Option<AddressState> + use<'a> {
         let ledger = self.context.ledger;
         move |address| {
@@ -219,7 +233,7 @@ impl<'a> Working<'a> {
         }
     }
 
-    /// The job takes all addresses of its ENI, and the ENI's other jobs end.
+    /// Makes this job responsible for all addresses of its ENI, and ends the ENI's other jobs.
     pub(super) fn take_whole_eni(&mut self) {
         let ledger = self.context.ledger;
         self.job.addresses = ledger.addresses_on(&self.eni);
@@ -229,7 +243,8 @@ impl<'a> Working<'a> {
         self.changes.extend(others.map(begin_job::ended));
     }
 
-    /// What was to come goes back.
+    /// Marks all of the job's addresses as being removed from the ENI, in order to roll the job
+    /// back.
     pub(super) fn withdraw(&mut self) {
         let node = self.context.ledger.node(self.eni.node);
         let after = AddressState::Releasing {
@@ -244,7 +259,8 @@ impl<'a> Working<'a> {
         for address in addresses {
             let before = self.context.ledger.address_state(*address);
             let mut after = after(*address);
-            // An older release may have left a reported pod's address in a job.
+            // An older release may have left an address in a job although a node reported a running
+            // pod with it. Keep such an address from being reassigned.
             if self.context.ledger.version() >= INTEGRITY
                 && !matches!(after, AddressState::Releasing { .. })
             {
@@ -269,7 +285,7 @@ impl<'a> Working<'a> {
         self.eni_ended = true;
     }
 
-    /// Whether its node was removed, or the ENI is to go for another reason.
+    /// Returns true if the ENI is to be deleted, for example because its node was removed.
     pub(super) fn is_leaving(&self) -> bool {
         self.eni.state == EniState::Leaving
     }

@@ -1,4 +1,4 @@
-//! Free addresses go onto an ENI that is in use.
+//! Starts a cloud job that adds addresses to an attached ENI.
 
 use super::{begun, in_use, job, of_a_cloud, one_call, paired, reserve, whole_claims};
 use crate::address::Family;
@@ -38,7 +38,8 @@ pub(super) fn decide(
     Ok(begun(job, changes))
 }
 
-/// The ENI takes `capacity` addresses of each family.
+/// Checks that the addresses can be added to the ENI, which holds at most `capacity` addresses of
+/// each IP family.
 pub(super) fn check_room(
     context: &Context,
     eni: &Eni,
@@ -63,7 +64,8 @@ pub(super) fn check_room(
     Ok(())
 }
 
-/// What has left this ENI by a call whose end is not known may still be taken off it.
+/// Refuses to add addresses that an earlier call with an unknown outcome could still remove from
+/// this ENI.
 fn never_taken_back(context: &Context, eni: &Eni, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let jobs = context.ledger.jobs_of(eni.node);
     let mut left = jobs

@@ -1,4 +1,5 @@
-//! A new ENI: its addresses are chosen here, its primary one among them.
+//! Starts a cloud job that creates an ENI. The command lists all of the ENI's addresses, including
+//! the primary one.
 
 use super::{begun, job, of_a_cloud, one_call, paired, reserve, whole_claim};
 use crate::address::Family;
@@ -11,7 +12,7 @@ use crate::version::MACHINES;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What the plan says of it.
+/// The requested properties of a new ENI.
 pub(super) struct Asked<'a> {
     pub(super) vswitch: VSwitchId,
     pub(super) kind: EniKind,
@@ -35,7 +36,8 @@ pub(super) fn decide(context: &Context, node: &nodes::Entry, asked: &Asked) -> D
     planned(context, node.row.id, vswitch, asked)
 }
 
-/// The new row and its job.
+/// Builds the decision that stores the planned ENI, reserves its addresses, and starts the job that
+/// creates it.
 pub(super) fn planned(
     context: &Context,
     node: NodeId,
@@ -68,7 +70,9 @@ pub(super) fn planned(
     Ok(begun(job, changes))
 }
 
-/// A static address is never the first of an ENI that has others: it could not leave. An ENI for one pod comes with it.
+/// Refuses to create a shared ENI with a static address, because an ENI's primary address can never
+/// move elsewhere. An ENI for a single pod may have a static address, because the whole ENI moves
+/// with it.
 fn static_alone(context: &Context, node: &nodes::Entry, asked: &Asked) -> Result<(), Refusal> {
     let is_shared = node.row.addresses_per_eni != 1 && asked.kind != EniKind::Member;
     let mut claims = { asked.addresses }
@@ -101,7 +105,7 @@ pub(in crate::apply) fn check_zone(node: &nodes::Entry, vswitch: &VSwitch) -> Re
     }
 }
 
-/// One pod's addresses, on a node with a trunk.
+/// Checks that a trunk member ENI gets exactly one IPv4 address, and that its node has a trunk ENI.
 fn check_member(context: &Context, row: &Node, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
     match ipv4 {
@@ -114,7 +118,8 @@ fn check_member(context: &Context, row: &Node, addresses: &[IpAddr]) -> Result<(
     }
 }
 
-/// How many members an instance type can have is the cloud's to say: it refuses one too many, and the leader begins none.
+/// Checks that the node has an attached trunk ENI. The number of members is not checked here,
+/// because the leader stays within the instance type's limit and the cloud enforces it.
 pub(in crate::apply) fn check_trunk(context: &Context, row: &Node) -> Result<(), Refusal> {
     let mut enis = context.ledger.enis_of(row.id);
     let is_trunk = |eni: &Arc<Eni>| eni.kind == EniKind::Trunk && eni.state == EniState::InUse;
@@ -127,7 +132,8 @@ pub(in crate::apply) fn check_trunk(context: &Context, row: &Node) -> Result<(),
     }
 }
 
-/// Every ENI counts until the cloud has forgotten it, also one that is only planned.
+/// Checks that the node has a free ENI slot. An ENI uses a slot from when it is planned until the
+/// cloud has deleted it.
 pub(in crate::apply) fn check_slot(context: &Context, row: &Node) -> Result<(), Refusal> {
     let used = context.ledger.eni_slots_used(row.id);
     match used < row.eni_slots {

@@ -1,4 +1,4 @@
-//! A whole ENI goes, if everything on it is idle.
+//! Starts a cloud job that deletes an ENI. None of its addresses may be in use.
 
 use super::{at_rest, begun, detached, ended, in_use, job, take_back};
 use crate::apply::{Context, Decided, recovering};
@@ -8,7 +8,7 @@ use crate::row::{Change, Eni, EniKind, EniState, NO_NODE, Step, Work};
 use crate::version::INTEGRITY;
 use std::sync::Arc;
 
-/// One that is on nothing has [`NO_NODE`].
+/// Starts the deletion of an ENI of `node`. For a detached ENI, pass [`NO_NODE`].
 pub(super) fn decide(
     context: &Context,
     node: NodeId,
@@ -37,7 +37,7 @@ fn used(eni: &Eni, by: String) -> Refusal {
     }
 }
 
-/// Begins the deletion, whatever state the ENI is in.
+/// Starts the job that deletes the ENI, without checking whether the ENI is attached or detached.
 pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
     recovering::none_open(context)?;
     recovering::has_no_unlisted_pod(context, eni)?;
@@ -80,7 +80,7 @@ pub(in crate::apply) fn delete(context: &Context, eni: &Arc<Eni>) -> Decided {
     Ok(begun(job, changes))
 }
 
-/// Nothing comes onto it any more.
+/// Returns the change that marks the ENI as being deleted, so that it gets no more addresses.
 pub(in crate::apply) fn leaving(eni: &Arc<Eni>) -> Change {
     Change::Eni {
         number: eni.number,
