@@ -9,14 +9,17 @@ use crate::stored;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-/// Stands for a four-byte AS where only two bytes fit (RFC 6793).
+/// The reserved AS number that replaces a four-byte AS number where only two bytes fit (RFC 6793).
 const AS_TRANS: u32 = 23_456;
+/// The shortest non-zero hold time that BGP allows (RFC 4271).
 const HOLD_TIME_MIN_S: u16 = 3;
-/// They must leave room for routes in an UPDATE of 4,096 bytes.
+/// The maximum number of communities for one peer. They must leave room for routes in a BGP UPDATE
+/// message of 4,096 bytes.
 const COMMUNITIES_MAX: usize = 64;
-/// A row must fit a snapshot's chunk.
+/// The maximum encoded size of one BGP peer, so that its row fits into one chunk of a snapshot.
 const ROW_BYTES_MAX: usize = 48 * 1024;
-/// All peers go to the nodes in one message.
+/// The maximum encoded size of all BGP peers together, because the nodes receive them in one
+/// message.
 const ALL_BYTES_MAX: usize = 512 * 1024;
 
 pub(super) fn set(context: &Context, command: &SetBgpPeer) -> Decided {

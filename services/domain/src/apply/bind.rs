@@ -1,4 +1,8 @@
-//! The ADD: an attachment gets addresses, both families or none, dynamic or its claim's.
+//! Applies an ADD: binds (assigns) addresses to one interface of a pod sandbox.
+//!
+//! The leader has already chosen the addresses, and this module checks that the choice is still
+//! valid. The interface gets one address for each IP family of its vSwitch, or none at all. The
+//! addresses are either dynamic or belong to a claim. Start reading at `decide_by`.
 
 pub(super) mod addresses;
 mod claim;
@@ -18,22 +22,28 @@ use std::sync::Arc;
 
 pub(super) use addresses::is_tied;
 
-/// Whether the addresses are lent to the node's agent.
+/// Whether an ADD uses lent addresses. The ledger lends some pre-allocated addresses to each node's
+/// agent, so that pods can start while no leader is reachable.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lending {
-    /// They are not.
+    /// The addresses are not lent. The leader chose them.
     None,
-    /// It offers them, and the leader has chosen them.
+    /// The agent offered lent addresses, and the leader accepted them. The sandbox does not use
+    /// them yet.
     Offered,
-    /// It has given them to the sandbox, at this wall time.
+    /// The agent already gave the lent addresses to the sandbox, at this wall-clock time, without
+    /// waiting for the leader.
     Given { wall_ms: u64 },
 }
 
+/// Decides an ordinary ADD, for addresses that the leader has chosen.
 pub(super) fn decide(context: &Context, command: &Bind) -> Decided {
     decide_by(context, command, Lending::None)
 }
 
-/// The agent's word is taken as it is: the sandbox lives with these addresses, whatever else the ledger had for it.
+/// Decides an ADD for addresses that were lent to the node's agent. If the agent has already given
+/// them to the sandbox, they replace any allocation that the ledger has for that interface on this
+/// node.
 pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
     let bind = &command.bind;
     if bind.session.is_none() {
@@ -54,11 +64,18 @@ pub(super) fn decide_lent(context: &Context, command: &BindLent) -> Decided {
     }
 }
 
-/// Nothing while a recovery is open, also nothing that is bound: what the restored ledger has bound may have ended after the
-/// backup, and its address may be another's. Only the nodes know, and they say it before the recovery closes.
+/// Validates an ADD, and returns the changes that assign its addresses.
 ///
-/// Order of the checks: an earlier bind or DEL of the same key, node and vSwitch, an earlier sandbox of the same pod,
-/// the claim, the addresses, the node's room.
+/// The checks run in this order:
+/// 1. No recovery is open, and the request comes from the node's current boot and session.
+/// 2. The interface has no newer DEL. If it already has an allocation, a retry returns that.
+/// 3. The node and the vSwitch exist, and there is one address for each IP family.
+/// 4. The pod has no newer sandbox on this node. Older sandboxes are released.
+/// 5. For a static address, the pod may use the claim, and the previous pod is gone.
+/// 6. The addresses are available, and the node has room for them.
+///
+/// During a recovery, even retries are refused. A restored allocation may have ended after the
+/// backup, and another pod may have its address now. Only the nodes' reports can show that.
 fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
     recovering::none_open(context)?;
     let node = context.ledger.node(command.node);
@@ -87,7 +104,8 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
 
     let mut allocation = allocation(context, command, &wanted);
     if let Lending::Given { wall_ms } = lending {
-        // The ledger's time says when it was heard, this one when it was.
+        // Record when the agent actually assigned the addresses. `bound_at_ms` only shows when the
+        // ledger learned of it.
         allocation.bound_wall_ms = wall_ms.min(context.wall_ms);
     }
     let allocation = Arc::new(allocation);
@@ -113,7 +131,8 @@ fn decide_by(context: &Context, command: &Bind, lending: Lending) -> Decided {
     })
 }
 
-/// Older versions know no claims on ENIs.
+/// Refuses a static address on a node that uses ENIs if the cluster version is below 4, which added
+/// that feature.
 fn check_static(context: &Context, node: &nodes::Entry, command: &Bind) -> Result<(), Refusal> {
     let is_static = command.claim != BindClaim::None;
     match node.row.pool.is_some() && is_static && context.ledger.version() < STATIC {
@@ -128,7 +147,8 @@ fn check_static(context: &Context, node: &nodes::Entry, command: &Bind) -> Resul
     }
 }
 
-/// What was bound before a restore may have become another's in between, which its node has said.
+/// Refuses a retried ADD if, after a restore, a node has reported another sandbox that uses the
+/// same addresses.
 fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
     match recovering::other_user(context, &bound.addresses, Some(&bound.key)) {
         None => Ok(()),
@@ -140,8 +160,11 @@ fn check_alone(context: &Context, bound: &Allocation) -> Result<(), Refusal> {
     }
 }
 
-/// What the first made. If the runtime asked anew, and not the shim's own retry, a DEL from before that is too late. What was bound ahead is
-/// from now on what was asked for.
+/// Answers a repeated ADD with the existing allocation.
+///
+/// If the runtime invoked the plugin again, the allocation gets the newer invocation time, so that
+/// a DEL from before that time cannot release it. An allocation that was made in advance also gets
+/// the parameters of this ADD.
 fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
     let parameters = match bound.parameters {
         BOUND_AHEAD => command.parameters,
@@ -173,6 +196,7 @@ fn repeated(command: &Bind, bound: Arc<Allocation>) -> Decision {
     }
 }
 
+/// Builds the row for the new allocation. Its generation is the revision of this command.
 fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation {
     Allocation {
         key: command.key.clone(),
@@ -194,7 +218,8 @@ fn allocation(context: &Context, command: &Bind, wanted: &Wanted) -> Allocation 
     }
 }
 
-/// Ends an allocation that this bind takes the place of.
+/// Releases the allocation `before`, which this ADD replaces. Addresses that the new allocation
+/// takes over are left untouched.
 fn end(
     context: &Context,
     command: &Bind,
@@ -217,7 +242,7 @@ fn end(
     }
     if before.key != command.key {
         changes.push(ending::row_removed(before));
-        // Its ADD, if it is still under way, comes too late.
+        // Leave a tombstone, so that a delayed ADD of the replaced sandbox is refused.
         let (boot, invoked_at_ms) = match before.node == command.node {
             true => (&command.boot, command.invoked_at_ms),
             false => (&before.boot, before.invoked_at_ms),

@@ -1,15 +1,16 @@
-//! The ADD of several interfaces of one pod. Here only whether they belong together: each bind is a decision of its own, see
-//! `ledger/bind_all.rs`.
+//! Validates an ADD for several interfaces of one pod. This module only checks that the interfaces
+//! belong together. `ledger/bind_all.rs` then applies each one as a separate bind.
 
 use super::{Decided, Decision, invalid};
 use crate::command::{BindAll, Proposal};
 use crate::id::{AttachmentKey, BootId, PodIdentity};
 use crate::outcome::{Outcome, Refusal};
 
-/// Interfaces of one command. The largest machines have 16 network cards, and their pods an interface on each.
+/// The maximum number of interfaces in one ADD. The largest machines have 16 network cards, and a
+/// pod may have an interface on each.
 pub const INTERFACES_MAX: usize = 16;
 
-/// Whose an interface is, for whom, and in which boot.
+/// An interface to validate: its key, its pod, and the node's boot ID.
 pub type Interface<'a> = (&'a AttachmentKey, &'a PodIdentity, &'a BootId);
 
 pub(super) fn decide(proposal: &Proposal, command: &BindAll) -> Decided {
@@ -33,7 +34,8 @@ pub(super) fn decide(proposal: &Proposal, command: &BindAll) -> Decided {
     }
 }
 
-/// Whether these are interfaces of one sandbox, none of them there twice, and not too many.
+/// Checks that there are 1 to `INTERFACES_MAX` distinct interfaces, and that all belong to the same
+/// sandbox.
 pub fn check_interfaces(interfaces: &[Interface]) -> Result<(), Refusal> {
     let count = interfaces.len();
     if count == 0 || count > INTERFACES_MAX {

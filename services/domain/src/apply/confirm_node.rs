@@ -1,4 +1,6 @@
-//! A node's word after a recovery: what lives there is taken over where that fits, and else kept from everybody.
+//! Applies a node's report of its running pods after a recovery. Sandboxes that fit the ledger
+//! become normal allocations. The others are recorded as strays, and no new pod gets their
+//! addresses.
 
 mod adopt;
 mod place;
@@ -18,21 +20,23 @@ use crate::version::{AUDIT, MACHINES};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Sandboxes in one word: several times what the largest node runs, and within an entry's share of the log.
+/// The maximum number of sandboxes in one report. This is several times what the largest node runs,
+/// and still fits into a log entry.
 pub const LIVE_MAX: usize = 2_048;
-/// Addresses of one interface: one of each family is what we give; what a stranger gave may be a few more.
+/// The maximum number of addresses on a reported interface. Berth assigns one for each IP family,
+/// but another IPAM system may have assigned a few more.
 const LIVE_ADDRESSES_MAX: usize = 8;
 
-/// What this command has decided so far, on top of the ledger.
+/// The state while a node's report is being processed, including the changes decided so far.
 struct Work<'a, 'b> {
     context: &'a Context<'b>,
     command: &'a ConfirmNode,
-    /// The sandboxes named.
+    /// The interfaces that the report lists.
     named: BTreeSet<&'a AttachmentKey>,
     changes: Vec<Change>,
-    /// Addresses as they are after the changes so far.
+    /// The new state of each address that this report has touched so far.
     now: BTreeMap<IpAddr, AddressState>,
-    /// When the recovery began.
+    /// The revision at which the recovery began.
     began: Revision,
     adopted: u32,
     strays: u32,
@@ -145,7 +149,8 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Those that fit first, so that what does not fit sees them.
+    /// Processes all sandboxes in the report. Those that fit the ledger are adopted first, so that
+    /// the conflicting ones are then handled against the updated state.
     fn take_over(&mut self) {
         let command = self.command;
         let mut unfit: Vec<(&'a Live, StrayCause)> = Vec::new();
@@ -181,11 +186,16 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// What the backup has bound here and the node does not name has ended, and since then others may have had the address, here or elsewhere,
-    /// that nobody remembers. Left bound, it would go to a new sandbox at once, since its old holder is gone, and not wait for the last one's link.
+    /// Releases the node's restored allocations that the report does not list, because those
+    /// sandboxes have ended.
+    ///
+    /// Other pods may have used the addresses since the backup. If such an allocation stayed, a new
+    /// sandbox could take over its address at once, without waiting for the last user's interface
+    /// to disappear.
     fn end_unnamed(&mut self) {
         let context = self.context;
-        // An administrator's word is about what the ledger does not know.
+        // An administrator's confirmation only rules out pods that the ledger lacks, so it releases
+        // nothing.
         if context.ledger.version() < MACHINES || self.command.word == Word::Admin {
             return;
         }
@@ -201,8 +211,9 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Its DEL has been heard, and its link may outlive that: what nobody else has got rests as after any DEL. Of the claims
-    /// that it used it notes whether it was their own pod.
+    /// Handles a reported sandbox whose DEL has already arrived. Its interface may still exist, so
+    /// its unassigned addresses start the usual cooling period. For static addresses, `claims`
+    /// records whether the sandbox was the claim's own pod.
     fn let_rest(&mut self, live: &Live, claims: &mut BTreeMap<ClaimId, bool>) {
         for address in live.addresses.iter().copied() {
             if self.now.contains_key(&address) {
@@ -221,7 +232,7 @@ impl<'a, 'b> Work<'a, 'b> {
                     let rests = ending::cooling(self.context, vswitch.id, node, eni.as_ref());
                     self.pass(address, rests);
                 }
-                // Of an earlier user, perhaps nearly over.
+                // The cooling period from an earlier pod may be nearly over, so restart it.
                 Some(AddressState::Cooling { node, eni, .. }) => {
                     let node = node.unwrap_or(NodeId(0));
                     let rests = ending::cooling(self.context, vswitch.id, node, eni.as_ref());
@@ -238,13 +249,14 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// Its own bind is there as it says.
+    /// Returns true if the ledger already has this sandbox, on this node and with the same
+    /// addresses.
     fn is_known(&self, live: &Live) -> bool {
         let bound = self.context.ledger.allocation(&live.key);
         bound.is_some_and(|row| row.node == self.command.node && row.addresses == live.addresses)
     }
 
-    /// Its DEL overtook the report.
+    /// Returns true if the sandbox's DEL arrived before this report.
     fn is_buried(&self, live: &Live) -> bool {
         let tombstone = self.context.ledger.tombstone(&live.key);
         tombstone
@@ -256,7 +268,7 @@ impl<'a, 'b> Work<'a, 'b> {
         now.or_else(|| self.context.ledger.address_state(address))
     }
 
-    /// Adds changes, and sees addresses as they leave them.
+    /// Records the changes, and tracks the resulting address states so that later steps see them.
     fn change(&mut self, changes: Vec<Change>) {
         for change in &changes {
             if let Change::Address {
@@ -279,8 +291,9 @@ impl<'a, 'b> Work<'a, 'b> {
         }
     }
 
-    /// The node's warm addresses are warm no more: it has said that no sandbox has them. What stands on an ENI stays there, and is lent
-    /// to nobody: what an agent was told by the old cluster does not count.
+    /// Frees the node's pre-allocated addresses, now that the report shows that no sandbox uses
+    /// them. Addresses on an ENI stay pre-allocated there. They are no longer lent to the agent,
+    /// because loans from before the recovery are void.
     fn free_idle(&mut self) {
         let since = self.context.revision;
         let standing: Vec<_> = match self.command.node {

@@ -1,4 +1,5 @@
-//! Jobs on ENIs that are on no node. They hold idle static addresses, so that the cloud gives those to nobody else.
+//! Starts cloud jobs for detached ENIs. Such ENIs keep unused static addresses, so that the cloud
+//! does not give them to anything else.
 
 use super::{
     assign, begun, create_eni, job, of_a_cloud, one_call, paired, reserve, whole_claim,
@@ -11,10 +12,12 @@ use crate::row::{Eni, EniKind, EniState, NO_NODE, Work};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The cloud's limit for an ENI that is not attached: addresses of one family, with the primary one.
+/// The cloud's limit for addresses of one IP family on a detached ENI, including the primary
+/// address.
 pub const DETACHED_ADDRESSES_MAX: u32 = 10;
 
-/// It begins with a spare primary address and then takes claims' addresses, or it is one claim's own.
+/// Starts a job that creates a detached ENI. The ENI gets either the addresses of one claim, or a
+/// spare primary address so that several claims' addresses can be added later.
 pub(super) fn create(context: &Context, asked: &create_eni::Asked) -> Decided {
     let vswitch = of_a_cloud(context, asked.vswitch)?;
     one_call(asked.addresses)?;
@@ -32,7 +35,8 @@ pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr])
     let vswitch = of_a_cloud(context, eni.vswitch)?;
     paired(vswitch, addresses)?;
     whole_claims(context, addresses)?;
-    // Others would keep a claim's primary address from its pod.
+    // Do not add addresses to an ENI whose primary address is static. That ENI must be able to move
+    // to its pod's node, which other claims' addresses would prevent.
     let is_shareable = eni.kind == EniKind::Secondary && !is_claimed(context, &[eni.primary]);
     if !is_claimed(context, addresses) || !is_shareable {
         let reason = "an ENI without a node takes only a claim's addresses, and only if it is not one pod's own";
@@ -44,7 +48,8 @@ pub(super) fn assign(context: &Context, number: EniNumber, addresses: &[IpAddr])
     Ok(begun(job, changes))
 }
 
-/// An ENI that is on no node, and on its way to none.
+/// Returns the ENI with this number, or an error unless it is detached and not being attached or
+/// deleted.
 pub(super) fn kept<'a>(context: &Context<'a>, number: EniNumber) -> Result<&'a Arc<Eni>, Refusal> {
     let eni = context.ledger.eni(number);
     eni.filter(|eni| eni.state == EniState::Kept)

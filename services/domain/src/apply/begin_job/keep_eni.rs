@@ -1,6 +1,8 @@
-//! An ENI leaves its node with all its addresses, so that the cloud gives its static ones to nobody else.
+//! Starts a cloud job that detaches an ENI with all its addresses, so that the cloud does not give
+//! its static addresses to anything else.
 //!
-//! The job only detaches. The addresses stay what they are, and can leave the ENI meanwhile.
+//! The job only detaches the ENI. The addresses keep their state, and other jobs can remove them
+//! from the ENI meanwhile.
 
 use super::{begun, job, kept, origin};
 use crate::apply::{Context, Decided, invalid, recovering};
@@ -8,7 +10,8 @@ use crate::outcome::Refusal;
 use crate::row::{AddressState, Change, Eni, EniKind, EniState, Job, NO_NODE, OnEni, Work};
 use std::sync::Arc;
 
-/// Detaches an ENI that no pod uses from its node. One without a node leaves the instance that it is still on.
+/// Starts a job that detaches an ENI which no pod uses. If the ledger already has the ENI on no
+/// node, the job detaches it from the instance that it is still attached to.
 pub(super) fn decide(context: &Context, eni: &Arc<Eni>) -> Decided {
     let ledger = context.ledger;
     recovering::has_reported(context, eni.node)?;
@@ -48,7 +51,8 @@ pub(in crate::apply) fn detach_job(context: &Context, eni: &Eni) -> Job {
     }
 }
 
-/// Records the ENI, its addresses and its jobs on no node. It amends what `changes` says of those addresses already.
+/// Adds the changes that record the ENI, its addresses and its jobs as being on no node. If
+/// `changes` already has an entry for one of the addresses, that entry is updated.
 pub(in crate::apply) fn take_off_node(
     context: &Context,
     changes: &mut Vec<Change>,

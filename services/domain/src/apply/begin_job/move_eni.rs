@@ -1,5 +1,5 @@
-//! An ENI that a claim has for itself comes to another node, or leaves its node and stays on nothing. Whoever wants the claim's
-//! addresses next has them with the ENI, and nobody else in the cloud can take them meanwhile.
+//! Starts cloud jobs that move a claim's dedicated ENI to another node, or detach it. The addresses
+//! stay on the ENI throughout, so nothing else in the cloud can take them.
 
 use super::{begun, create_eni, job, keep_eni, take_over};
 use crate::apply::{Context, Decided, invalid, recovering};
@@ -12,7 +12,8 @@ use crate::row::{
 use crate::version::INTEGRITY;
 use std::sync::Arc;
 
-/// To this node; `holder` is the bind that it is taken from.
+/// Starts a job that moves the ENI to `node`. If a pod still has the ENI, `holder` must be the
+/// generation of that pod's allocation, which is then released.
 pub(super) fn come(
     context: &Context,
     node: &nodes::Entry,
@@ -37,7 +38,8 @@ pub(super) fn come(
     Ok(begun(job, changes))
 }
 
-/// Off its node, and to no other. Of [`NO_NODE`]: a late call may have put it on one, which it leaves again.
+/// Starts a job that detaches the ENI from `node` and keeps it. `node` may be [`NO_NODE`] if a
+/// delayed call may have attached the ENI to some instance.
 pub(super) fn stay(context: &Context, node: NodeId, number: EniNumber) -> Decided {
     let ledger = context.ledger;
     if let Some(eni) = ledger
@@ -69,7 +71,8 @@ pub(super) fn stay(context: &Context, node: NodeId, number: EniNumber) -> Decide
     Ok(begun(job, changes))
 }
 
-/// The ENI at rest, and the claim that has it for itself.
+/// Returns the ENI and the claim that owns all of its addresses. Returns an error if the ENI is
+/// shared, or a job is working on it.
 fn of_one_claim<'a>(
     context: &Context<'a>,
     number: EniNumber,
@@ -123,7 +126,7 @@ fn check_target(context: &Context, node: &nodes::Entry, eni: &Eni) -> Result<(),
     super::check_total(context, node, &context.ledger.addresses_on(eni))
 }
 
-/// The ENI as it is on its way, and the job.
+/// Returns the ENI's row for the duration of the move, and the job that moves it.
 fn moving(context: &Context, eni: &Eni, to: NodeId) -> (Eni, Job) {
     let after = Eni {
         node: to,
@@ -140,7 +143,7 @@ fn moving(context: &Context, eni: &Eni, to: NodeId) -> (Eni, Job) {
     (after, job)
 }
 
-/// What an ENI of this node leaves.
+/// Describes this node as the place that a moving ENI is detached from.
 pub(in crate::apply) fn origin(node: &Node) -> Origin {
     Origin {
         node: node.id,
@@ -148,7 +151,8 @@ pub(in crate::apply) fn origin(node: &Node) -> Origin {
     }
 }
 
-/// The claim's addresses, which nobody uses, are the job's from now on.
+/// Returns the changes that give the claim's addresses the state `after`. Returns an error if a pod
+/// or another job has one of them.
 fn held(context: &Context, claim: &Claim, after: &AddressState) -> Result<Vec<Change>, Refusal> {
     let taken = |at: &std::net::IpAddr| match context.ledger.address_state(*at) {
         before @ Some(AddressState::Held { .. }) => Ok(Change::address(

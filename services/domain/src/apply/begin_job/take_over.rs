@@ -1,4 +1,6 @@
-//! A static address leaves the ENI of a pod that is deleted. Once the cloud has it there no more that pod is silent, whether it lives or not.
+//! Starts a cloud job that takes a static address away from a deleted pod whose node does not
+//! respond. Once the cloud has removed the address from the ENI, that pod cannot use it, even if it
+//! still runs.
 
 use super::{begun, in_use, job, leaving};
 use crate::apply::{Context, Decided, ending, invalid, recovering};
@@ -47,7 +49,7 @@ pub(super) fn decide(
     Ok(begun(job, changes))
 }
 
-/// Who holds it by that bind.
+/// Returns the allocation that uses the claim, or an error unless it has the expected generation.
 pub(super) fn holder<'a>(
     context: &Context<'a>,
     claim: &Claim,
@@ -75,7 +77,9 @@ pub(super) fn holder<'a>(
     context.ledger.allocation(key).ok_or_else(missing)
 }
 
-/// Its sandbox is nobody's any more; its late ADD is refused, its late DEL changes nothing.
+/// Returns the changes that release the claim's current allocation, and give its addresses the
+/// state `after`. They include a tombstone, so that a delayed ADD of that sandbox is refused. A
+/// delayed DEL has no effect.
 pub(super) fn ended(
     context: &Context,
     (claim, holder): (&Arc<Claim>, &Arc<Allocation>),

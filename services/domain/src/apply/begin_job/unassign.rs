@@ -1,4 +1,6 @@
-//! Idle addresses leave their ENI, or the held ones of a claim. What is bound or resting never does.
+//! Starts a cloud job that removes unused addresses from an ENI. They must be warm (pre-allocated),
+//! or belong to a claim without a pod. Addresses that are in use or were just released are never
+//! removed.
 
 use super::{begun, detached, in_use, job, one_call, take_back, whole_claim};
 use crate::apply::{Context, Decided, invalid, recovering};
@@ -17,7 +19,8 @@ pub(super) fn decide(
         detached::kept(context, eni)?
     } else {
         context.node(node)?;
-        // Its node has not said whether it is warm still.
+        // After a recovery, wait for the node's report, because a pod may use an address that looks
+        // unused.
         recovering::has_reported(context, node)?;
         in_use(context, node, eni)?
     };

@@ -1,4 +1,4 @@
-//! Whether the addresses chosen for a bind may be bound, and whether the node has room for them.
+//! Checks that the addresses chosen for an ADD are available, and that the node has room for them.
 
 use super::Lending;
 use super::claim::Wanted;
@@ -13,10 +13,15 @@ use crate::row::{AddressState, Allocation, Change, EniKind, OnEni, VSwitch};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What each address was before, in the order of the command.
+/// The addresses of an ADD in the command's order, each with its state before the ADD. `None` means
+/// that the address has no row, and so is free.
 pub(super) type Places = Vec<(IpAddr, Option<AddressState>)>;
 
-/// Free ones, this node's warm ones, or the claim's; else the choice was stale. What is lent to the agent is bound by its word alone.
+/// Checks that the pod may get each chosen address, and returns their current states.
+///
+/// An address must be free, pre-allocated to this node, or owned by the pod's claim. An address
+/// that is lent to the agent can be used only if the agent offers it. Otherwise the leader's choice
+/// was stale, and `Refusal::Taken` makes it choose again.
 pub(super) fn check(
     context: &Context,
     command: &Bind,
@@ -33,7 +38,8 @@ pub(super) fn check(
         given::in_range(vswitch, address)?;
         let before = context.ledger.address_state(address);
         let fit = match (wanted, &before) {
-            // The claim was checked, and its addresses are with it, where the pod is.
+            // The pod's right to the claim was checked earlier. Here, check that the address
+            // belongs to that claim and, in a cloud, is already on the pod's ENI.
             (Wanted::Existing(claim), Some(AddressState::Held { claim: by, on })) => {
                 *by == claim.id && is_here(command, on.as_ref(), of_the_cloud)
             }
@@ -42,7 +48,8 @@ pub(super) fn check(
                 !of_the_cloud || holder.is_some_and(|holder| holder.eni == command.eni)
             }
             (Wanted::Existing(_), _) => false,
-            // It could not leave without its ENI.
+            // The primary address of a shared ENI cannot become static, because it could never move
+            // to another node.
             (Wanted::New { .. } | Wanted::Elsewhere(_), _)
                 if of_the_cloud && is_primary(context.ledger, place, address) =>
             {
@@ -53,7 +60,8 @@ pub(super) fn check(
                 is_heard && *node == command.node && *eni == command.eni
             }
             _ if lending != Lending::None => false,
-            // Nobody uses an address before the cloud has confirmed that it is on the ENI.
+            // A free address can be assigned directly only without a managed ENI. In a cloud, a job
+            // must first add it to the ENI.
             (_, None | Some(AddressState::Free { .. })) => !of_the_cloud,
             (_, Some(AddressState::Idle { node, eni })) => {
                 *node == command.node && *eni == command.eni
@@ -68,7 +76,8 @@ pub(super) fn check(
     Ok(places)
 }
 
-/// Whether a held address stands where this bind wants it: on its ENI, or on none.
+/// Returns true if a claim's unused address is where this ADD needs it: on the pod's ENI, or on no
+/// ENI if the pod does not use a managed ENI.
 fn is_here(command: &Bind, on: Option<&OnEni>, of_the_cloud: bool) -> bool {
     match on {
         Some(on) => on.node == command.node && Some(&on.eni) == command.eni.as_ref(),
@@ -76,7 +85,8 @@ fn is_here(command: &Bind, on: Option<&OnEni>, of_the_cloud: bool) -> bool {
     }
 }
 
-/// Whether it is the first address of an ENI that has others: those come and go, it does not.
+/// Returns true if `address` is the primary address of a shared ENI. Unlike the other addresses, it
+/// cannot be removed from that ENI.
 pub(crate) fn is_primary(
     ledger: &Ledger,
     (node, eni): (NodeId, Option<&EniId>),
@@ -97,21 +107,24 @@ pub(crate) fn is_primary(
     }
 }
 
-/// Whether an allocation has an address that cannot leave its ENI, and so can be no claim's.
+/// Returns true if one of the allocation's addresses cannot leave its ENI, and so cannot become a
+/// static address.
 pub(in crate::apply) fn is_tied(ledger: &Ledger, row: &Allocation) -> bool {
     let place = (row.node, row.eni.as_ref());
     { row.addresses.iter() }.any(|at| is_primary(ledger, place, *at))
 }
 
-/// Whether an ENI is one that Berth has made: its addresses come and go by jobs.
-/// On a node in a pool there are no others.
+/// Returns true if Berth manages the ENI, so that only cloud jobs add and remove its addresses.
+/// This is always true on a node in a pool.
 pub(in crate::apply) fn is_ours(context: &Context, node: NodeId, eni: Option<&EniId>) -> bool {
     let row = context.ledger.node(node);
     row.is_some_and(|row| row.pool.is_some())
         || eni.is_some_and(|id| context.ledger.eni_named(node, id).is_some())
 }
 
-/// Warm addresses and those of ended allocations stand on the node already.
+/// Checks that the addresses fit within the node's ENI capacity. Addresses that already count
+/// against the node, such as pre-allocated ones, need no extra room. The allocations in `ended` may
+/// free some room.
 pub(super) fn check_room(
     command: &Bind,
     node: &nodes::Entry,
@@ -151,7 +164,7 @@ pub(super) fn check_room(
     Ok(())
 }
 
-/// The changes that bind the addresses.
+/// Adds the changes that mark each address as bound to the allocation.
 pub(super) fn bind(changes: &mut Vec<Change>, allocation: &Allocation, places: Places) {
     for (address, before) in places {
         let after = AddressState::Bound {

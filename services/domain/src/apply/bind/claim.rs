@@ -1,4 +1,4 @@
-//! Whether a bind is static, and whether the claim may have a new holder.
+//! Determines which claim an ADD uses, if any, and checks that the claim's previous pod is gone.
 
 use super::Lending;
 use crate::apply::{
@@ -16,16 +16,17 @@ use crate::row::{
 use crate::version::AUDIT;
 use std::sync::Arc;
 
-/// Which claim's addresses are bound.
+/// How an ADD relates to a claim, after validation.
 pub(super) enum Wanted {
-    /// None's.
+    /// The addresses are dynamic, and belong to no claim.
     Dynamic,
     Existing(Arc<Claim>),
-    /// This one's, which gets them in place of its own.
+    /// The claim moves to another vSwitch, and gets the chosen addresses instead of its old ones.
     Elsewhere(Arc<Claim>),
-    /// This one's, beside its holder, for this migration.
+    /// The sandbox is the target of a live migration, and shares the claim's addresses with the
+    /// source sandbox.
     Standby(Arc<Claim>, Arc<Migration>),
-    /// One that this command makes.
+    /// The ADD creates a new claim for the chosen addresses.
     New {
         name: ClaimName,
         policy: Policy,
@@ -46,13 +47,15 @@ impl Wanted {
         }
     }
 
-    /// Whether the claim leaves what this allocation had of it.
+    /// Returns true if the claim is moving to new addresses, and `before` is the allocation that
+    /// has its old ones.
     pub(super) fn leaves(&self, before: &Allocation) -> bool {
         matches!(self, Self::Elsewhere(claim) if before.claim == Some(claim.id))
     }
 }
 
-/// The holders that are proven gone by this bind join `ended`.
+/// Validates the claim that the ADD requests, and returns how the ADD uses it. If the claim's
+/// previous sandbox is proven to be gone, its allocation is added to `ended`.
 pub(super) fn wanted(
     context: &Context,
     command: &Bind,
@@ -86,7 +89,9 @@ pub(super) fn wanted(
         }
         BindClaim::Existing(id) => {
             let claim = context.ledger.claim(*id).ok_or_else(chosen_again)?;
-            // A repeat names what it had; who comes anew says why a slot or a key is his.
+            // Only a claim that is named after a pod can be requested by ID here. Retries were
+            // handled earlier, and a new request for a slot or key must state why the pod may use
+            // it.
             if claim.name.pod().is_none() {
                 return Err(chosen_again());
             }
@@ -100,7 +105,8 @@ pub(super) fn wanted(
         }
         BindClaim::Elsewhere(id) => {
             let claim = context.ledger.claim(*id);
-            // Who has a slot or a key has it where that is.
+            // Only a claim that is named after a pod can follow it to another vSwitch. Slot and key
+            // claims stay where they are.
             let moves = |claim: &&Arc<Claim>| {
                 claim.name.pod().is_some() && claim.vswitch != command.vswitch
             };
@@ -113,14 +119,17 @@ pub(super) fn wanted(
             }
             let vswitch = &context.vswitch(command.vswitch)?.row;
             security_groups::of_claim(vswitch, &claim.security_groups)?;
-            // A job never ends while its zone is down. It keeps the old addresses from others until then.
+            // Before cluster version 11, wait for any cloud job that is moving the old addresses.
+            // Later versions do not wait, because a job cannot finish while its zone is down. The
+            // job keeps the old addresses from being reused until it ends.
             if context.ledger.version() < crate::version::LOSSES {
                 check_arrived(context, claim)?;
             }
             check_holder(context, command, claim, ended)?;
             Ok(Wanted::Elsewhere(claim.clone()))
         }
-        // The pod's own claim comes first.
+        // If the pod has a claim under its own name, that claim takes precedence, so the leader
+        // must choose again.
         BindClaim::Slot { .. } | BindClaim::Key { .. } | BindClaim::Owned { .. }
             if has_own_claim(context, command, &own) =>
         {
@@ -191,7 +200,8 @@ pub(super) fn wanted(
     }
 }
 
-/// A claim that is there, with just these addresses.
+/// Checks that an existing claim has exactly the chosen addresses, and that its previous pod is
+/// gone.
 fn existing(
     context: &Context,
     command: &Bind,
@@ -208,7 +218,8 @@ fn existing(
     Ok(Wanted::Existing(claim.clone()))
 }
 
-/// One that several pods may have, one at a time. It is made if it is not there.
+/// Handles a claim that successive pods share, such as a slot or a key. Uses the existing claim
+/// with the name in `new`, or returns `new` if the claim must be created.
 fn shared(
     context: &Context,
     command: &Bind,
@@ -225,7 +236,8 @@ fn shared(
     }
 }
 
-/// Whether the claim that is named after this interface exists, and is not another network's.
+/// Returns true if a claim named after this pod interface exists, and does not belong to another
+/// network.
 fn has_own_claim(context: &Context, command: &Bind, own: &ClaimName) -> bool {
     let key = &command.key;
     let is_positional = context.ledger.version() < AUDIT || key.is_of_cluster_network();
@@ -239,7 +251,8 @@ fn has_own_claim(context: &Context, command: &Bind, own: &ClaimName) -> bool {
     })
 }
 
-/// A static address goes to no other identity (A3).
+/// Checks that a new claim is named after the requesting pod, so that a static address never goes
+/// to another pod (invariant A3).
 fn check_identity(
     context: &Context,
     command: &Bind,
@@ -259,8 +272,13 @@ fn anothers(name: &ClaimName, own: &ClaimName) -> Refusal {
     invalid("claim", reason)
 }
 
-/// A new holder needs proof that the old one is gone: a settled DEL, a newer sandbox of the same pod on the
-/// same node, a new boot of that node, or the end of a session that silences it.
+/// Checks that the claim's previous pod can no longer use the addresses. Any of these proves that:
+/// - its DEL has arrived, and the waiting period after it has passed,
+/// - this ADD is for a newer sandbox of the same pod on the same node,
+/// - this ADD comes from the same node after a reboot, or
+/// - its node's session has expired, and the node has blocked the address.
+///
+/// If the previous allocation still exists, it is added to `ended`.
 fn check_holder(
     context: &Context,
     command: &Bind,
@@ -290,7 +308,8 @@ fn check_holder(
     if ended.iter().any(|before| before.key == *key) {
         return Ok(());
     }
-    // An adopted sandbox may have no boot id, which proves no reboot.
+    // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
+    // reboot.
     let has_boot = |holder: &Allocation| {
         !holder.boot.as_str().is_empty() || context.ledger.version() < crate::version::OVERLAY
     };
@@ -313,7 +332,8 @@ fn check_holder(
     }
 }
 
-/// Who had an address that a job moves may answer at it until the cloud has taken it off.
+/// Refuses the ADD while a cloud job is moving one of the claim's addresses. The previous pod may
+/// still use the address until the cloud has removed it from the old ENI.
 fn check_arrived(context: &Context, claim: &Claim) -> Result<(), Refusal> {
     let job_of = |at| match context.ledger.address_state(at) {
         Some(AddressState::Reserved { job, .. } | AddressState::Releasing { job, .. }) => Some(job),
@@ -337,7 +357,8 @@ fn described(context: &Context, key: &AttachmentKey, holder: Option<&Allocation>
     }
 }
 
-/// The claim's change: made, or bound to its new holder. What it had elsewhere cools.
+/// Adds the change that creates the claim, or binds it to the new allocation. If the claim moves to
+/// new addresses, its old ones are released.
 pub(super) fn bind(
     context: &Context,
     changes: &mut Vec<Change>,

@@ -1,4 +1,5 @@
-//! What was there before a bind: the same ADD, a DEL that came first, an older sandbox of the same pod.
+//! Compares an ADD with what the ledger already has for the pod. It detects retries, DELs that
+//! overtook the ADD, and older sandboxes of the same pod.
 
 use super::Lending;
 use crate::apply::Context;
@@ -9,16 +10,19 @@ use crate::planted::{self, Planted};
 use crate::row::{Allocation, BOUND_AHEAD, UNKNOWN_PARAMETERS};
 use std::sync::Arc;
 
-/// What the key's own past says.
+/// The existing allocation, if any, of the interface that an ADD is for.
 pub(super) enum Earlier {
-    /// It is bound, with the same parameters, in the same boot.
+    /// The ADD repeats the request that created this allocation, in the same boot.
     Repeat(Arc<Allocation>),
-    /// It was bound in another boot of the node: that sandbox is gone.
+    /// This allocation is outdated and must be replaced. Either the node has rebooted, or the agent
+    /// gave the sandbox other addresses.
     Ended(Arc<Allocation>),
-    /// Nothing.
+    /// The interface has no allocation.
     None,
 }
 
+/// Looks up the existing allocation of the ADD's interface. Returns an error if a newer DEL has
+/// already arrived, or if the interface was requested with other parameters or on another node.
 pub(super) fn of_key(
     context: &Context,
     command: &Bind,
@@ -40,7 +44,9 @@ pub(super) fn of_key(
     };
     let same_boot = bound.boot == command.boot;
     if matches!(lending, Lending::Given { .. }) && bound.node == command.node {
-        // It was bound, and the answer lost: what the agent gave the sandbox instead is what lives.
+        // The agent has already given lent addresses to the sandbox, for example because the reply
+        // to its first request was lost. The sandbox uses those, so they replace a different
+        // allocation.
         return Ok(match same_boot && bound.addresses == command.addresses {
             true => Earlier::Repeat(bound.clone()),
             false => Earlier::Ended(bound.clone()),
@@ -55,8 +61,9 @@ pub(super) fn of_key(
     }
 }
 
-/// What was adopted is for its pod, whatever that asks for now: its runtime set it up before anybody here knew of it. What was bound ahead
-/// is for its pod too: nobody has asked for it before.
+/// Returns true if the ADD repeats the request that created the allocation. An allocation that was
+/// imported, recovered or made in advance has no recorded parameters, so it matches any ADD for the
+/// same pod.
 fn is_asked_for(bound: &Allocation, command: &Bind) -> bool {
     match bound.parameters {
         UNKNOWN_PARAMETERS | BOUND_AHEAD => bound.pod == command.pod,
@@ -64,7 +71,9 @@ fn is_asked_for(bound: &Allocation, command: &Bind) -> bool {
     }
 }
 
-/// Older sandboxes of the same pod uid, network and interface on the same node: one of them at most is alive, the newest.
+/// Adds the pod's older sandboxes to `ended`, if they have the same node, network and interface.
+/// Only the newest such sandbox can be running. Returns an error if a newer sandbox already has an
+/// allocation.
 pub(super) fn of_pod(
     context: &Context,
     command: &Bind,
@@ -88,7 +97,8 @@ pub(super) fn of_pod(
             continue;
         }
         if other.boot == command.boot && other.invoked_at_ms > command.invoked_at_ms {
-            // The newer sandbox is bound already: this ADD is the older one's, late.
+            // A newer sandbox already has its addresses, so this is a delayed ADD of an older
+            // sandbox.
             return Err(Refusal::Tombstone {
                 key: command.key.clone(),
             });

@@ -1,4 +1,4 @@
-//! A living sandbox that fits becomes an allocation like any other.
+//! Turns a sandbox that a node reported after a recovery into a normal allocation.
 
 use super::place::Fit;
 use super::{LIVE_MAX, Work};
@@ -57,8 +57,9 @@ impl Work<'_, '_> {
         self.adopted += 1;
     }
 
-    /// An ENI that is its pod's alone may have come here with it since the backup. Where the node has no slot for it by what is known, the
-    /// ledger forgets it, and nobody touches it as long as its pod lives.
+    /// Moves a pod's dedicated ENI to the reporting node, because the ENI may have moved there
+    /// since the backup. If the ledger shows no free slot on that node, the ENI's row is deleted
+    /// instead. Berth then leaves the ENI alone while its pod runs.
     fn follow(&self, live: &Live) -> Option<Change> {
         let ledger = self.context.ledger;
         let node = ledger.node(self.command.node)?;
@@ -113,8 +114,10 @@ impl Work<'_, '_> {
         }
     }
 
-    /// A generation is of one bind, and one word adopts many: they get numbers that the jump skipped, so no revision has
-    /// or will have them. From above, far from what the old cluster gave.
+    /// Returns a unique generation for the next reported sandbox. One report covers many sandboxes,
+    /// so they cannot all use its revision. Instead they get numbers from the range that the
+    /// recovery skipped, counting down from the top to stay far from the numbers used before the
+    /// recovery.
     pub(super) fn next_generation(&self) -> Generation {
         if self.command.word == Word::Outvoted {
             return Generation(self.context.revision.0);

@@ -1,4 +1,6 @@
-//! Whether what lives can be called its own: by the rules of a bind, but for room, because it is there already.
+//! Checks whether a sandbox that was reported after a recovery can become a normal allocation. The
+//! rules are those of an ADD, except that the node's capacity is not checked, because the sandbox
+//! already runs.
 
 use super::Work;
 use crate::apply::given;
@@ -9,18 +11,20 @@ use crate::version::AUDIT;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Where a living sandbox fits.
+/// Describes how a reported sandbox fits into the ledger.
 pub(super) struct Fit {
     pub(super) vswitch: VSwitchId,
-    /// Its pod's own, with just these addresses.
+    /// The pod's own claim, if it has exactly the reported addresses.
     pub(super) claim: Option<Arc<Claim>>,
-    /// Of this node, not named by it, and in the way: gone by the node's own word.
+    /// The conflicting allocations on the same node that must be released. The node's report shows
+    /// that they no longer exist.
     pub(super) ended: Vec<Arc<Allocation>>,
 }
 
 impl Fit {
-    /// A static address can pass on while its old sandbox exists, so only all reports together say who holds it. On an ENI the cloud
-    /// has decided that.
+    /// Returns true if the sandbox can be adopted only after all nodes have reported. A static
+    /// address can move to a new pod while the old sandbox still exists, so another node may report
+    /// a newer pod. For an address on an ENI, the cloud has normally settled that already.
     pub(super) fn must_wait(&self, live: &Live) -> bool {
         let claim = self.claim.as_ref().map(|claim| &claim.name);
         let is_doubtful = |bind: &ReportedBind| {
@@ -43,7 +47,8 @@ impl Work<'_, '_> {
         if given::families_complete(vswitch, &live.addresses).is_err() {
             return Err(StrayCause::Families);
         }
-        // A slot's or a key's was given to it by whoever knew that it may have it.
+        // For a slot or key claim, the name check is enough. The leader verified the other
+        // conditions when it originally assigned the address.
         let claim = ledger
             .claim_with(live.addresses[0])
             .filter(|claim| claim.name.admits(&live.key, &live.pod, ledger.version()))
@@ -91,7 +96,9 @@ impl Work<'_, '_> {
         }
     }
 
-    /// What is bound in the way must be this node's, unnamed by it, and leave nothing that would have to be decided too.
+    /// Adds the conflicting allocation `bound` to those that must be released, or returns `cause`
+    /// if that is not safe. It must be on this node, must be missing from the report or replaced by
+    /// `live`, and must not belong to a different claim.
     fn end(
         &self,
         fit: &mut Fit,

@@ -1,4 +1,5 @@
-//! Once all nodes have reported: repeats for one stray, step by step, what the lost cluster did after its backup.
+//! Resolves strays, which are reported sandboxes that did not fit the restored ledger. Once all
+//! nodes have reported, this repeats step by step the changes that were lost after the backup.
 
 use super::Work;
 use super::place::Fit;
@@ -12,7 +13,8 @@ use crate::row::{
 };
 use std::sync::Arc;
 
-/// The next step towards a stray's adoption or end. None = it stays a stray for now.
+/// Returns the changes of the next step towards adopting or removing a stray (a reported sandbox
+/// that did not fit the restored ledger). Returns `None` if no step is possible now.
 pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec<Change>> {
     let ledger = context.ledger;
     if ledger.is_superseded(stray) {
@@ -45,7 +47,8 @@ pub(crate) fn resolve_stray(context: &Context, stray: &Arc<Stray>) -> Option<Vec
 }
 
 fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> Option<Vec<Change>> {
-    // Container ids are unique only on their node.
+    // Container IDs are unique only within a node, so the same key on another node may be an
+    // unrelated sandbox.
     let is_namesake = earlier.key == stray.key
         && earlier.node != stray.node
         && earlier.addresses != stray.addresses;
@@ -58,7 +61,8 @@ fn end_earlier(context: &Context, stray: &Stray, earlier: &Arc<Allocation>) -> O
     Some(changes)
 }
 
-/// The vSwitch that has all its addresses, and keeps them for it.
+/// Returns the vSwitch that contains all of the reported sandbox's addresses, provided that they
+/// are still withheld for that sandbox.
 fn fitting_vswitch(ledger: &Ledger, stray: &Stray) -> Option<VSwitchId> {
     let vswitch = ledger.vswitch_containing(*stray.addresses.first()?)?;
     given::families_complete(vswitch, &stray.addresses).ok()?;
@@ -76,7 +80,8 @@ fn is_own(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
     };
     let is_named = match stray.claim() {
         Some(name) => *name == claim.name,
-        // An agent does not hear of a claim that is made for its running pod.
+        // The agent reported no claim, but it is not notified when a claim is created for a running
+        // pod. So the claim may still be this pod's.
         None => claim.name.pod().is_some() || !stray.bind().is_some_and(is_remembered),
     };
     is_named
@@ -84,7 +89,9 @@ fn is_own(ledger: &Ledger, claim: &Claim, stray: &Stray) -> bool {
         && claim.name.admits(&stray.key, &stray.pod, ledger.version())
 }
 
-/// The lost cluster could bind the stray only after this claim had ended, moved or changed hands.
+/// Deletes a restored claim that conflicts with a newer reported sandbox. That sandbox could only
+/// get its addresses after the claim was deleted, moved or transferred. Returns `None` if the claim
+/// is in use or is not outdated.
 fn end_claim(context: &Context, stray: &Stray, claim: &Arc<Claim>) -> Option<Vec<Change>> {
     let is_held = matches!(claim.state, ClaimState::Held { .. });
     if !is_held || !context.ledger.is_outdated_by(claim.generation, stray) {
@@ -96,7 +103,8 @@ fn end_claim(context: &Context, stray: &Stray, claim: &Arc<Claim>) -> Option<Vec
     Some(changes)
 }
 
-/// None = it has no claim, or its claim cannot be made again.
+/// Returns the changes for the next step in re-creating the claim that a reported sandbox had.
+/// Returns `None` if it had no claim, or the claim cannot be re-created.
 fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option<Vec<Change>> {
     let ledger = context.ledger;
     let name = stray
@@ -123,7 +131,8 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     };
     if let Some(life_cycle) = row.life_cycle.as_mut().map(Arc::make_mut) {
         life_cycle.had_holder = true;
-        // These are what a report says if nobody knows better.
+        // A report contains these default policies when the real one is unknown, so mark them as
+        // assumed.
         life_cycle.is_policy_assumed = match name.identity {
             ClaimIdentity::Slot { .. } | ClaimIdentity::IpamClaim(_) => false,
             ClaimIdentity::Vm(_) => policy == Policy::Delete,
@@ -133,7 +142,8 @@ fn restore_claim(context: &Context, stray: &Stray, vswitch: VSwitchId) -> Option
     Some(disputed.chain([create_claim::made(row)]).collect())
 }
 
-/// None for a slot that no template has.
+/// Returns the release policy for a re-created claim. Returns `None` for a slot that no existing
+/// claim template allows.
 fn policy(ledger: &Ledger, name: &ClaimName, vswitch: VSwitchId, stray: &Stray) -> Option<Policy> {
     let reported = stray.bind()?.policy;
     let ClaimIdentity::Slot { number, .. } = name.identity else {
@@ -162,7 +172,8 @@ fn adopt(
         claim: claim.cloned(),
         ended: Vec::new(),
     };
-    // Without details it shares its number with the other strays of its report.
+    // A stray without details has the same generation as the other strays of its report, so give it
+    // a new one.
     let generation = stray
         .details
         .as_ref()

@@ -1,4 +1,5 @@
-//! A living sandbox that does not fit is remembered as a stray, and its addresses are kept from everybody.
+//! Records reported sandboxes that do not fit the restored ledger as strays, and keeps their
+//! addresses from being assigned to other pods.
 
 use super::Work;
 use crate::command::Live;
@@ -11,7 +12,9 @@ use std::sync::Arc;
 // === impl Work ===
 
 impl Work<'_, '_> {
-    /// The report of a node that was silent, or confirmed too early. It ends nothing, because the ledger has gone on since.
+    /// Handles a report that arrives late, because the node was unreachable or an administrator
+    /// confirmed it too early. This only adds sandboxes. It releases nothing, because the ledger
+    /// may have changed since the recovery.
     pub(super) fn add_late(&mut self) {
         let (ledger, command) = (self.context.ledger, self.command);
         let is_the_clouds =
@@ -29,7 +32,9 @@ impl Work<'_, '_> {
         }
     }
 
-    /// Nobody confirms this node's word, so it gets only addresses that it could have asked for. The audit reports the others.
+    /// Handles a sandbox from a node that has seen changes which neither the ledger nor the other
+    /// nodes confirm. The sandbox gets only addresses that the node could have requested with an
+    /// ADD. The audit reports the others.
     pub(super) fn add_outvoted(&mut self) {
         let command = self.command;
         let [live] = &command.live[..] else { return };
@@ -58,7 +63,8 @@ impl Work<'_, '_> {
             return;
         }
         match self.place(live) {
-            // Its claim is made again by the steps that follow.
+            // Record the sandbox as a stray for now. The steps that resolve strays then re-create
+            // its claim.
             Ok(fit) if fit.ended.is_empty() && fit.must_wait(live) => {
                 self.keep_from_everybody(live, StrayCause::Undecided);
             }
@@ -94,13 +100,15 @@ impl Work<'_, '_> {
             self.contest(*address);
         }
         match cause {
-            // It fits, and only waits for the last report.
+            // Count the sandbox as adopted, because it fits and only waits for the last node's
+            // report.
             StrayCause::Undecided => self.adopted += 1,
             _ => self.strays += 1,
         }
     }
 
-    /// Whoever has it keeps it; nobody gets it.
+    /// Withholds an address that a reported sandbox uses, so that no new pod gets it. An existing
+    /// allocation keeps the address.
     fn contest(&mut self, address: IpAddr) {
         let excluded = |vswitch: &Arc<crate::row::VSwitch>| vswitch.excludes(address);
         let vswitch = self.context.ledger.vswitch_containing(address);
@@ -125,7 +133,8 @@ impl Work<'_, '_> {
             Some(AddressState::Held { claim, .. }) => {
                 self.pass(address, AddressState::Disputed { claim })
             }
-            // Whatever else this word says, it stays so.
+            // Leave the state unchanged, but mark the address as handled so that the rest of this
+            // report does not change it.
             Some(other) => {
                 self.now.insert(address, other);
             }
