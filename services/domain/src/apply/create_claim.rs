@@ -1,4 +1,5 @@
-//! A new claim: free addresses, one per family, or those that its pod has now, are kept for whoever its name says.
+//! Creates a claim. It gets either free addresses, one for each IP family, or the addresses that
+//! its running pod already has.
 
 mod in_use;
 
@@ -48,7 +49,8 @@ pub(super) fn decide(context: &Context, command: &CreateClaim) -> Decided {
     })
 }
 
-/// The claim's policy applies at once, so that it also ends if the pod never starts.
+/// Creates a claim on behalf of a waiting ADD. Its release policy applies at once, so that the
+/// claim is also deleted if the pod never starts.
 pub(super) fn for_add(context: &Context, command: &CreateClaim) -> Decided {
     check_name(context, &command.name)?;
     check_policy(&command.name, command.policy)?;
@@ -74,7 +76,8 @@ pub(super) fn for_add(context: &Context, command: &CreateClaim) -> Decided {
     })
 }
 
-/// Free addresses of the vSwitch, one per family, are the claim's from now on.
+/// Checks that there is one address for each IP family of the vSwitch, and adds the changes that
+/// give them to the claim.
 pub(super) fn keep(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -85,7 +88,8 @@ pub(super) fn keep(
     hold(context, changes, vswitch, claim, addresses)
 }
 
-/// Holds some of a claim's addresses for it. They must be free, or a whole set that is warm on one ENI.
+/// Adds the changes that give these addresses to the claim. They must be free, or be a complete set
+/// (one for each IP family) that is pre-allocated on one ENI.
 pub(super) fn hold(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -114,7 +118,9 @@ pub(super) fn hold(
     Ok(())
 }
 
-/// The ENI of ours on which all these addresses are warm, and which they can leave. Only a cloud job could free them first.
+/// Returns the managed ENI on which all these addresses are pre-allocated, unless one of them
+/// cannot leave that ENI. A claim takes such addresses where they are, because freeing them first
+/// would need a cloud job.
 fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
     let ledger = context.ledger;
     let state = ledger.address_state(*addresses.first()?);
@@ -133,7 +139,8 @@ fn warm_on_eni(context: &Context, addresses: &[IpAddr]) -> Option<OnEni> {
         .then_some(OnEni { node, eni })
 }
 
-/// One that nobody has had, without its addresses. A TTL counts from the last holder; before the first it does not run.
+/// Builds a new, unused claim without addresses. A TTL does not start until the claim's first pod
+/// is gone.
 pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Policy) -> Claim {
     Claim {
         id,
@@ -160,7 +167,8 @@ pub(super) fn fresh(context: &Context, id: ClaimId, name: &ClaimName, policy: Po
     }
 }
 
-/// What a claim records about its new holder. A plain pod network needs no record.
+/// Returns the record of the network in which `holder` uses the claim. Returns `None` if no record
+/// is needed, as for the primary interface on a plain pod network.
 pub(super) fn last_use(
     context: &Context,
     name: &ClaimName,
@@ -168,7 +176,7 @@ pub(super) fn last_use(
 ) -> Option<Arc<LastUse>> {
     let provenance = holder.provenance();
     let is_needed = provenance == Provenance::Defined || !holder.key.is_of_cluster_network();
-    // An import may not know the network's name.
+    // An imported allocation may not have the real network name.
     let is_known = context.ledger.version() >= AUDIT && !holder.is_adopted();
     (is_needed && is_known && name.pod().is_some()).then(|| {
         Arc::new(LastUse {
@@ -178,7 +186,7 @@ pub(super) fn last_use(
     })
 }
 
-/// The change that makes it.
+/// Returns the change that inserts a new claim.
 pub(super) fn made(claim: Claim) -> Change {
     Change::Claim {
         id: claim.id,
@@ -187,7 +195,8 @@ pub(super) fn made(claim: Claim) -> Change {
     }
 }
 
-/// A claim is for somebody, and there is one per name. Slots are made by their template alone.
+/// Checks the name of a new claim. It must be unused, and must not have an empty pod name. It must
+/// not be a slot either, because only a claim template creates slots.
 pub(super) fn check_name(context: &Context, name: &ClaimName) -> Result<(), Refusal> {
     match &name.identity {
         ClaimIdentity::Pod(pod) if pod.as_str().is_empty() => {
@@ -212,7 +221,8 @@ pub(super) fn check_name(context: &Context, name: &ClaimName) -> Result<(), Refu
     }
 }
 
-/// Whether a policy can ever fire for such a claim, and does not take what it is to keep.
+/// Checks that the release policy suits this kind of claim. It must be able to trigger, and must
+/// not delete a claim that successive pods are meant to share.
 pub(super) fn check_policy(name: &ClaimName, policy: Policy) -> Result<(), Refusal> {
     let reason = match (&name.identity, policy) {
         (ClaimIdentity::Pod(_) | ClaimIdentity::Interface(_), _)

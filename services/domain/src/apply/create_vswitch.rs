@@ -1,4 +1,5 @@
-//! A new vSwitch: its subnets overlap no other's, and some address is left in each.
+//! Creates a vSwitch. Its subnets must not overlap those of another vSwitch, and each must have at
+//! least one usable address.
 
 use super::set_vswitch::is_forgettable;
 use super::{Context, Decided, Decision, invalid, outside};
@@ -13,15 +14,20 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Shorter IPv4 prefixes are nobody's pod network, and counters of all sizes are tested up to here.
+/// The shortest allowed IPv4 prefix. No realistic pod network is larger, and the address counters
+/// are tested up to this size.
 const PREFIX_V4_MIN: u8 = 8;
-/// The usual site prefix; 2^80 addresses fit every counter.
+/// The shortest allowed IPv6 prefix. A /48 is the usual prefix of a site, and its 2^80 addresses
+/// fit every counter.
 const PREFIX_V6_MIN: u8 = 48;
-/// The cloud's smallest vSwitch is a /29: below, nothing is left after its own four.
+/// The minimum number of addresses of a vSwitch in a VPC. The cloud's smallest vSwitch is a /29,
+/// because the cloud itself reserves four addresses.
 const VPC_SIZE_MIN: u128 = 8;
-/// A row has to fit a message; who excludes more than this should have another vSwitch.
+/// The maximum number of excluded ranges, so that the vSwitch's row fits into a message. Users who
+/// need more should create another vSwitch.
 const EXCLUSIONS_MAX: usize = 256;
-/// Longer rest would look like a leak.
+/// The longest allowed delay before a released address is reused (one day). A longer delay would
+/// look like an address leak.
 const COOLING_MS_MAX: u64 = 86_400_000;
 
 pub(super) fn decide(context: &Context, command: &CreateVSwitch) -> Decided {
@@ -78,7 +84,8 @@ fn lease(context: &Context, is_on: bool) -> Lease {
     }
 }
 
-/// The row with these exclusions and those by rule; everything is as it may be, and something is left in each subnet.
+/// Returns the vSwitch with the given exclusions and the automatic ones. Also validates its
+/// subnets, exclusions, fencing mode and cooling period.
 pub(super) fn with_exclusions(
     context: &Context,
     mut row: VSwitch,
@@ -108,7 +115,8 @@ pub(super) fn with_exclusions(
     }
 }
 
-/// What a row excludes, and what the cloud keeps of it besides. What somebody has of that he keeps.
+/// Returns the vSwitch's excluded ranges plus the addresses that the cloud reserves for itself.
+/// Reserved addresses that are already in use are left out, so that their users keep them.
 pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRange> {
     let kept = { row.subnets() }.filter_map(|subnet| subnet.kept_by_the_cloud(row.kind));
     let numbers = kept.flat_map(|range| number(range.first)..=number(range.last));
@@ -121,7 +129,8 @@ pub(super) fn with_the_clouds(context: &Context, row: &VSwitch) -> Vec<AddressRa
     merge(row.excluded.iter().copied().chain(unused).collect())
 }
 
-/// The vSwitch may have been there before the cluster was restored, and sandboxes may live in it by their nodes' word.
+/// Returns the changes that quarantine the vSwitch's addresses that nodes have reported as in use.
+/// That happens if the vSwitch existed before a restore, and is now created again.
 pub(super) fn lived_in(context: &Context, row: &VSwitch) -> Vec<Change> {
     let addresses = context.ledger.strays().flat_map(|stray| &stray.addresses);
     let inside = |address: &&IpAddr| row.contains(**address) && !row.excludes(**address);
@@ -137,7 +146,7 @@ fn excluded(row: &VSwitch, exclusions: &[AddressRange]) -> Vec<AddressRange> {
     let by_rule = row
         .subnets()
         .flat_map(|subnet| match subnet.size() < VPC_SIZE_MIN {
-            // Refused below; the rule has no meaning here.
+            // The subnet is too small for the VPC's automatic exclusions. It is rejected later.
             true if row.kind == NetworkKind::Vpc => Vec::new(),
             _ => subnet.excluded_by_rule(row.kind),
         });
@@ -280,7 +289,8 @@ fn check_overlap(context: &Context, subnet: &Subnet) -> Result<(), Refusal> {
     })
 }
 
-/// The cloud's vSwitch is one of a VPC, and it is one here.
+/// Checks that a vSwitch with a cloud ID is in a VPC, and that no other vSwitch has the same cloud
+/// ID.
 fn check_cloud(context: &Context, row: &VSwitch) -> Result<(), Refusal> {
     let Some(cloud) = &row.cloud else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! Ends a claim; its addresses cool. With a live holder only on an audited word.
+//! Deletes a claim, and starts the cooling period of its addresses. If a pod still uses the claim,
+//! an administrator must confirm that the pod is gone.
 
 use super::ending::{self, Ending};
 use super::{Context, Decided, Decision, egress, extend_claim, migration, recovering};
@@ -53,14 +54,16 @@ pub(super) fn decide(context: &Context, command: &DeleteClaim) -> Decided {
     })
 }
 
-/// Another policy, a transfer or a recovery may have overtaken the leader's proposal.
+/// Returns true if the release policy still allows deleting the claim. A policy change, a transfer
+/// or a recovery may have happened since the leader proposed the deletion.
 fn may_fire(context: &Context, claim: &Claim) -> bool {
     matches!(claim.policy, Policy::Delete | Policy::OnScaleDown)
         && !claim.is_unused()
         && !context.ledger.is_recovering()
 }
 
-/// Ends a claim, but not its holder, which has the addresses until its sandbox ends.
+/// Deletes a claim without releasing its pod's allocation. A running pod keeps the addresses as
+/// dynamic ones until its sandbox ends.
 pub(super) fn give_way(context: &Context, changes: &mut Vec<Change>, claim: &Arc<Claim>) {
     match &claim.state {
         ClaimState::Held { .. } => cool(context, changes, claim),
@@ -77,12 +80,14 @@ pub(super) fn give_way(context: &Context, changes: &mut Vec<Change>, claim: &Arc
     changes.push(ending::removed(claim));
 }
 
-/// The addresses of a claim that ends without a holder.
+/// Adds the changes that release the addresses of a claim that no pod uses. They start their
+/// cooling period before they can be reused.
 pub(super) fn cool(context: &Context, changes: &mut Vec<Change>, claim: &Claim) {
     for address in &claim.addresses {
         let before = context.ledger.address_state(*address);
         let after = match &before {
-            // The job goes on, and its address is nobody's from now on.
+            // A cloud job is moving the address. Leave it to that job, which treats it as dynamic
+            // from now on.
             Some(AddressState::Reserved { .. } | AddressState::Releasing { .. }) => continue,
             Some(AddressState::Held { on: Some(on), .. }) => {
                 ending::cooling(context, claim.vswitch, on.node, Some(&on.eni))
@@ -99,7 +104,8 @@ pub(super) fn cool(context: &Context, changes: &mut Vec<Change>, claim: &Claim) 
     }
 }
 
-/// The holder loses the address. Its ADD, if it comes once more, is one of before.
+/// Releases the allocation that uses the claim, as if its addresses were dynamic. A tombstone
+/// ensures that a repeat of its ADD is refused.
 fn end_holder(context: &Context, changes: &mut Vec<Change>, key: &Arc<AttachmentKey>) {
     let Some(holder) = context.ledger.allocation(key) else {
         return;

@@ -1,4 +1,4 @@
-//! Ends a claim template; its slots' addresses cool.
+//! Deletes a claim template and the claims of its slots, which releases their addresses.
 
 use super::{Context, Decided, Decision, set_claim_template};
 use crate::command::DeleteClaimTemplate;

@@ -1,4 +1,4 @@
-//! Ends a pool that has no nodes.
+//! Deletes a node pool. The check in `integrity.rs` refuses this while the pool has nodes.
 
 use super::{Context, Decided, Decision};
 use crate::command::DeleteNodePool;

@@ -1,4 +1,5 @@
-//! Ends a PodNetworking. Who has an address by it keeps it, and a claim goes on by its own policy.
+//! Deletes a PodNetworking rule. Running pods keep their addresses, and claims continue under their
+//! own release policy.
 
 use super::{Context, Decided, Decision};
 use crate::command::DeletePodNetworking;

@@ -1,4 +1,4 @@
-//! Ends a vSwitch that nothing uses.
+//! Deletes a vSwitch that is no longer in use.
 
 use super::{Context, Decided, Decision, warm};
 use crate::command::DeleteVSwitch;
@@ -8,11 +8,13 @@ use crate::row::Change;
 use crate::version::STATIC;
 use std::collections::BTreeMap;
 
-/// Nobody is hurt if addresses in these states are forgotten.
+/// The address states that do not prevent deleting a vSwitch, because no pod or claim has such an
+/// address.
 const FORGETTABLE: [&str; 3] = ["free", "cooling", "excluded"];
-/// Of somebody else. Older versions kept the vSwitch for it.
+/// The state of addresses that something outside Berth uses. Before cluster version 4, they
+/// prevented deleting the vSwitch.
 const FOREIGN: &str = "foreign";
-/// Kept on nodes for their next pods.
+/// The state of addresses that are pre-allocated to nodes for their next pods.
 const IDLE: &str = "idle";
 
 pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
@@ -56,7 +58,8 @@ pub(super) fn decide(context: &Context, command: &DeleteVSwitch) -> Decided {
     })
 }
 
-/// The addresses that keep a vSwitch from being deleted, counted by state, and what to do about them.
+/// Builds the message that explains why a vSwitch cannot be deleted. It counts the addresses in use
+/// by state, and suggests what to do.
 fn describe_use(name: &str, used: &BTreeMap<&str, u128>) -> String {
     let mut parts = Vec::new();
     for (&state, &count) in used {

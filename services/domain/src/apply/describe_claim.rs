@@ -1,4 +1,4 @@
-//! A claim gets a description, or loses it.
+//! Sets or removes a claim's description.
 
 use super::{Context, Decided, Decision, ending};
 use crate::command::DescribeClaim;

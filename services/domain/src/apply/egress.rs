@@ -1,4 +1,6 @@
-//! An egress claim's blocks of ports and announcers. Only a node's own word or its death frees what it holds.
+//! Changes an egress claim, which is an address that pods share for outgoing connections. A node's
+//! block of source ports is freed only after the node has confirmed its release or is known to be
+//! dead.
 
 use super::{Context, Decided, Decision, delete_claim, ending, extend_claim, invalid, recovering};
 use crate::address::NetworkKind;
@@ -11,9 +13,11 @@ use crate::row::{
 };
 use std::sync::Arc;
 
-/// The announcers of one claim: the address outlives two of them without a leader.
+/// The maximum number of nodes that announce one egress address. With three, the address stays
+/// reachable if two of them fail while there is no leader.
 pub const ANNOUNCERS_MAX: usize = 3;
-/// Every change of a block stores the whole row twice in the history.
+/// The maximum number of destinations of an egress claim. It keeps the row small, because every
+/// change of a port block stores the whole row twice in the history.
 const DESTINATIONS_MAX: usize = 256;
 
 pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
@@ -72,7 +76,8 @@ pub(super) fn decide(context: &Context, command: &SetEgress) -> Decided {
     Ok(store(context, claim, egress))
 }
 
-/// Deletes the claim. It stays until no node holds anything of it.
+/// Marks an egress claim as deleted. Its row is removed once no node has a port block or announces
+/// the address.
 pub(super) fn end(context: &Context, claim: &Arc<Claim>) -> Decision {
     let mut egress = claim.egress.as_deref().cloned().unwrap_or_default();
     egress.is_ending = true;
@@ -81,7 +86,8 @@ pub(super) fn end(context: &Context, claim: &Arc<Claim>) -> Decision {
 
 fn store(context: &Context, claim: &Arc<Claim>, egress: Egress) -> Decision {
     let mut changes = Vec::new();
-    // After a recovery, a node that has not reported may have a block that the ledger lacks.
+    // Remove a deleted claim only after all nodes have reported. After a recovery, a node may have
+    // a port block that the ledger lacks.
     if egress.is_ending && egress.holders().next().is_none() && has_all_reports(context).is_ok() {
         delete_claim::cool(context, &mut changes, claim);
         changes.push(ending::removed(claim));
@@ -130,7 +136,7 @@ fn grant(
     Ok(())
 }
 
-/// Gives the node these ports, in place of all blocks that overlap them.
+/// Grants these ports to the node, and removes all blocks that overlap them.
 fn insert(egress: &mut Egress, node: NodeId, ports: PortRange) {
     egress.blocks.retain(|block| !block.ports.overlaps(ports));
     egress.blocks.push(PortBlock {
@@ -174,7 +180,8 @@ fn free_revoked(egress: &mut Egress, node: NodeId, cooling: BlockState) {
     egress.former_announcers.retain(|former| *former != node);
 }
 
-/// The report wins, because the lost cluster gave the node these ports only after their earlier holders had confirmed.
+/// Records the port block that a node reports after a recovery. The report overrides the ledger,
+/// because the node got these ports only after their previous users had confirmed the release.
 fn adopt(
     context: &Context,
     egress: &mut Egress,
@@ -192,7 +199,8 @@ fn adopt(
     Ok(())
 }
 
-/// Refuses a spec that the ledger would not store, so that nobody creates a claim for it first.
+/// Validates an egress claim's settings. Callers can use this to reject invalid settings before
+/// they create the claim.
 pub fn check_egress_spec(spec: &EgressSpec) -> Result<(), Refusal> {
     if !(PORTS_PER_NODE_MIN..=EGRESS_PORTS).contains(&spec.ports_per_node) {
         let reason = format!("must be from {PORTS_PER_NODE_MIN} to {EGRESS_PORTS}");
@@ -206,7 +214,9 @@ pub fn check_egress_spec(spec: &EgressSpec) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses what no egress claim may become. It sees every decision's changes, so a new command cannot forget it.
+/// Refuses changes that are invalid for an egress claim: a new name or address, a release policy
+/// other than `Never`, or an unsuitable vSwitch. It runs for every command, so a new command cannot
+/// bypass it.
 pub(super) fn check(
     context: &Context,
     command: &Command,

@@ -1,4 +1,5 @@
-//! How an allocation ends: a dynamic address cools, a static one is kept for its claim.
+//! Shared code for ending an allocation. A dynamic address starts its cooling period before it can
+//! be reused. A static address is kept for its claim's next pod.
 
 use super::{Context, FOREIGN_MS, SETTLE_MS, TOMBSTONE_MS, migration, recovering};
 use crate::id::{AttachmentKey, BootId, EniId, EthernetAddress, NodeId, VSwitchId};
@@ -8,24 +9,29 @@ use crate::version::{LIFE_CYCLE, MACHINES, STATIC};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What is special about an ending.
+/// Options for ending an allocation.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Ending<'a> {
-    /// The claim's next holder may bind so much later.
+    /// How long the claim's next pod must wait before it gets the addresses.
     pub(super) settle_ms: u64,
-    /// A `Delete` claim ends with it.
+    /// True if the pod is gone from Kubernetes, so that a claim with the policy `Delete` is deleted
+    /// too.
     pub(super) pod_gone: bool,
-    /// Its runtime says so, and has taken the interface out of the pod or is about to.
+    /// True if the container runtime sent a DEL, and so has removed the pod's interface or is about
+    /// to.
     pub(super) by_del: bool,
-    /// These are bound anew in the same command, so they are left alone.
+    /// Addresses that the same command assigns again. Their state is not changed here.
     pub(super) kept: &'a [IpAddr],
-    /// No ENI carries a cooling address on: the node is gone.
+    /// True if the node no longer exists, so that the released addresses are not recorded on its
+    /// ENI.
     pub(super) node_gone: bool,
-    /// For this address a host on the node's link answers, so that its next holder would share it.
+    /// An address for which another host on the node's link answered, with that host's MAC address.
+    /// A dynamic address is then withheld, because its next pod would conflict with that host.
     pub(super) answered: Option<(IpAddr, EthernetAddress)>,
 }
 
-/// Ends an allocation: its addresses, its claim and its row. A row that is replaced in the same command is `replaced`.
+/// Adds the changes that release an allocation's addresses and update its claim. The caller must
+/// remove or replace the allocation's own row.
 pub(super) fn end(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -43,9 +49,11 @@ pub(super) fn end(
         claim.policy == Policy::Delete && !claim.name.has_owner()
             || planted::has(Planted::StaticReleasedOnDelete)
     };
-    // Where it stands on an ENI the cloud knows whose it is.
+    // Ignore a conflict on the link for an address on an ENI, because the cloud determines who owns
+    // that address.
     let answered = ending.answered.filter(|_| allocation.eni.is_none());
-    // A claim that this very bind has made was nobody's yet: the pod's next one has another address.
+    // If this allocation created the claim and its address turned out to be taken, delete the
+    // claim. It was never used, and the pod's next ADD gets another address.
     let is_unused = |claim: &Claim| answered.is_some() && claim.id.0 == allocation.generation.0;
     let ends = |claim: &&Arc<Claim>| fires(claim) && ending.pod_gone || is_unused(claim);
     match claim {
@@ -81,7 +89,9 @@ pub(super) fn end(
     }
 }
 
-/// There the next pod can get no other address, and the ENI's move out of the old pod leaves nothing of that pod on the node.
+/// Returns true if each pod on the node has its own ENI, and all ENI slots are used. The cooling
+/// period is shortened on such a node, because the next pod can get no other address. That is safe
+/// because moving the ENI out of the old pod leaves no state of that pod on the node.
 fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
     let ledger = &context.ledger;
     let Some(node) = ledger.node(node).filter(|_| ledger.version() >= MACHINES) else {
@@ -92,7 +102,8 @@ fn is_full_and_exclusive(context: &Context, node: NodeId) -> bool {
         && ledger.eni_slots_used(node.id) >= node.usable_eni_slots()
 }
 
-/// Where a static address stays: on an ENI of ours it does until a job takes it off.
+/// Returns the managed ENI on which the allocation's static address stays after its pod ends, until
+/// a cloud job removes it. Returns `None` if there is no such ENI.
 fn on_its_eni(context: &Context, allocation: &Allocation) -> Option<OnEni> {
     let eni = allocation.eni.as_ref()?;
     let is_ours = context.ledger.eni_named(allocation.node, eni).is_some();
@@ -102,7 +113,7 @@ fn on_its_eni(context: &Context, allocation: &Allocation) -> Option<OnEni> {
     })
 }
 
-/// The change that takes an allocation's row away.
+/// Returns the change that deletes an allocation's row.
 pub(super) fn row_removed(allocation: &Arc<Allocation>) -> Change {
     Change::Allocation {
         key: allocation.key.clone(),
@@ -134,7 +145,8 @@ fn pass(
     }
 }
 
-/// Rest from now on, as long as the vSwitch says; on its ENI if it has one.
+/// Returns the state of an address that was just released. It cannot be reused until the vSwitch's
+/// cooling period has passed, and it stays on its ENI if it has one.
 pub(super) fn cooling(
     context: &Context,
     vswitch: VSwitchId,
@@ -153,7 +165,8 @@ pub(super) fn cooling(
     }
 }
 
-/// Not given out until the link is worth being asked anew.
+/// Returns the state of an address for which an unknown host answered. It is withheld for
+/// `FOREIGN_MS`, and then probed again before its next use.
 fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
     AddressState::Answered {
         by,
@@ -161,8 +174,9 @@ fn foreign(context: &Context, by: EthernetAddress) -> AddressState {
     }
 }
 
-/// A claim whose holder is gone. While a recovery is open its address may have had a later user that nobody remembers, so it settles
-/// whatever proves the end.
+/// Returns the state of a claim whose pod has just ended. The next pod must wait at least
+/// `settle_ms`. During a recovery it always waits at least `SETTLE_MS`, because a pod that the
+/// ledger lacks may have used the address more recently.
 pub(super) fn held(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimState {
     let now_ms = context.now_ms;
     let is_doubtful = context.ledger.version() >= MACHINES && context.ledger.is_recovering();
@@ -175,7 +189,8 @@ pub(super) fn held(context: &Context, claim: &Claim, settle_ms: u64) -> ClaimSta
     }
 }
 
-/// When a policy ends a claim by time whose clock begins now.
+/// Returns the ledger time at which a TTL that starts now expires, or `None` if the policy has no
+/// TTL.
 fn release_at(context: &Context, policy: Policy) -> Option<u64> {
     match policy {
         Policy::Ttl { ttl_ms } => Some(context.now_ms.saturating_add(ttl_ms)),
@@ -183,7 +198,8 @@ fn release_at(context: &Context, policy: Policy) -> Option<u64> {
     }
 }
 
-/// Gives a claim a policy. A new TTL counts from now, unless the claim still waits for its first holder.
+/// Sets a claim's release policy. A new TTL counts from now, unless the claim is still waiting for
+/// its first pod.
 pub(super) fn set_policy(context: &Context, claim: &mut Claim, policy: Policy) {
     let due_ms = release_at(context, policy).filter(|_| !claim.is_unused());
     if let ClaimState::Held { release_at_ms, .. } = &mut claim.state
@@ -197,7 +213,8 @@ pub(super) fn set_policy(context: &Context, claim: &mut Claim, policy: Policy) {
     }
 }
 
-/// The change by which a claim loses its holder, and remembers that it had one.
+/// Returns the change that puts a claim into `state` after its pod has ended. From cluster version
+/// 8 on, it also records that the claim has been used, and by which pod.
 pub(super) fn vacated(context: &Context, claim: &Arc<Claim>, state: ClaimState) -> Change {
     let mut after = Claim {
         state,
@@ -232,7 +249,7 @@ pub(super) fn replaced(claim: &Arc<Claim>, state: ClaimState) -> Change {
     changed(claim, after)
 }
 
-/// The change of anything of a claim.
+/// Returns the change that replaces a claim's row with `after`.
 pub(super) fn changed(claim: &Arc<Claim>, after: Claim) -> Change {
     Change::Claim {
         id: claim.id,
@@ -241,7 +258,7 @@ pub(super) fn changed(claim: &Arc<Claim>, after: Claim) -> Change {
     }
 }
 
-/// The change that ends a claim.
+/// Returns the change that deletes a claim's row.
 pub(super) fn removed(claim: &Arc<Claim>) -> Change {
     Change::Claim {
         id: claim.id,
@@ -250,7 +267,8 @@ pub(super) fn removed(claim: &Arc<Claim>) -> Change {
     }
 }
 
-/// The change that remembers a DEL: what was invoked earlier in that boot comes too late.
+/// Returns the change that stores a tombstone for the interface. An ADD from the same boot that was
+/// invoked at or before `invoked_at_ms` is then refused.
 pub(super) fn tombstone(
     context: &Context,
     key: &Arc<AttachmentKey>,

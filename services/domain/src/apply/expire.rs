@@ -1,4 +1,5 @@
-//! Everything due at the ledger time: cooled addresses, claims past their TTL, old tombstones and request results.
+//! Processes everything that has expired by the current ledger time: cooling periods of released
+//! addresses, TTLs of claims, tombstones of DELs, and stored request results.
 
 use super::{Context, Decided, Decision, delete_claim, ending, invalid, request};
 use crate::address::address;
@@ -8,10 +9,12 @@ use crate::outcome::Outcome;
 use crate::planted::{self, Planted};
 use crate::row::{AddressState, Change};
 
-/// Rows of one `Expire`: a group of a few hundred kilobytes at most, applied in milliseconds.
+/// The maximum number of rows that one `Expire` command may request. This keeps its event to a few
+/// hundred kilobytes, and its duration to milliseconds.
 const LIMIT_MAX: u32 = 4_096;
 
-/// What is due. Slots differ between replicas, so rows that only a slot tells apart are all taken together.
+/// A row that has expired. Storage slot numbers differ between replicas, so rows with the same time
+/// and hash must all expire in the same command.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Due {
     Cooling(u128),
@@ -43,20 +46,22 @@ pub(super) fn decide(context: &Context, command: &Expire) -> Decided {
     })
 }
 
-/// For [`Planted::ExpiryUnordered`]: as a hash map would have them.
+/// Shuffles the changes through a hash map. Used only by tests that inject the bug
+/// [`Planted::ExpiryUnordered`].
 fn unordered(changes: Vec<Change>) -> Vec<Change> {
     let map: std::collections::HashMap<usize, Change> = changes.into_iter().enumerate().collect();
     map.into_values().collect()
 }
 
-/// The rows due, oldest first.
+/// Returns the expired rows, oldest first. It returns at most `limit` rows, plus those that tie
+/// with the last one.
 fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     let ledger = context.ledger;
     let cooling = ledger
         .addresses
         .cooling()
         .map(|(at, number)| (at, Due::Cooling(number)));
-    // While a recovery is open nobody knows whether a claim has a holder.
+    // No claim expires during a recovery, because a running pod may still use it.
     let claims = ledger.claims_due().map(|(at, id)| (at, Due::Claim(id)));
     let tombstones = ledger.attachments.tombstones();
     let tombstones = tombstones.map(|(at, hash, slot)| (at, Due::Tombstone { hash, slot }));
@@ -76,7 +81,8 @@ fn due(context: &Context, limit: usize) -> Vec<(u64, Due)> {
     due
 }
 
-/// So many from one queue, and those that tie with the last of them.
+/// Appends up to `limit` expired rows from one queue to `due`, plus those that tie with the last
+/// one.
 fn first(
     queue: impl Iterator<Item = (u64, Due)>,
     now_ms: u64,
@@ -102,7 +108,8 @@ fn ties(one: &(u64, Due), other: &(u64, Due)) -> bool {
         }
 }
 
-/// The same order on every replica: what slots say is replaced by what the rows say.
+/// Orders changes by their contents rather than by storage slot, so that the order is the same on
+/// every replica.
 fn by_key(one: &Change, other: &Change) -> std::cmp::Ordering {
     match (one, other) {
         (
@@ -137,7 +144,7 @@ fn kind(change: &Change) -> u8 {
     match change {
         Change::Tombstone { .. } => 1,
         Change::Request { .. } => 2,
-        // In the order they became due; the sort is stable.
+        // Addresses and claims stay in the order in which they expired, because the sort is stable.
         _ => 0,
     }
 }
@@ -177,7 +184,8 @@ fn cooled(context: &Context, number: u128) -> Option<Change> {
     Some(Change::address(vswitch, address, Some(before), Some(after)))
 }
 
-/// The next state of an address that nobody has: free, or warm if it has cooled on an ENI.
+/// Returns the state of an address that becomes available again. It becomes pre-allocated if it
+/// spent its cooling period on an ENI, and free otherwise.
 pub(super) fn after_cooling(context: &Context, before: Option<&AddressState>) -> AddressState {
     match before {
         Some(AddressState::Cooling {

@@ -1,4 +1,5 @@
-//! A node's agent was not heard of for too long. Only the session ends: what lives on the node may live on.
+//! Expires the session of an agent that has not renewed it in time. This frees no addresses,
+//! because the node's pods may still be running.
 
 use super::{Context, Decided, Decision};
 use crate::command::ExpireSession;

@@ -1,4 +1,4 @@
-//! A claim ends by another policy, or later than it would.
+//! Changes a claim's release policy, or extends its TTL.
 
 use super::{Context, Decided, Decision, create_claim, ending, invalid};
 use crate::command::ExtendClaim;
@@ -29,7 +29,8 @@ pub(super) fn decide(context: &Context, command: &ExtendClaim) -> Decided {
     })
 }
 
-/// So long from now at least. One that nobody has had yet does not end by time at all.
+/// Extends a claim's TTL so that it lasts at least `for_ms` from now. A claim that no pod has used
+/// yet has no expiry time, and stays that way.
 fn last(context: &Context, claim: &mut Claim, for_ms: u64) -> Result<(), Refusal> {
     if !matches!(claim.policy, Policy::Ttl { .. }) {
         let reason =
@@ -57,7 +58,8 @@ pub(super) fn found<'a>(context: &Context<'a>, id: ClaimId) -> Result<&'a Arc<Cl
     context.ledger.claim(id).ok_or_else(missing)
 }
 
-/// What is true of all slots alike is the template's.
+/// Returns an error if the claim is a slot of a claim template. Slots can be changed only through
+/// their template.
 pub(super) fn not_a_slot(claim: &Claim, what: &str) -> Result<(), Refusal> {
     match claim.name.template() {
         None => Ok(()),

@@ -1,4 +1,5 @@
-//! Drops the rows of free addresses. Such an address is as free as before, and the history still has its holders.
+//! Drops the rows of free addresses, to keep the ledger small. The addresses stay free, and the
+//! history still shows which pods used them.
 
 use super::{Context, Decided, Decision, given, recovering};
 use crate::command::Forget;

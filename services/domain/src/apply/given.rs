@@ -1,4 +1,5 @@
-//! The addresses a command names: whether they are ones that the vSwitch gives out, who has them, whether a node has room.
+//! Shared checks for the addresses in a command: whether the vSwitch can assign them, whether they
+//! are in use, and whether a node has room for them.
 
 use super::{ADDRESSES_MAX, Context, invalid, recovering};
 use crate::address::Family;
@@ -9,7 +10,7 @@ use crate::planted::{self, Planted};
 use crate::row::{AddressState, NO_NODE, Phase, VSwitch};
 use std::net::IpAddr;
 
-/// One address per family of the vSwitch, IPv4 first, both or none.
+/// Checks that there is exactly one address for each IP family of the vSwitch, with IPv4 first.
 pub(super) fn families_complete(vswitch: &VSwitch, addresses: &[IpAddr]) -> Result<(), Refusal> {
     let given = addresses.iter().map(|address| Family::of(*address));
     if given.eq(vswitch.families()) || planted::has(Planted::HalfPair) {
@@ -29,7 +30,7 @@ pub(super) fn families_complete(vswitch: &VSwitch, addresses: &[IpAddr]) -> Resu
     ))
 }
 
-/// A list of a bounded length without repeats.
+/// Checks that the list has 1 to `ADDRESSES_MAX` addresses, and no duplicates.
 pub(super) fn distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
     if addresses.is_empty() || addresses.len() > ADDRESSES_MAX {
         let reason = format!(
@@ -46,7 +47,7 @@ pub(super) fn distinct(addresses: &[IpAddr]) -> Result<(), Refusal> {
     }
 }
 
-/// The address is one that the vSwitch gives out.
+/// Checks that the address is inside the vSwitch, and is neither excluded nor reserved.
 pub(crate) fn in_range(vswitch: &VSwitch, address: IpAddr) -> Result<(), Refusal> {
     let reason = match (vswitch.contains(address), vswitch.excludes(address)) {
         (true, false) => return Ok(()),
@@ -63,7 +64,8 @@ pub(crate) fn in_range(vswitch: &VSwitch, address: IpAddr) -> Result<(), Refusal
     })
 }
 
-/// The address is free; what it was. Else it was taken meanwhile.
+/// Checks that the address is free, and returns its current state. Returns an error if it was taken
+/// meanwhile, or if a recovery is open.
 pub(super) fn free(context: &Context, address: IpAddr) -> Result<Option<AddressState>, Refusal> {
     match context.ledger.phase(address) {
         Phase::NeverUsed | Phase::Free => {
@@ -74,7 +76,8 @@ pub(super) fn free(context: &Context, address: IpAddr) -> Result<Option<AddressS
     }
 }
 
-/// The refusal that names who has an address; none if it is free. For whoever asks for a specific one.
+/// Builds an error that explains what is using the address, for callers that requested this
+/// specific address. Returns `None` if it is free or outside every vSwitch.
 pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     let located = ledger.locate(address)?;
     let phase = Phase::of(located.state.as_ref());
@@ -134,7 +137,8 @@ pub fn in_use(ledger: &Ledger, address: IpAddr) -> Option<Refusal> {
     })
 }
 
-/// The node has room for addresses of a family: `come` more of them, `leave` fewer.
+/// Checks that the node's ENIs have room after adding `come` addresses of this IP family and
+/// removing `leave` addresses.
 pub(super) fn room(
     entry: &nodes::Entry,
     family: Family,

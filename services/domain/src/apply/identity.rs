@@ -1,4 +1,5 @@
-//! Revokes identities and certificates, and records which certificate a node uses, so that the node's removal can revoke it.
+//! Revokes identities and certificates, and records which certificate a node uses, so that the
+//! node's removal can revoke it.
 
 use super::{Context, Decided, Decision};
 use crate::command::{SetNodeCertificate, SetRevoked};
@@ -7,9 +8,11 @@ use crate::outcome::{Outcome, Refusal};
 use crate::row::{Change, Identity, Revocation};
 use std::sync::Arc;
 
-/// Of one identity, by command. A row has to fit a snapshot's chunk.
+/// The maximum number of revocations that commands can add to one identity, so that its row fits
+/// into one chunk of a snapshot.
 const REVOCATIONS_MAX: usize = 256;
-/// Rows that one removal cleans up. It adds at most one, so expired revocations do not pile up.
+/// How many other identities have their expired revocations removed whenever a node is removed.
+/// Each removal adds at most one revocation, so expired ones do not pile up.
 const FORGOTTEN_MAX: usize = 8;
 
 pub(super) fn set_revoked(context: &Context, command: &SetRevoked) -> Decided {
@@ -75,7 +78,8 @@ pub(super) fn set_node_certificate(context: &Context, command: &SetNodeCertifica
     Ok(decision(context, row))
 }
 
-/// The node is removed: its certificate is revoked.
+/// Adds the changes that revoke a removed node's certificate. Also deletes some expired
+/// revocations.
 pub(super) fn end(context: &Context, changes: &mut Vec<Change>, node: &NodeName) {
     let Some(name) = Identity::name_of_node(node) else {
         return;
@@ -105,7 +109,8 @@ fn row(context: &Context, name: &Principal) -> Identity {
     known.map_or_else(empty, |row| (**row).clone())
 }
 
-/// None if the ledger has it so already.
+/// Returns the change that stores the identity's row, or deletes it if it is empty. Returns `None`
+/// if the ledger already matches.
 fn change(context: &Context, row: Identity) -> Option<Change> {
     let name = row.name.clone();
     let before = context.ledger.identities().get(&name).cloned();

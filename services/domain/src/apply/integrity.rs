@@ -1,4 +1,5 @@
-//! Checks the changes of every decision against [the rows' references](crate::reference), so that no command can forget one.
+//! Checks that a command's changes keep [the references between rows](crate::reference) valid. The
+//! check runs for all commands, so a new command cannot bypass it.
 
 use super::Context;
 use crate::ledger::Ledger;
@@ -12,9 +13,12 @@ use crate::version::INTEGRITY;
 const AWAIT_THE_CLOUD: &str = "Berth returns the addresses and ENIs that no pod, claim or pool needs, so try again in ten minutes \
     (see `berthctl eni list`)";
 
-/// Refuses changes that leave a reference dangling, and quarantines the addresses that an already broken state would hand out.
+/// Refuses changes that would leave a row referring to something that no longer exists. If the
+/// state is already inconsistent, it also quarantines addresses that could otherwise be assigned
+/// twice.
 ///
-/// Allocations, claims, ENIs and jobs end too often for this check. Their commands change the referring rows too, which A20 tests.
+/// Deletions of allocations, claims, ENIs and jobs are too frequent for this check. Their commands
+/// update the referring rows themselves, and invariant A20 tests that.
 pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<(), Refusal> {
     let subject = changes.iter().find_map(subject);
     let inherits = changes.iter().any(inherits_state);
@@ -58,7 +62,9 @@ pub(super) fn enforce(context: &Context, changes: &mut Vec<Change>) -> Result<()
     Ok(())
 }
 
-/// The kind and name of a row that this change removes, or of a vSwitch whose addresses it changes.
+/// Returns the kind and name of the affected row if the change could break a reference. That is the
+/// case if it removes a vSwitch, pool, node or claim template, or changes a vSwitch's address
+/// ranges.
 fn subject(change: &Change) -> Option<(&'static str, String)> {
     let is_same = |old: &VSwitch, new: &VSwitch| {
         old.subnets().eq(new.subnets()) && old.excluded == new.excluded
@@ -90,7 +96,8 @@ fn subject(change: &Change) -> Option<(&'static str, String)> {
     })
 }
 
-/// Whether the change begins to use a state that an older release or a backup has left.
+/// Returns true if the change raises the cluster version or begins a recovery. The ledger then
+/// takes over state from an older release or a backup, which may be inconsistent.
 fn inherits_state(change: &Change) -> bool {
     match change {
         Change::Cluster { before, after } => before.version != after.version,
@@ -101,7 +108,9 @@ fn inherits_state(change: &Change) -> bool {
     }
 }
 
-/// Describes the first row that loses a target. Before cluster version 10, only the administrator's settings counted.
+/// Describes the first row whose reference would break, or returns `None`. Unless `is_strict` is
+/// set (from cluster version 10 on), only pools, PodNetworking rules, claim templates and nodes are
+/// checked.
 fn dangling(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> {
     reference::small_tables(after).find_map(|row| {
         let target = reference::missing(after, &row).find(|target| target.exists(before))?;
@@ -123,7 +132,9 @@ fn dangling(before: &Ledger, after: &Ledger, is_strict: bool) -> Option<String> 
     })
 }
 
-/// A vSwitch takes the rows of its cooling addresses with it, but only those rows say that an ENI has the addresses.
+/// Describes an address on an ENI whose row this vSwitch change would delete, or returns `None`. A
+/// vSwitch normally drops the rows of recently released addresses, but only those rows record that
+/// an ENI still has the addresses.
 fn forgotten_on_eni(before: &Ledger, after: &Ledger, change: &Change) -> Option<String> {
     let Change::VSwitch { id, .. } = change else {
         return None;

@@ -1,7 +1,8 @@
-//! A node's warm addresses come into its agent's hands, and back.
+//! Lends a node's pre-allocated addresses to its agent, or takes them back. The agent can give lent
+//! addresses to pods while no leader is reachable.
 //!
-//! Lending has no end in time. A session ends after a minute without a leader, and an outage is longer; as nobody else may have a lent
-//! address, nobody is harmed by an agent that has it for ever.
+//! A loan has no time limit, because an outage can last longer than a session, which ends after a
+//! minute without a leader. That is safe because nothing else can get a lent address.
 
 use super::{Context, Decided, Decision, given, recovering, session};
 use crate::command::Lend;
@@ -27,7 +28,8 @@ pub(super) fn decide(context: &Context, command: &Lend) -> Decided {
     Ok(Decision { changes, outcome })
 }
 
-/// None = it is not there for this.
+/// Returns the new state of an address that the command lends or returns. Returns `None` if its
+/// current state does not allow that.
 fn after(context: &Context, command: &Lend, before: Option<&AddressState>) -> Option<AddressState> {
     match (before?, command.returned) {
         (AddressState::Idle { node, eni }, None) if *node == command.node => {

@@ -1,7 +1,9 @@
-//! Live migration: a claim's holder is a VM instance with two sandboxes on two nodes.
+//! Live migration of virtual machines. During a migration, one claim is used by two sandboxes on
+//! two nodes.
 //!
-//! Each has an allocation with the claim's addresses. The addresses are bound to the one in which the guest runs; the other is the
-//! standby. Whichever ends first, the addresses stay with the other.
+//! Each sandbox has an allocation with the claim's addresses. The addresses are bound to the
+//! sandbox in which the guest runs, and the other one is called the standby. If either sandbox
+//! ends, the other keeps the addresses.
 
 use super::{Context, Decided, Decision, ending, extend_claim, invalid, recovering, session};
 use crate::command::{Bind, SwitchSandbox};
@@ -12,7 +14,8 @@ use crate::row::{AddressState, Allocation, BOUND_AHEAD, Change, Claim, ClaimStat
 use crate::version::AUDIT;
 use std::sync::Arc;
 
-/// The migration that a standby's bind begins. An earlier standby must be proven gone, and joins `ended`.
+/// Validates the ADD of a live migration's target sandbox, and returns the migration state for the
+/// claim. The extra sandbox of an earlier migration must be proven gone, and is added to `ended`.
 pub(super) fn begin(
     context: &Context,
     command: &Bind,
@@ -92,13 +95,15 @@ fn obstacle(
     }
 }
 
-/// Whether a new sandbox of this pod only replaces the one in which the guest runs.
+/// Returns true if the claim has a live migration, and a new sandbox of this pod only replaces the
+/// sandbox in which the guest runs. The migration then continues.
 pub(super) fn goes_on(context: &Context, claim: &Claim, pod: &PodIdentity, node: NodeId) -> bool {
     claim.migration.is_some()
         && active(context, claim).is_some_and(|row| row.pod == *pod && row.node == node)
 }
 
-/// The next holder needs proof that both sandboxes are gone. This is about the second.
+/// Checks that the second sandbox of a live migration is gone before the claim goes to another pod.
+/// The caller checks the active sandbox.
 pub(super) fn check_next_holder(
     context: &Context,
     command: &Bind,
@@ -112,7 +117,8 @@ pub(super) fn check_next_holder(
     end_standby(context, command, claim, ended)
 }
 
-/// By the same proofs as any holder, and with the same wait for its link.
+/// Checks that the inactive sandbox of a live migration is gone, and adds its allocation to
+/// `ended`. It needs the same proofs and the same waiting period as any previous user of a claim.
 fn end_standby(
     context: &Context,
     command: &Bind,
@@ -130,7 +136,8 @@ fn end_standby(
     if ended.iter().any(|before| before.key == row.key) {
         return Ok(());
     }
-    // An imported sandbox may have no boot id, which proves no reboot.
+    // An imported sandbox may have no boot ID. In that case, a different boot ID does not prove a
+    // reboot.
     let has_boot = !row.boot.as_str().is_empty() || context.ledger.version() < AUDIT;
     let has_rebooted = has_boot && row.node == command.node && row.boot != command.boot;
     if has_rebooted || session::is_silenced(context, row) {
@@ -153,7 +160,8 @@ fn held_by(claim: &Claim, holder: String, settled_at_ms: Option<u64>) -> Refusal
     }
 }
 
-/// An administrator's confirmation that "the holder" is gone does not say which sandbox is.
+/// Returns an error if a live migration is under way. An administrator's confirmation that the
+/// claim's pod is gone would not specify which of the two sandboxes is meant.
 pub(super) fn none_under_way(claim: &Claim) -> Result<(), Refusal> {
     match claim.standby() {
         None => Ok(()),
@@ -166,7 +174,8 @@ pub(super) fn none_under_way(claim: &Claim) -> Result<(), Refusal> {
     }
 }
 
-/// The two sandboxes swap their roles.
+/// Swaps the roles of a live migration's two sandboxes, so that the addresses are bound to the one
+/// in which the guest now runs.
 pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
     recovering::none_open(context)?;
     let claim = extend_claim::found(context, command.claim)?;
@@ -188,7 +197,9 @@ pub(super) fn switch(context: &Context, command: &SwitchSandbox) -> Decided {
     })
 }
 
-/// One of two sandboxes ends, and the other keeps the addresses. False if the claim has only one. The caller removes the row.
+/// Handles the end of one of a live migration's two sandboxes. The other sandbox keeps the
+/// addresses. Returns false if the claim has only one sandbox. The caller removes the ended
+/// allocation's row.
 pub(super) fn leave(
     context: &Context,
     changes: &mut Vec<Change>,
@@ -222,7 +233,8 @@ pub(super) fn leave(
     true
 }
 
-/// Binds the claim and its addresses to the standby.
+/// Binds the claim and its addresses to `next`, which was the inactive sandbox of the live
+/// migration.
 fn activate(
     context: &Context,
     changes: &mut Vec<Change>,

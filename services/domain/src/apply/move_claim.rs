@@ -1,4 +1,5 @@
-//! A claim gets addresses of another vSwitch, so that its pod can run where that is. The old ones cool.
+//! Gives a claim new addresses from another vSwitch, so that its pod can run in that vSwitch's
+//! zone. The old addresses are released.
 
 use super::{
     Context, Decided, Decision, create_claim, delete_claim, ending, extend_claim, security_groups,
@@ -28,7 +29,7 @@ pub(super) fn decide(context: &Context, command: &MoveClaim) -> Decided {
     create_claim::keep(context, &mut changes, vswitch, (claim.id, &addresses))?;
     let mut after = (**claim).clone();
     (after.vswitch, after.addresses) = (vswitch.id, addresses.clone());
-    // Of one that it has no more.
+    // Clear `lost`, because it refers to an address that the claim no longer has.
     after.lost = None;
     after.first_add_wall_ms = 0;
     after.is_explicit = vswitch.cloud.is_some() && context.ledger.version() >= LIFE_CYCLE;

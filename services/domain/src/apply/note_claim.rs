@@ -1,4 +1,5 @@
-//! Adds to a claim's life cycle what the leader has learnt from facts or from the history.
+//! Updates a claim with information that the leader has from Kubernetes or from the history, such
+//! as whether a pod has used it.
 
 use super::{Context, Decision, create_claim, delete_claim, ending};
 use crate::command::{ClaimNote, NoteClaim};

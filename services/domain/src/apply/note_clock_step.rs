@@ -1,4 +1,5 @@
-//! Records a step of the leader's wall clock. The ledger keeps the last one, and the history all.
+//! Records a jump of the leader's wall clock. The ledger stores the most recent jump, and the
+//! history has all of them.
 
 use super::{Context, Decided, Decision};
 use crate::outcome::Outcome;
@@ -6,7 +7,8 @@ use crate::row::{Change, ClockStep, Cluster};
 
 pub(super) fn decide(context: &Context, step: &ClockStep) -> Decided {
     let before = context.ledger.cluster_row();
-    // The leader knows only where its term began. An earlier step in that term has ended another clock's time.
+    // The leader can only report the start of its term as `since`. If the clock already jumped
+    // during that term, the old clock was in use only from that jump on.
     let earlier = before.clock_step.map(|earlier| earlier.revision);
     let step = ClockStep {
         revision: context.revision,

@@ -1,4 +1,5 @@
-//! A claim on what its own pod has at the moment: the pod goes on with it, and the next one of its name gets it.
+//! Creates a claim for the dynamic addresses that a running pod already has. The pod keeps them,
+//! and the next pod with the same name gets them too.
 
 use super::{fresh, last_use, made};
 use crate::apply::bind::is_tied;
@@ -11,23 +12,26 @@ use crate::row::{Allocation, Change, Claim, ClaimState};
 use crate::version::{AUDIT, LIFE_CYCLE, MACHINES};
 use std::sync::Arc;
 
-/// The dynamic addresses that a new claim of this name may take over, as they are: those of its own interface. An ENI's first address is none,
-/// because it could not leave it.
+/// Returns the running pod's dynamic allocation that a new claim with this name can take over, if
+/// any. The primary address of a shared ENI does not qualify, because it cannot leave that ENI.
 pub fn taken_over(ledger: &Ledger, name: &ClaimName) -> Option<Arc<Allocation>> {
     if ledger.version() < MACHINES {
         return None;
     }
     let mut rows = ledger.pod_allocations(&name.cluster, &name.namespace, name.pod()?);
     let own = |row: &Allocation| ClaimName::of_sandbox(&row.key, &row.pod, ledger.version());
-    // Where the cluster network is another's, the pod's claim is its first interface's.
+    // If another plugin provides the primary network, the pod's own claim applies to its only Berth
+    // interface, whatever that is called.
     let is_first = matches!(name.identity, ClaimIdentity::Pod(_)) && rows.len() == 1;
     rows.retain(|row| is_first || own(row) == *name);
-    // Of two sandboxes of one name nobody can say which the claim is for.
+    // If two sandboxes match, it is unclear which one the claim is for, so take neither.
     let row = rows.pop().filter(|_| rows.is_empty())?;
     is_adoptable(ledger, &row, &[]).then_some(row)
 }
 
-/// The imported address that the claim of a virtual machine or an IPAMClaim names. Such a claim has no pod's name to go by.
+/// Returns the imported allocation that has the requested address, if the claim of a virtual
+/// machine or an IPAMClaim can take it over. The lookup is by address, because such a claim has no
+/// pod name.
 fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
     let (row, version) = (
         ledger.holder(*command.addresses.first()?)?,
@@ -38,7 +42,8 @@ fn imported(ledger: &Ledger, command: &CreateClaim) -> Option<Arc<Allocation>> {
     (version >= AUDIT && is_its && is_dynamic && row.is_adopted()).then(|| Arc::clone(row))
 }
 
-/// Whether a claim with these security groups can take a running pod's addresses as they are.
+/// Returns true if a claim with these security groups can take over a running pod's addresses
+/// without moving them.
 pub fn is_adoptable(ledger: &Ledger, row: &Allocation, groups: &[SecurityGroup]) -> bool {
     let eni = row
         .eni
@@ -49,7 +54,8 @@ pub fn is_adoptable(ledger: &Ledger, row: &Allocation, groups: &[SecurityGroup])
     row.claim.is_none() && !is_tied(ledger, row) && (groups.is_empty() || has_groups)
 }
 
-/// None = the claim is not for what its pod has.
+/// Creates the claim for its running pod's current addresses. Returns `None` if the command asks
+/// for other addresses, or they cannot be taken over.
 pub(super) fn decide(
     context: &Context,
     command: &CreateClaim,
@@ -75,7 +81,7 @@ pub(super) fn decide(
     Ok(Some(Decision { changes, outcome }))
 }
 
-/// The changes that create a claim with a running pod as its holder.
+/// Returns the changes that create a claim and bind it to a running pod's existing allocation.
 pub(in crate::apply) fn adopt(
     context: &Context,
     holder: &Arc<Allocation>,
