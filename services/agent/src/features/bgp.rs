@@ -1,4 +1,5 @@
-//! Hands the node's routes to its BGP peers, and to the kernel table that a routing daemon reads.
+//! Passes the routes that the node announces to the BGP speaker, and optionally to a kernel routing
+//! table that a routing daemon reads.
 
 mod export;
 pub mod peers;
@@ -22,30 +23,33 @@ use tokio::time::timeout;
 
 use crate::mutex::Mutex;
 
-/// For a router that does not read.
+/// How long to wait for the BGP speaker to stop. The limit is needed because a router may have
+/// stopped reading from its connection.
 const STOP_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Bgp {
     node: String,
-    /// 0 = none.
+    /// The kernel routing table to export the routes to, or 0 if exporting is disabled.
     route_table: u32,
     config: Sender<Config>,
-    /// For the table. None until the first `set`.
+    /// The routes to write to the kernel routing table. `None` until `set` is first called.
     routes: Sender<Option<Arc<Routes>>>,
     sessions: Sender<Vec<BgpSession>>,
     unreadable_peers: Mutex<Vec<Problem>>,
 }
 
-/// The node as the speaker sees it.
+/// Gives the BGP speaker access to the node's addresses and sockets, and receives its status
+/// reports.
 struct NodeHost {
     settings: Settings,
     speakers: Mutex<SpeakerWatch>,
-    /// Sorted by peer.
+    /// The status of each BGP session, sorted by peer name.
     sessions: Sender<Vec<BgpSession>>,
 }
 
 impl Bgp {
-    /// The speaker has its own thread, so that a router's flood delays no ADD, and a busy agent delays no keepalive.
+    /// Starts the BGP speaker on its own thread. That way a flood from a router cannot delay an
+    /// ADD, and a busy agent cannot delay a BGP keepalive.
     pub fn open(node: &str, settings: Settings, route_table: u32) -> io::Result<Self> {
         let bgp = Self {
             node: node.to_owned(),
@@ -62,7 +66,8 @@ impl Bgp {
         });
         let mut config = bgp.config.subscribe();
         let speaker = async move {
-            // Without peers, it would delete what the last run has learned of other speakers.
+            // Wait for the first configuration. If the speaker started with no peers, it would
+            // delete what the previous run learned about other BGP speakers on this node.
             if config.changed().await.is_ok() {
                 berth_bgp::run(config, host).await;
             }
@@ -76,8 +81,9 @@ impl Bgp {
         Ok(bgp)
     }
 
-    /// Takes all peers and announced subnets of the cluster, and all of this node's prefixes with their MEDs. Until the first call,
-    /// routers and the table keep the routes of the last run.
+    /// Updates the BGP speaker and the exported routing table. `peers` and `subnets` cover the
+    /// whole cluster, and `routes` has all of this node's prefixes with their MEDs. Until the first
+    /// call, the routers and the table keep the previous run's routes.
     pub fn set(&self, peers: &[BgpPeer], subnets: &BTreeMap<IpNet, Outside>, routes: Routes) {
         let (mut own, mut unreadable) = (BTreeMap::new(), Vec::new());
         for peer in peers.iter().filter(|peer| peers::selects(peer, &self.node)) {
@@ -101,7 +107,8 @@ impl Bgp {
         });
     }
 
-    /// Raises all lower MEDs to this one, and ends the sessions. Routers with graceful restart keep the routes.
+    /// Raises every route's MED to at least `lowest_med`, and ends the BGP sessions. Routers that
+    /// support graceful restart keep the routes.
     pub async fn stop(&self, lowest_med: u32) {
         self.config.send_modify(|config| {
             config.is_final = true;
@@ -120,7 +127,8 @@ impl Bgp {
         self.route_table
     }
 
-    /// The peers whose settings cannot be read. No session reports them.
+    /// Returns a problem for each BGP peer whose settings cannot be parsed. Such a peer has no
+    /// session whose status could show the error.
     pub fn problems(&self) -> Vec<Problem> {
         self.unreadable_peers.lock().clone()
     }
@@ -131,7 +139,9 @@ pub fn is_established(session: &BgpSession) -> bool {
 }
 
 impl Host for NodeHost {
-    /// The session's own address, and the other family's on the same link. A daemon on this node gets the uplink's.
+    /// Returns the next hops to announce on a session: the addresses of the interface that has the
+    /// session's local address, in both IP families. A session over loopback, to a daemon on this
+    /// node, uses the uplink's addresses.
     fn next_hops(&self, local: IpAddr) -> Option<Vec<IpAddr>> {
         if let Ok(uplink) = Uplink::find(&self.settings)
             && (local.is_loopback() || uplink.addresses.contains(&local))

@@ -1,4 +1,5 @@
-//! Keeps the routes by which packets from announced addresses leave. No ADD waits for it: a subnet has its routes before its first pod.
+//! Maintains the source-based routes that send packets from announced addresses to the right
+//! router. No ADD waits for this, because a subnet gets its routes before its first pod.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,22 +14,27 @@ use super::Parts;
 use super::bgp::{is_established, peers};
 use crate::runner::{Cause, Reconciler, Round};
 
-/// The saved state may be older than the kernel's, so the servers get this long to confirm it.
+/// How long to wait at startup for the servers to confirm the saved cluster state, which may be
+/// older than the routes in the kernel.
 const CONFIRMED_WITHIN: Duration = Duration::from_secs(3);
-/// After a start, a peer keeps its routes this long without a session.
+/// How long after the agent starts to keep the routes through a BGP peer whose session is not
+/// established yet.
 const ESTABLISHED_WITHIN: Duration = Duration::from_secs(60);
-/// A peer keeps its routes this long after its session has ended. That outlasts the speaker's pause for another program that listens.
+/// How long to keep the routes through a BGP peer after its session has ended. This is longer than
+/// the BGP speaker waits before reconnecting when another program listens on the BGP port.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(15);
 
-/// Follows the ledger, the BGP sessions and the routers.
+/// The state of the reconciler that keeps the source-based routes in line with the cluster's
+/// settings and the BGP sessions.
 struct Egress {
     parts: &'static Parts,
     routes: SourceRoutes,
-    /// The input of the last round.
+    /// The subnets and routers that the last round planned the routes from.
     input: Input,
-    /// When the first round began.
+    /// The time at which the reconciler first ran.
     started_at: Option<Instant>,
-    /// When each peer lost the session that it had in this run. None = the session is up.
+    /// Maps each BGP peer that has had a session since the agent started to the time at which it
+    /// was lost, or to `None` while the session is up.
     lost_at: BTreeMap<String, Option<Instant>>,
 }
 
@@ -85,7 +91,8 @@ impl Egress {
         let problems = self.routes.reconcile(host, &cluster.settings, &self.input);
         round.problems = problems.unwrap_or_else(|error| {
             let message = format!("packets from this node's announced addresses may leave by the wrong router: {error}");
-            // A node that announces nothing need not have nftables.
+            // Report the error only if the node announces something. Otherwise it may legitimately
+            // lack nftables.
             Vec::from_iter(is_active.then(|| Problem::new(Reason::AnnouncementFailed, message)))
         });
         round.interval = is_active.then(|| self.routes.pause());

@@ -1,4 +1,6 @@
-//! Egress claims: the node translates its selected pods, passes other nodes' answers on, and may announce the addresses.
+//! Implements egress claims, which give selected pods a fixed source address for connections that
+//! leave the cluster. The node translates its selected pods' traffic to that address, forwards
+//! replies that belong to other nodes, and may announce the address.
 
 mod check;
 mod election;
@@ -29,18 +31,22 @@ use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 pub struct EgressIps {
     node: String,
     file: PathBuf,
-    /// The leader's last orders that the kernel and the file have.
+    /// The leader's latest egress assignments that have been written to both the kernel and the
+    /// state file.
     applied: watch::Sender<NodeEgress>,
     role: watch::Sender<Role>,
-    /// Whoever changes the kernel holds this lock, so that a repair cannot undo new orders.
+    /// The routes for egress addresses. This lock is held for every change to the kernel, so that a
+    /// periodic repair cannot undo newer assignments.
     routes: Mutex<EgressRoutes>,
-    /// When the leader last answered.
+    /// The time (in ms since boot) of the leader's last response to an egress sync.
     heard_at_ms: AtomicU64,
-    /// The kernel has claims that the file lacks, so the leader must be asked even if the cluster has none any more.
+    /// True if the kernel has egress rules that the state file lacks. The agent must then sync with
+    /// the leader, even if the cluster no longer has any egress claim.
     is_file_lost: AtomicBool,
 }
 
-/// The node's part in announcing, by the claims' names.
+/// The names of the egress claims whose address this node is able to announce, and of those that it
+/// is announcing now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     can_announce: BTreeSet<String>,
@@ -48,7 +54,8 @@ pub struct Role {
 }
 
 impl EgressIps {
-    /// Reads the orders of an earlier run. A first announcer goes on at once.
+    /// Loads the egress assignments that an earlier run saved. If this node is a claim's primary
+    /// announcer, it resumes announcing immediately.
     pub fn open(state_dir: &Path, node: &str) -> Self {
         let file = state_dir.join("egress");
         let records = journal::read(&fs::read(&file).unwrap_or_default()).records;
@@ -79,7 +86,9 @@ impl EgressIps {
         self.applied.subscribe()
     }
 
-    /// The applied orders, after any that are just being applied. A recovery must hear of a block from the lost cluster's last answer.
+    /// Returns the applied egress assignments, after waiting for any that are being applied. A
+    /// report to a restored cluster must include even a port block that the old cluster assigned in
+    /// its very last response.
     pub async fn settled(&'static self) -> NodeEgress {
         drop(spawn_blocking(|| drop(self.routes.lock())).await);
         self.applied.borrow().clone()
@@ -89,7 +98,7 @@ impl EgressIps {
         self.role.subscribe()
     }
 
-    /// The addresses of all claims.
+    /// Returns the addresses of all egress claims.
     pub fn addresses(&self) -> Vec<IpAddr> {
         let applied = self.applied.borrow();
         let claims = applied.claims.iter();
@@ -98,7 +107,9 @@ impl EgressIps {
             .collect()
     }
 
-    /// The addresses to announce now, each with its hand-over number. New orders end an announcement without waiting for an election.
+    /// Returns the egress addresses to announce now, each with its handover number, which is higher
+    /// for a later announcer. An address is dropped as soon as the leader no longer lists this
+    /// node, without waiting for the next election round.
     pub fn announced(&self) -> BTreeMap<IpAddr, u32> {
         let announcing = self.role.borrow().announcing.clone();
         let mut all = BTreeMap::new();
@@ -130,7 +141,8 @@ impl EgressIps {
     }
 }
 
-/// Gives the node its saved claims, before anything writes the pods' table.
+/// Passes the saved egress claims to the data path. Call this before anything writes the pods'
+/// nftables table.
 pub fn restore(parts: &Parts, node: &mut Node) {
     let egress = parts.egress_ips;
     node.set_egress(egress.claims(), node_addresses(parts));
@@ -144,7 +156,8 @@ fn node_addresses(parts: &Parts) -> BTreeSet<IpAddr> {
     parts.cluster.mirror().state.node_addresses().collect()
 }
 
-/// Brings new orders into the kernel and the file. Blocks.
+/// Applies new egress assignments from the leader to the kernel, and saves them to disk. Blocks the
+/// thread.
 fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     let egress = parts.egress_ips;
     let mut routes = egress.routes.lock();
@@ -156,7 +169,8 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
         end_outdated_connections(&nat, &egress.addresses())?;
     }
     if !is_written {
-        // The old table may still use a block, so the node confirms the end of none.
+        // The old NAT table is still in place, and may use a port block that the leader has
+        // revoked. Report revision 0, so that no revocation is confirmed.
         orders.revision = 0;
     }
     egress.save(&orders).map_err(|source| Error::System {
@@ -168,7 +182,9 @@ fn apply(parts: &Parts, mut orders: NodeEgress) -> Result<(), Error> {
     Ok(())
 }
 
-/// The routes come first, so that the first call is answered. Returns false if the pods' table had to stay as it was.
+/// Writes the egress routes and then the pods' NAT table. The routes come first, so that replies to
+/// the first translated connection can be routed. Returns false if the NAT table could not be
+/// updated and was left as it was.
 fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Result<bool, Error> {
     let plan = {
         let cluster = parts.cluster.routes();
@@ -184,14 +200,16 @@ fn write(parts: &Parts, routes: &mut EgressRoutes, claims: &[EgressIp]) -> Resul
     routed.and(written)
 }
 
-/// No reconciler starts before the cluster's first claim.
+/// Creates the reconcilers for egress claims. None of them starts until the cluster has such a
+/// claim.
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let egress = parts.egress_ips;
     let repair = Reconciler::new("repair the rules of egress claims", move |round| {
         let mut routes = egress.routes.lock();
         let claims = egress.claims();
         round.interval = (!claims.is_empty()).then_some(USUAL_INTERVAL);
-        // Before the overlay's first plan, the kernel's routes to other nodes are the best that there is.
+        // Do not repair before the overlay has computed its routes to other nodes. Until then, the
+        // kernel's existing routes are more accurate than ours.
         let is_planned = !parts.cluster.overlay_subnets().is_empty();
         if claims.is_empty() || !is_planned || matches!(round.cause, Cause::Signal) {
             return Ok(());

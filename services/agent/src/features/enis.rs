@@ -1,4 +1,6 @@
-//! Clears an ENI as soon as a DHCP client configures it. Until the next upkeep, the node would open connections from the leased address.
+//! Removes the addresses and routes that a DHCP client puts on one of Berth's ENIs, as soon as they
+//! appear. If that waited for the next periodic repair, the node would open connections from the
+//! leased address in the meantime.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +9,13 @@ use berth_datapath::{Error, Mac, Node, Topic};
 use super::Parts;
 use crate::runner::{Cause, Reconciler};
 
-/// Another plugin's veths come and go with its pods.
+/// The maximum number of remembered interfaces that are not Berth's ENIs. The set needs a limit,
+/// because another plugin creates new veths for all its pods.
 const UNKNOWN_LINKS_MAX: usize = 1_024;
 
-/// The reconciler does nothing until the node is in a pool. The upkeep clears the ENIs too, so this needs no regular rounds.
+/// Creates the reconciler that clears Berth's ENIs. It starts only once the node is in an ENI node
+/// pool. It runs only on changes, because the periodic repair of the pods' interfaces clears the
+/// ENIs too.
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let enis = &parts.links.enis;
     let mut unknown = BTreeSet::new();
@@ -32,7 +37,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     ]
 }
 
-/// Whether one of these links is an ENI. `unknown` has those that the servers have not named as such.
+/// Returns true if one of the changed interfaces is one of Berth's ENIs. The others are added to
+/// `unknown`, and a new one triggers a session renewal.
 fn has_eni(parts: &Parts, changed: &BTreeSet<Mac>, unknown: &mut BTreeSet<Mac>) -> bool {
     let known = parts.links.enis.borrow().clone().unwrap_or_default();
     if unknown.len() > UNKNOWN_LINKS_MAX {
@@ -41,14 +47,16 @@ fn has_eni(parts: &Parts, changed: &BTreeSet<Mac>, unknown: &mut BTreeSet<Mac>) 
     let unknown_before = unknown.len();
     unknown.extend(changed - &known);
     if unknown.len() > unknown_before {
-        // The answer says whether a new link is Berth's. Once it has a lease, its routes may cut the servers off.
+        // Renew now, because the response shows whether the new interface is one of Berth's ENIs.
+        // If it gets a DHCP lease first, its routes may cut the node off from the servers.
         parts.session.renew_soon();
     }
     !changed.is_disjoint(&known)
 }
 
 pub(super) fn clear(parts: &Parts, node: &Node) -> Result<(), Error> {
-    // Under another main plugin, the ENIs' addresses and routes are the administrator's.
+    // If another plugin is the main one, leave the ENIs alone. The administrator then manages their
+    // addresses and routes.
     let has_other_plugin = parts.session.identity.secondary_only
         || node.requests().all(|one| one.vlan_only)
             && parts.pods.attachments().iter().next().is_some();

@@ -1,4 +1,5 @@
-//! DataPath V2's forwarding: it follows other programs' links, routes and rules, and shows or removes what is in the kernel.
+//! Keeps the eBPF fast path (DataPath V2) consistent with the links, routes and firewall rules that
+//! other programs configure. Also implements the commands that inspect and remove it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,8 +15,10 @@ use super::health::limits;
 use crate::kernel::links::Links;
 use crate::runner::{Cause, Reconciler};
 
-/// The kernel announces no change of iptables-legacy or of an ipset.
+/// How often to check that the fast path bypasses no firewall rule. Polling is needed, because the
+/// kernel sends no notification for changes to iptables-legacy or ipsets.
 const PROVE_EVERY: Duration = Duration::from_secs(2);
+/// How often to update conntrack's entries for the connections on the fast path.
 const TRACK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
@@ -33,7 +36,9 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     all
 }
 
-/// Obeys a new qdisc, filter or setting of a link at once, and reports whatever limits the fast path. The upkeep looks at all links.
+/// Creates the reconciler that adapts the fast path as soon as a link gets a new qdisc, filter or
+/// setting, and reports whatever limits the fast path. It checks only changed links, because the
+/// periodic repair checks all of them.
 fn follow_links(parts: &'static Parts) -> Reconciler {
     let links = parts.links;
     let reconciler = Reconciler::new("adapt DataPath V2 to the node's interfaces", |round| {
@@ -53,7 +58,9 @@ fn follow_links(parts: &'static Parts) -> Reconciler {
         .on_host(Topic::Links)
 }
 
-/// Obeys routes, routing rules and IPsec policies. The kernel does not announce the routes that go with their link, so it also polls.
+/// Creates the reconciler that adapts the fast path to the node's routes, routing rules and IPsec
+/// policies. It also polls, because the kernel sends no notification for routes that are deleted
+/// together with their link.
 fn follow_routing(links: &'static Links) -> Reconciler {
     let reconciler = Reconciler::new("adapt DataPath V2 to the node's routing", |_| {
         let traffic = links.read(Node::fast_traffic);
@@ -63,7 +70,7 @@ fn follow_routing(links: &'static Links) -> Reconciler {
     reconciler.on_host(Topic::Routing)
 }
 
-/// Obeys other programs' netfilter rules.
+/// Creates the reconciler that keeps the fast path from bypassing other programs' netfilter rules.
 fn follow_rules(parts: &'static Parts, bpf_dir: &'static Path) -> Reconciler {
     let links = parts.links;
     let mut prover = Prover::default();
@@ -85,19 +92,22 @@ fn follow_rules(parts: &'static Parts, bpf_dir: &'static Path) -> Reconciler {
         .on_host(Topic::Rules)
 }
 
-/// Keeps conntrack's entries for the fast connections.
+/// Creates the reconciler that keeps conntrack's entries alive for connections on the fast path,
+/// whose packets bypass conntrack.
 fn track(links: &'static Links, bpf_dir: &'static Path) -> Reconciler {
     let mut tracker = Tracker::new(bpf_dir);
     let task = "tell conntrack of fast connections, which needs the module nf_conntrack_netlink and room below nf_conntrack_max";
     let reconciler = Reconciler::new(task, move |_| {
-        // Under the node's lock, so that no adoption undoes a change of a pod's path.
+        // Hold the node's lock, so that moving a connection to the fast path cannot undo a
+        // concurrent change of its pod's path.
         let served = links.read(|_| serve_handovers(bpf_dir));
         tracker.track().and(served)
     });
     reconciler.every(TRACK_EVERY)
 }
 
-/// After an ADD, and after the start for the pods that were there. Their packets take the ordinary path until then.
+/// Attaches the fast path to new pods after a short delay. Called after each ADD, and at startup
+/// for existing pods. Until then, their packets use ordinary kernel routing.
 pub fn hook_soon(links: &'static Links) {
     if !links.summary().has_fast_path {
         return;
@@ -110,10 +120,12 @@ pub fn hook_soon(links: &'static Links) {
     });
 }
 
-/// `berth-agent inspect`. `limits`: why the node uses less than all of V2.
+/// Builds the output of `berth-agent inspect`. `limits` explains why the node does not use all of
+/// DataPath V2, and is empty if it does.
 pub fn inspect(bpf_dir: &Path, limits: &str, lists_all: bool) -> Result<String, Error> {
     let forwarding = match berth_datapath::describe_fast_path(bpf_dir, lists_all) {
-        // Forwarding may have fallen back by itself.
+        // Service load balancing can be active even if forwarding has fallen back to kernel
+        // routing. Show the reason, and go on to the Services.
         Err(reason) if berth_datapath::services::is_in_use(bpf_dir) => reason.to_string(),
         Err(_) if !limits.is_empty() => return Ok(limits.to_owned()),
         described => described?,
@@ -130,7 +142,7 @@ pub fn inspect(bpf_dir: &Path, limits: &str, lists_all: bool) -> Result<String, 
     ))
 }
 
-/// `berth-agent --remove-data-path`
+/// Implements `berth-agent --remove-data-path`, and returns the message to print.
 pub fn remove(bpf_dir: &Path) -> Result<&'static str, Error> {
     Ok(match berth_datapath::remove_fast_path(bpf_dir)? {
         true => "Removed the programs and maps of DataPath V2.",

@@ -1,4 +1,4 @@
-//! Looks for other programs' rules that drop pods' packets, or change their source.
+//! Detects firewall rules of other programs that drop pods' packets or change their source address.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Records who calls whom on the node's disk, and answers the leader's queries about it.
+//! Records the pods' connections (flows) on the node's disk, and answers the leader's queries about
+//! them. The records are stored in windows, each of which covers a few seconds.
 
 mod coarse;
 pub mod export;
@@ -35,21 +36,26 @@ use offset::ClockOffset;
 use search::{LATE_MS, Search};
 use store::Store;
 
-/// A DEL and the agent's stop wait no longer for the last calls.
+/// How long a DEL, or the agent's shutdown, waits for the last flows to be read.
 const READ_WITHIN: Duration = Duration::from_secs(1);
-/// Dear readings are rarer, but must come before the kernel forgets a call.
+/// The longest pause between two readings of the flow counters. Expensive readings are spaced
+/// further apart, but must happen before the kernel's entries expire.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// Bounds the denials in memory while the disk hangs.
+/// The maximum number of NetworkPolicy denials that are buffered in memory, in case writes to the
+/// disk hang.
 const UNSAVED_DENIALS_MAX: usize = 32_768;
 
-/// The node's recording. No ADD takes one of its locks.
+/// Records this node's flows. An ADD never takes any of its locks, so recording cannot delay a
+/// pod's start.
 pub struct Flows {
     folder: PathBuf,
     size_bytes: u64,
-    /// A search and a merge exclude each other, because the merge deletes files that the search has listed.
+    /// Prevents a search and a merge from running at the same time, because a merge deletes files
+    /// that the search may have listed.
     files: Mutex<()>,
     offset: Mutex<ClockOffset>,
-    /// The store is locked for a whole round, so that the windows are in order.
+    /// The flow records on disk. The lock is held from reading the counters until they are
+    /// appended, so that the windows stay in order.
     store: Mutex<Store>,
     recorder: Mutex<FlowRecorder>,
     denials: Mutex<UnsavedDenials>,
@@ -59,9 +65,11 @@ pub struct Flows {
 struct UnsavedDenials {
     flows: Vec<(FlowStage, CountedFlow)>,
     missed: u64,
-    /// The last reading; none = there was none, or policies are off.
+    /// The time at which denials were last read from the kernel. `None` if they never were, or if
+    /// NetworkPolicies are off.
     read_at: Option<Instant>,
-    /// Two readings were so far apart that denials may be lost, or lie in a window where no search looks.
+    /// True if too much time passed between two readings of the denials. Some may then be lost, or
+    /// be stored in a window too late for a search to find them.
     is_late: bool,
 }
 
@@ -99,7 +107,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
                 Problem::new(Reason::FlowsNotRecorded, message)
             });
             round.problems = Vec::from_iter(problem);
-            // Readings take half of the usual share of a core, because the fast path polls the same connections.
+            // Double the usual pause, so that reading flows uses half the usual share of CPU time.
+            // The fast path already polls the same connections.
             let pause = 2 * (pace.pause() + flows.recorder.lock().pause());
             round.interval = Some(USUAL_INTERVAL.max(pause));
         }
@@ -127,7 +136,8 @@ fn direct_attachments(node: &Node) -> Vec<Attachment> {
 }
 
 impl Flows {
-    /// Goes on from an earlier run's records. A bad disk cannot make it fail.
+    /// Opens the flow store, and continues from an earlier run's records. Never fails, even if the
+    /// disk is broken.
     pub fn open(state_dir: &Path, size_bytes: u64, settings: &Settings) -> Self {
         let folder = state_dir.join("flows");
         let store = Store::open(folder.clone(), size_bytes);
@@ -156,7 +166,8 @@ impl Flows {
         }
     }
 
-    /// Keeps what the NetworkPolicies have denied, for the next window.
+    /// Buffers the connections that NetworkPolicies have denied, until the next window of flows is
+    /// written.
     pub fn add_denials(&self, denials: &Denials) {
         let stage = if denials.is_audited {
             FlowStage::Audited
@@ -178,7 +189,8 @@ impl Flows {
         }
     }
 
-    /// Reads the table inside a pod on its own ENI, before it goes with the pod.
+    /// Reads the last flows of a pod that has its own ENI, before its DEL. Such a pod's flows are
+    /// counted in a table inside its network namespace, which disappears with the pod.
     pub async fn read_before_del(&'static self, links: &Links, key: &Key) {
         let request = links.find(key).await;
         let Some(request) = request.filter(|one| one.mode.direct().is_some()) else {
@@ -194,7 +206,7 @@ impl Flows {
         }
     }
 
-    /// Saves the last window.
+    /// Saves the flows and denials since the last reading, before the agent exits.
     pub async fn stop(&'static self, policy: &Policy) {
         drop(timeout(READ_WITHIN, report::count_denials(policy)).await);
         if let Ok(Ok(Err(reason))) = timeout(READ_WITHIN, spawn_blocking(|| self.record())).await {
@@ -205,7 +217,8 @@ impl Flows {
         }
     }
 
-    /// Blocks while it reads the disk. The answer includes the calls up to this moment.
+    /// Answers a flow query from the records on disk. If the query covers flows that are not saved
+    /// yet, records them first. Blocks the thread.
     fn answer(&self, query: &FlowQuery, deadline: Instant) -> FlowAnswer {
         let asked_ms = wall_ms();
         let search = Search::new(query, asked_ms);
@@ -227,7 +240,7 @@ impl Flows {
         }
     }
 
-    /// Whether the disk has all records up to that moment.
+    /// Returns true if all flows and denials up to the given time have been written to disk.
     fn has_saved(&self, until_wall_ms: u64) -> bool {
         let saved_ms = self.store.lock().until_wall_ms;
         let age = Duration::from_millis(wall_ms().saturating_sub(until_wall_ms));
@@ -239,10 +252,12 @@ impl Flows {
                 .all(|(_, flow)| flow.last_at.elapsed() < age)
     }
 
-    /// Reads the kernel's counters, and appends them as one window. The error says what is lost, and what to do.
+    /// Reads the kernel's flow counters, and appends them to the store as one window. The error
+    /// message explains what was lost and what to do.
     fn record(&self) -> Result<(), String> {
         let mut store = self.store.lock();
-        // The window ends before the reading begins, so that no call is dated before the window that has it.
+        // Take the window's end time before reading the counters, so that no connection has an
+        // earlier timestamp than the window that contains it.
         let until = Instant::now();
         let until_wall_ms = wall_ms();
         let clock_offset_ms = self.offset.lock().end_window(until_wall_ms, boot_time_ms());

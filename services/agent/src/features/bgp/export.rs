@@ -1,4 +1,5 @@
-//! Keeps the kernel table that a routing daemon reads, and empties the tables of earlier runs.
+//! Writes the node's announced routes to the kernel table that a routing daemon reads, and removes
+//! them from the tables that earlier runs used.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Problem, route_export, speakers};
@@ -21,7 +22,7 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
             .err()
             .map(|error| Problem::new(Reason::BgpRouteTable, error.to_string()));
         round.problems = Vec::from_iter(problem);
-        // Another program may flush a table that is in use.
+        // Keep running periodically while a table is in use, because another program may flush it.
         round.interval.take_if(|_| table == 0 && is_clean);
         Ok(())
     });

@@ -1,4 +1,4 @@
-//! The API's BGP peers as the speaker takes them.
+//! Converts the BGP peers of Berth's API into the BGP speaker's configuration.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,9 +10,11 @@ use berth_datapath::{Announce, Outside, Problem};
 use berth_proto::v1::BgpPeer;
 use ipnet::IpNet;
 
-/// See network.proto.
+/// The default TCP port of a BGP peer, as documented in network.proto.
 const PORT: u16 = 179;
+/// The BGP hold time in seconds for a peer that does not configure one.
 const HOLD_TIME_S: u16 = 90;
+/// The BGP LOCAL_PREF for a peer that does not configure one.
 const LOCAL_PREF: u32 = 100;
 
 pub fn selects(peer: &BgpPeer, node: &str) -> bool {
@@ -21,7 +23,9 @@ pub fn selects(peer: &BgpPeer, node: &str) -> bool {
         .is_none_or(|nodes| nodes.names.iter().any(|name| name == node))
 }
 
-/// The servers have validated it, so only newer ones can cause a None.
+/// Converts a peer into the BGP speaker's settings and route attributes. The servers have validated
+/// the peer, so this returns `None` only if newer servers send a value that this agent cannot
+/// parse.
 pub fn read(peer: &BgpPeer, subnets: &BTreeMap<IpNet, Outside>) -> Option<(Peer, Attributes)> {
     let settings = Peer {
         address: SocketAddr::new(
@@ -60,7 +64,8 @@ pub fn unreadable(BgpPeer { name, .. }: &BgpPeer) -> Problem {
     Problem::new(Reason::BgpPeer, message)
 }
 
-/// Some(None) for 0, and None if it is too large.
+/// Converts an optional 16-bit setting. Returns `Some(None)` for 0, which means unset, and `None`
+/// if the value is too large.
 fn number(value: u32) -> Option<Option<u16>> {
     Some(Some(u16::try_from(value).ok()?).filter(|value| *value != 0))
 }

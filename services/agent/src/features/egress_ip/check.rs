@@ -1,4 +1,5 @@
-//! Finds what keeps this node's selected pods from their outside hosts: too few ports, a network that drops the address, or another plugin.
+//! Detects problems that stop this node's pods from using their egress claim: too few source ports,
+//! a network that drops the claim's address, or a pod interface created by another plugin.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,36 +14,39 @@ use tracing::debug;
 use crate::features::{Parts, ping};
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// A fault counts after this many rounds in a row, which outlasts a failover and an ADD.
+/// The number of consecutive rounds in which a fault must be seen before it is reported. This is
+/// longer than a failover or an ADD takes.
 const ROUNDS_MIN: u32 = 3;
-/// Once a router has answered, it is asked only in one of this many rounds.
+/// An egress address that showed no fault is tested by ping again only after this many rounds.
 const PING_EVERY_ROUNDS: u32 = 12;
 
-/// Two pings to a router: one from a claim's address, and the control from the node's own.
+/// A pair of pings to a router: one from an egress claim's address, and a control ping from the
+/// node's own address.
 struct Ping {
     claim: String,
     address: IpAddr,
     hop: Hop,
-    /// The first port of the node's block, so that the answer finds the node.
+    /// The ICMP identifier. It is the first port of this node's port block, so that the reply is
+    /// forwarded to this node.
     identifier: u16,
 }
 
 #[derive(Default)]
 struct Check {
-    /// The pings of the last round.
+    /// The pings sent in the previous round, whose replies are checked in this one.
     pings: Vec<Ping>,
-    /// The rounds until each address is tried again.
+    /// Maps each egress address to the number of rounds until it is pinged again.
     rests: BTreeMap<IpAddr, u32>,
-    /// For how many rounds each fault has lasted.
+    /// Maps each current fault to the number of consecutive rounds in which it was seen.
     faults: BTreeMap<Problem, u32>,
 }
 
-/// What one walk through the tracked connections finds.
+/// The data collected in one pass over the kernel's conntrack table.
 #[derive(Default)]
 struct Connections {
-    /// The sources and identifiers of the answered pings.
+    /// The source address and ICMP identifier of each of our pings that got a reply.
     answered: HashSet<SocketAddr>,
-    /// The ports in use, by a claim's address, the protocol and the destination.
+    /// The source ports in use for each combination of egress address, protocol and destination.
     ports: HashMap<(IpAddr, u8, SocketAddr), HashSet<u16>>,
 }
 
@@ -123,7 +127,8 @@ impl Check {
                     continue;
                 };
                 let identifier = *ports.start();
-                // The control goes last, so that a rate limit drops it too.
+                // Send the control ping from the node's own address last, so that a rate limit that
+                // drops the first ping drops it too.
                 for source in [address, hop.own] {
                     if let Err(reason) =
                         ping::send(&tracked_request(source, hop.router, identifier), &hop, 1)
@@ -144,7 +149,8 @@ impl Check {
 }
 
 impl Connections {
-    /// Returns true for the node's own pings, whose entries must go before the next ones.
+    /// Records one conntrack entry. Returns true if it belongs to one of our pings, so that the
+    /// caller deletes it before the next pings are sent.
     fn note(&mut self, connection: &Translation, claims: &[EgressIp], pings: &[Ping]) -> bool {
         let seen_as = connection.seen_as;
         let is_own = pings.iter().any(|ping| {
@@ -191,7 +197,8 @@ fn not_accepted(ping: &Ping) -> Problem {
     Problem::new(Reason::EgressNotAccepted, message)
 }
 
-/// The selected pods that have their address from Berth, and their link from another plugin.
+/// Reports the pods that an egress claim selects, but whose interface another plugin created. Berth
+/// only assigned their addresses, and cannot translate their traffic.
 fn not_served(parts: &Parts, claims: &[EgressIp]) -> Result<Vec<Problem>, Error> {
     let routed = routed_addresses()?;
     let attachments = parts.pods.attachments();

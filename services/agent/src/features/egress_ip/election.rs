@@ -1,4 +1,6 @@
-//! Decides whether this node announces a claim's address. Two announcers are harmless, so it needs no server and no fence.
+//! Decides whether this node announces an egress claim's address. A backup announcer takes over
+//! when the announcers ranked before it stop answering probes. This needs no server and no fencing,
+//! because two simultaneous announcers are harmless.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -13,27 +15,35 @@ use crate::features::{Parts, peers};
 use crate::pods::record;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 
-/// Three missed probes take 1.8 s more. TCP repeats a segment after 3 s, and then only after 6.
+/// How often to probe the announcers ranked before this node. Three missed probes add 1.8 s, so the
+/// failover finishes before TCP's retransmission at 3 s. The next one would come only at 6 s.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
+/// The number of consecutive missed probes after which a node counts as down.
 const MISSES: usize = 3;
-/// A node that is back answers probes before its BGP sessions are up, so its stand-in goes on for a while.
+/// How long a backup keeps announcing after the preferred announcer answers probes again. A node
+/// that has just come back answers probes before its BGP sessions are up.
 const STANDS_IN_FOR_MS: u64 = 60_000;
-/// An announcer keeps its place while its link or its BGP session is down for less than this.
+/// How long an announcer's link or BGP session may be down before the node reports that it can no
+/// longer announce the address.
 const UNABLE_AFTER_MS: u64 = 20_000;
-/// The leader answers every five seconds.
+/// The time without a response after which the leader counts as unreachable. It normally responds
+/// every five seconds.
 const SERVERS_SILENT_AFTER_MS: u64 = 15_000;
-/// The nodes that an announcer asks before it takes itself for cut off.
+/// The maximum number of other nodes that an announcer probes before it concludes that it is cut
+/// off from the network.
 const WITNESSES_MAX: usize = 8;
 
 #[derive(Default)]
 struct Election {
-    /// The earlier announcers that have missed their probes.
+    /// The announcers ranked before this node that are not answering probes.
     silent: BTreeSet<String>,
-    /// For each claim, the last time that all earlier announcers were silent.
+    /// Maps each egress claim to the last time at which this node had to announce it, because no
+    /// higher-ranked announcer was answering.
     needed_at_ms: BTreeMap<String, u64>,
 }
 
-/// Finds the claims that the node could announce. The leader chooses among such nodes.
+/// Creates the reconciler that determines which egress claims this node is able to announce. The
+/// leader chooses the announcers among such nodes.
 pub fn ability(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_ips;
     let started_ms = boot_time_ms();
@@ -73,7 +83,8 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
     let egress = parts.egress_ips;
     let mut election = Election::default();
     let reconciler = Reconciler::new("watch the announcers of egress claims", move |round| {
-        // For each claim that the node is listed for, the announcers before it.
+        // For each claim that lists this node as an announcer, collect the announcers ranked before
+        // it.
         let mut earlier = BTreeMap::new();
         for claim in &egress.applied.borrow().claims {
             if let Some(rank) = orders::rank(claim, &egress.node) {
@@ -101,7 +112,9 @@ pub fn reconciler(parts: &'static Parts) -> Reconciler {
 }
 
 impl Election {
-    /// A node that is silent already gets one probe, so that it does not delay the news of the next. Blocks.
+    /// Probes the given nodes up to three times, and stores those that never answer. Stops after
+    /// one try if only nodes that were already down remain, so that they do not delay detecting the
+    /// next failure. Blocks the thread.
     fn probe(&mut self, cluster: &Cluster, mut silent: BTreeSet<String>) {
         for miss in 0..MISSES {
             if silent.is_empty() || miss > 0 && silent.is_subset(&self.silent) {
@@ -113,7 +126,8 @@ impl Election {
         self.silent = silent;
     }
 
-    /// The claims to announce. `earlier`: the announcers before this node, for each claim.
+    /// Returns the egress claims that this node should announce. `earlier` maps each claim to the
+    /// announcers ranked before this node.
     fn decide(
         &mut self,
         earlier: &BTreeMap<String, BTreeSet<String>>,
@@ -131,7 +145,9 @@ impl Election {
     }
 }
 
-/// Whether no other node answers, so that this one could pass nothing on. One of two nodes cannot tell that from the other's death. Blocks.
+/// Returns true if no other node answers probes, in which case this node could not forward replies
+/// to them. Always false with only one other node, because being cut off then looks the same as
+/// that node being down. Blocks the thread.
 fn is_cut_off(cluster: &Cluster, silent: &BTreeSet<String>) -> bool {
     let others = {
         let state = &cluster.mirror().state;

@@ -1,4 +1,5 @@
-//! Reads the leader's orders. Pure.
+//! Converts the leader's egress assignments into the form that the data path uses. This module does
+//! no I/O.
 
 use berth_address::parse;
 use berth_datapath::EgressIp;
@@ -6,7 +7,7 @@ use berth_proto::v1::{EgressAssignment, NodeEgress};
 
 use crate::pods::record;
 
-/// The claims as this node's kernel needs them.
+/// Converts the leader's assignments into the egress claims to configure in this node's kernel.
 pub fn decode(orders: &NodeEgress, node: &str) -> Vec<EgressIp> {
     orders
         .claims
@@ -40,13 +41,15 @@ fn egress_ip(assignment: &EgressAssignment, node: &str) -> EgressIp {
     claim
 }
 
-/// The node's place among the claim's announcers.
+/// Returns the node's position in the claim's list of announcers, where 0 is the primary. Returns
+/// `None` if the node is not listed.
 pub fn rank(claim: &EgressAssignment, node: &str) -> Option<usize> {
     let mut announcers = claim.announcers.iter();
     announcers.position(|announcer| announcer.node.eq_ignore_ascii_case(node))
 }
 
-/// Whether a connection of this node's pods may need another source. Other nodes' blocks do not matter for that.
+/// Returns true if the change may alter the source address or port of connections from this node's
+/// pods. Changes to other nodes' port blocks are ignored.
 pub fn translates_otherwise(before: &[EgressIp], after: &[EgressIp]) -> bool {
     let own_part = |claims: &[EgressIp]| {
         let used = claims

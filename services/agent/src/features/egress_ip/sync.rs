@@ -1,4 +1,5 @@
-//! Reports what the node does for egress claims, and applies the leader's answers. It is silent while the cluster has no such claim.
+//! Syncs egress claims with the leader: reports this node's state, and applies the assignments in
+//! the response. No requests are sent while the cluster has no egress claim.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,11 +14,13 @@ use super::apply;
 use crate::clock::boot_time_ms;
 use crate::features::Parts;
 
-/// The leader holds a call for up to five seconds.
+/// The timeout of a sync request. It is a long poll, which the leader may keep open for up to five
+/// seconds.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(7);
+/// The pause before retrying after a failed sync.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// Never returns.
+/// Syncs the egress claims with the leader forever.
 pub async fn run(parts: &'static Parts, client: Client) {
     let egress = parts.egress_ips;
     let client = client
@@ -88,12 +91,15 @@ pub async fn run(parts: &'static Parts, client: Client) {
     }
 }
 
-/// A node without a session still asks while it holds something, to hear whether it was removed.
+/// Returns the session epoch 0 if the node still has egress assignments. Such a node keeps syncing
+/// without a session, to find out whether it was removed from the cluster.
 fn has_lost_session(applied: &NodeEgress) -> Option<u64> {
     (!applied.claims.is_empty()).then_some(0)
 }
 
-/// The ledger has freed all that a removed node held. Its pods stay selected, so that they call nobody.
+/// Removes all port blocks and announcer roles, which the ledger has freed because this node was
+/// removed. The pods stay selected, so their outgoing traffic is blocked instead of leaving with
+/// another address.
 fn without_grants(mut orders: NodeEgress) -> NodeEgress {
     for claim in &mut orders.claims {
         claim.blocks.clear();
@@ -102,7 +108,8 @@ fn without_grants(mut orders: NodeEgress) -> NodeEgress {
     orders
 }
 
-/// Returns when the node's next report can confirm these orders.
+/// Applies the leader's egress assignments. Once this returns, the node's next report can confirm
+/// them.
 async fn follow(
     parts: &'static Parts,
     applied: &NodeEgress,
@@ -118,7 +125,8 @@ async fn follow(
     }
     let mut claims = orders.claims.iter();
     if claims.any(|new| applied.claims.iter().all(|known| known.claim != new.claim)) {
-        // The renewal's answer says that this namespace's pods must not start without a leader.
+        // There is a new claim, so renew the session now. The renewal's response lists the
+        // namespaces whose pods must not start while the leader is unreachable.
         parts.session.renew_soon();
     }
     let former = egress.addresses();

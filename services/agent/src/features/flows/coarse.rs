@@ -1,4 +1,5 @@
-//! Merges consecutive windows into a longer one with fewer records. Pure.
+//! Merges consecutive windows of flow records into a longer window with fewer records. This module
+//! does no I/O.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -8,34 +9,40 @@ use prost::bytes::Bytes;
 
 use super::sum::{GRID_MS, Sum, add_gap, gaps_of, slack_ms};
 
-/// A new window has level 0. The last level gives up all precision within its windows.
+/// The highest merge level. A new window has level 0, and each merge raises it by one. At this
+/// level, the timing of flows within a window is no longer kept.
 pub const LAST_LEVEL: u8 = 3;
-/// An address that was silent for so long may have a new holder, because the default cooling takes 30 s.
+/// Records are not merged across a pause of this length in an address's traffic. The address may
+/// have been given to another pod in between, because by default it can be reused after 30 s.
 const SILENCE_MS: u64 = 20_000;
-/// The records of a connection that stays open touch, apart from rounding.
+/// The tolerance for treating two records as adjacent. Consecutive records of an open connection
+/// are adjacent except for rounding.
 const ROUNDING_MS: u64 = 100;
-/// A window with so many records takes no more, which bounds the memory.
+/// Once a merged window has this many records, no more windows are added to it. This limits the
+/// memory that a merge uses.
 const RECORDS_MAX: usize = 20_000;
 
 #[derive(Default)]
 struct Merger {
     level: u8,
-    /// The export's position. No sum joins calls from both its sides, which would export some twice or never.
+    /// The time up to which flows have been exported. Records from both sides of it are never
+    /// merged, because some connections would then be exported twice or not at all.
     exported_ms: u64,
     sums: Vec<Sum>,
-    /// The place of each flow's latest sum.
+    /// Maps each flow's key to the index of its latest entry in `sums`.
     latest: HashMap<Vec<u8>, usize>,
     addresses: HashMap<Bytes, Presence>,
 }
 
-/// The time in which an address has appeared without a silence.
+/// A period in which an address appeared in flows without a long pause.
 #[derive(Default)]
 struct Presence {
     from_wall_ms: u64,
     until_wall_ms: u64,
 }
 
-/// Makes one window of this level from the next ones, which come oldest first.
+/// Takes consecutive windows from the iterator, which yields the oldest first, and merges them into
+/// one window of the given level.
 pub fn merge_next(
     windows: &mut Peekable<impl Iterator<Item = FlowWindow>>,
     level: u8,
@@ -77,7 +84,9 @@ pub fn merge_next(
 }
 
 impl Merger {
-    /// No sum crosses a multiple of `length_ms`, so periods that end there count the same before and after the merge.
+    /// Adds a record, merging it with the flow's previous one where possible. Records are never
+    /// merged across a multiple of `length_ms`, so a query that ends on such a boundary gives the
+    /// same counts before and after the merge.
     fn add(&mut self, new: Sum, length_ms: u64) {
         let record = &new.record;
         let source_since_ms = self.note(&record.source, &new);
@@ -95,7 +104,9 @@ impl Merger {
             if record.seen_as.is_empty() {
                 return old.lingers_until_ms() >= present_since_ms;
             }
-            // Only its exact time tells a masqueraded call from a neighbour's.
+            // Keep masqueraded connections separate, because only their exact time distinguishes
+            // them from those of other pods behind the same address. Merge only the continuation of
+            // an open connection.
             record.calls == 0 && new.first_wall_ms <= old.lingers_until_ms() + ROUNDING_MS
         };
         match self.sums.get_mut(*place) {
@@ -110,7 +121,8 @@ impl Merger {
         }
     }
 
-    /// Returns the end of the address's last silence.
+    /// Records that the address appears in this flow. Returns the time since which the address has
+    /// appeared without a long pause.
     fn note(&mut self, address: &Bytes, sum: &Sum) -> u64 {
         let presence = self.addresses.entry(address.clone()).or_default();
         if sum.first_wall_ms >= presence.until_wall_ms + SILENCE_MS {

@@ -1,4 +1,5 @@
-//! Writes the node's flows to stdout as JSON lines, period after period. The leader names them, as for `berthctl flows --node`.
+//! Exports the node's flows to stdout as JSON lines, one period after another. The leader adds the
+//! pods' names, as it does for `berthctl flows --node`.
 
 pub(super) mod spool;
 
@@ -21,18 +22,23 @@ use crate::clock::wall_ms;
 use crate::session::Session;
 use spool::Spool;
 
-/// The leader asks for a longer interval in a large cluster.
+/// The shortest interval between two exports. In a large cluster, the leader requests a longer one.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// A period ends so long ago that its denials have been read.
+/// How far in the past an exported period must end, so that its NetworkPolicy denials have already
+/// been read.
 const DELAY_MS: u64 = 7_000;
-/// Halving a shorter period does not shrink its answer, because one window has all of it.
+/// A period whose listing is too large is halved, but only while it is longer than this. A shorter
+/// period lies within one window of records, so halving it would not shrink the listing.
 const PERIOD_MIN_MS: u64 = 5_000;
+/// The timeout for the leader's listing of one period.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// The chart gives a stopping agent 10 s in all.
+/// How long the final export may take at shutdown. The Helm chart gives the agent only 10 s in
+/// total to stop.
 const STOP_WITHIN: Duration = Duration::from_secs(3);
+/// The pause before each attempt at the final export during shutdown.
 const STOP_PAUSE: Duration = Duration::from_millis(100);
 
-/// The running export.
+/// A handle to the background task that exports flows.
 pub struct Export {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
@@ -46,7 +52,8 @@ struct Exporter {
 }
 
 impl Export {
-    /// Goes on where an earlier run has stopped, or else begins now.
+    /// Starts the export task. It continues where an earlier run stopped, or else starts from the
+    /// current time.
     pub fn start(
         flows: &'static Flows,
         state_dir: &Path,
@@ -59,19 +66,22 @@ impl Export {
             spool: Spool::new(state_dir),
             interval: INTERVAL_MIN,
         };
-        // The position is saved at once, so that an early crash loses no call. The first round reports a failure.
+        // Save the start position immediately, so that an early crash loses no flows. If this
+        // fails, the first export reports the error.
         drop(exporter.spool.begin(wall_ms()));
         let (stop, stopped) = oneshot::channel();
         let task = tokio::spawn(exporter.run(flows, stopped));
         Self { stop, task }
     }
 
-    /// Removes an earlier export's position, so that a later one does not write the time between them.
+    /// Deletes the saved export position. If exporting is enabled again later, it then skips the
+    /// time during which it was off.
     pub fn forget(state_dir: &Path) {
         Spool::new(state_dir).remove();
     }
 
-    /// Writes the flows up to this moment. The last window must be saved first.
+    /// Exports the remaining flows, and stops the task. Call this after the last flows were saved
+    /// to disk.
     pub async fn stop(self) {
         drop(self.stop);
         let ended = timeout(fail_open_limit(STOP_WITHIN), self.task).await;
@@ -84,7 +94,8 @@ impl Export {
 impl Exporter {
     async fn run(mut self, flows: &'static Flows, mut stopped: oneshot::Receiver<()>) {
         while timeout(self.interval, &mut stopped).await.is_err() {
-            // A period that ends within the saved windows forces no reading.
+            // End the period within the records that are already saved, so that the query does not
+            // force an extra reading of the kernel's counters.
             let saved = spawn_blocking(|| flows.store.lock().until_wall_ms).await;
             let saved_ms = saved.ok().flatten().unwrap_or(0);
             let end_wall_ms = saved_ms.min(wall_ms().saturating_sub(DELAY_MS));
@@ -96,7 +107,8 @@ impl Exporter {
             }
         }
         loop {
-            // The pause also lets a leader's clock that is a little late pass the last window.
+            // Pause before each attempt. This also lets the leader's clock pass the end of the last
+            // window, in case it is slightly behind ours.
             sleep(STOP_PAUSE).await;
             if self.export(wall_ms()).await.is_ok() {
                 return;
@@ -104,7 +116,8 @@ impl Exporter {
         }
     }
 
-    /// Writes all periods from the saved position to this end.
+    /// Exports all flows from the saved position up to `end_wall_ms`. If a listing is cut short or
+    /// times out, the period is split.
     async fn export(&mut self, end_wall_ms: u64) -> Result<(), String> {
         let mut from_wall_ms = self.write(None).await?;
         let mut length_ms = end_wall_ms.saturating_sub(from_wall_ms);
@@ -120,7 +133,8 @@ impl Exporter {
                 return Err("the leader did not get this node's records".into());
             }
             from_wall_ms = self.write(Some(listing)).await?;
-            // The leader ends a period at its own present.
+            // Stop if the leader shortened the period, which it does when the requested end is in
+            // the future by its own clock.
             if from_wall_ms < until_wall_ms {
                 break;
             }
@@ -128,7 +142,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// The period includes both its ends here, while positions and lines exclude the last.
+    /// Requests the listing of this node's flows from the leader. Both ends of the period are
+    /// inclusive here, whereas the saved position and the printed `until` are exclusive.
     async fn list(
         &mut self,
         from_wall_ms: u64,
@@ -150,7 +165,8 @@ impl Exporter {
             .ok_or_else(|| "the leader's answer is empty".into())
     }
 
-    /// Prints the listing, or else the rest of the last one, and returns the position. A blocked reader holds up only this task.
+    /// Prints the listing, and returns the new export position. Without a listing, prints any lines
+    /// left over from the previous one. A blocked stdout stalls only this task.
     async fn write(&self, listing: Option<ListFlowsResponse>) -> Result<u64, String> {
         let spool = self.spool.clone();
         let session = self.session;
@@ -169,7 +185,7 @@ impl Exporter {
     }
 }
 
-/// The gaps, and then the flows with the oldest first.
+/// Formats a listing as JSON lines: first the gaps in the records, then the flows, oldest first.
 fn lines(node: &str, listing: &ListFlowsResponse) -> impl Iterator<Item = Value> {
     let gaps = listing.gaps.iter().map(|gap| json!({"gap": gap}));
     let flows = listing.flows.iter().rev();
@@ -184,7 +200,8 @@ fn lines(node: &str, listing: &ListFlowsResponse) -> impl Iterator<Item = Value>
     })
 }
 
-/// A call that has left for another node's pod counts on that node, which knows its verdict.
+/// Returns true if another node also exports this flow. A connection to a pod on another node is
+/// counted there, because that node knows whether it was allowed.
 fn is_duplicate(flow: &Flow, node: &str) -> bool {
     let destination = flow.destination.as_ref();
     flow.verdict != "denied"

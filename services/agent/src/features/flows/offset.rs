@@ -1,11 +1,12 @@
-//! Follows how far the node's clock is from the leader's. Pure.
+//! Tracks the offset between the node's wall clock and the leader's. This module does no I/O.
 
 #[derive(Default)]
 pub struct ClockOffset {
-    /// The node's boot by the leader's clock. So a step of the node's clock shows at once, also while no leader answers.
-    /// A delayed message makes it too early, so the later of the last two counts.
+    /// The last two estimates of when this node booted, by the leader's clock. Relative to the boot
+    /// time, a jump of the node's wall clock is visible immediately, even without a leader. The
+    /// later estimate is used, because a delayed message gives one that is too early.
     pub booted_wall_ms: [Option<u64>; 2],
-    /// The offset at the last window's end.
+    /// The clock offset in ms at the end of the previous window of flow records.
     pub last_ms: i64,
 }
 
@@ -17,7 +18,8 @@ impl ClockOffset {
         ];
     }
 
-    /// Returns the larger offset of the window's two ends.
+    /// Updates the clock offset at the end of a window. Returns the offset at the window's start or
+    /// end, whichever is larger in magnitude.
     pub fn end_window(&mut self, wall_ms: u64, boot_time_ms: u64) -> i64 {
         let before_ms = self.last_ms;
         if let Some(booted_ms) = self.booted_wall_ms[0].max(self.booted_wall_ms[1]) {

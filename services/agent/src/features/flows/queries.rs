@@ -1,4 +1,5 @@
-//! Takes the leader's queries for flows from a stream, and answers each with a call. So the node opens no port.
+//! Answers the leader's flow queries. The agent receives them on a stream that it opens, and sends
+//! each answer as a separate call, so the node needs no listening port.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -18,9 +19,10 @@ use crate::features::policy::{Policy, report};
 use crate::session::Session;
 use crate::watch::{FIRST_PAUSE, LONGEST_PAUSE, OPENED_WITHIN, wait_for_session};
 
-/// A query without a time-out gets this one.
+/// The timeout for a flow query that does not specify one.
 const USUAL_TIMEOUT_MS: u64 = 8_000;
-/// Further queries get no answer, and the leader reports that.
+/// The maximum number of flow queries that can wait for an answer. Further ones are dropped, and
+/// the leader reports that this node did not answer.
 const WAITING_MAX: usize = 64;
 
 struct Waiting {
@@ -28,7 +30,8 @@ struct Waiting {
     deadline: Instant,
 }
 
-/// Never returns. `client` has a connection of its own, so that a long answer never delays an ADD.
+/// Answers the leader's flow queries forever, and reconnects when the stream breaks. `client` has
+/// its own connection, so that a large answer never delays an ADD.
 pub async fn serve(
     flows: &'static Flows,
     policy: &Policy,
@@ -64,7 +67,9 @@ pub async fn serve(
     }
 }
 
-/// Takes each query as it arrives, because one that waited would tell a wrong time. Returns why the stream has ended.
+/// Receives queries and queues them for answering, until the stream ends. Each one is read
+/// immediately, because it carries the leader's current time, which a delay would make inaccurate.
+/// Returns the reason why the stream ended.
 async fn receive_all(
     flows: &Flows,
     mut queries: Streaming<FlowQuery>,
@@ -90,7 +95,8 @@ async fn receive_all(
     }
 }
 
-/// Answers one query at a time, which bounds their memory. Returns why an answer has failed.
+/// Answers the queued queries one at a time, which limits their memory use. Returns only on
+/// failure, with the reason.
 async fn answer_all(
     flows: &'static Flows,
     policy: &Policy,

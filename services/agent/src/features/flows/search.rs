@@ -1,4 +1,5 @@
-//! Sums up the records that a query selects, and finds the times that the windows do not cover. Pure.
+//! Aggregates the flow records that match a query, and finds the periods for which no records
+//! exist. This module does no I/O.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -11,30 +12,35 @@ use berth_proto::v1::{
 
 use super::sum::{Sum, add_gap, gap, gaps_of, slack_ms};
 
-/// Denials are read at other moments than calls, so a record may be this much older than its window.
+/// How much older a record can be than the window that contains it. This happens because
+/// NetworkPolicy denials are read on a different schedule from other flows.
 pub const LATE_MS: u64 = 5_000;
 
 pub struct Search<'a> {
     query: &'a FlowQuery,
     selectors: Vec<Selector<'a>>,
-    /// When each address got or lost a holder, in order.
+    /// Maps each address to the sorted times at which it was assigned to a pod or released.
     changes: HashMap<&'a [u8], Vec<u64>>,
-    /// The period of the windows that may have a selected record.
+    /// The start of the time range whose windows may contain a matching record.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
-    /// The end of the selected periods, or the present.
+    /// The time up to which the query needs records: the end of its last period, or now if that is
+    /// earlier.
     pub needed_until_ms: u64,
-    /// A search for callers widens records by up to this, because a clock that is slightly off must not rule a caller out.
+    /// The maximum clock error by which a record's time range is widened. It is non-zero only when
+    /// searching for the pods behind a source address, so that a slightly wrong clock does not
+    /// exclude the right pod.
     pub slack_max_ms: u64,
     sums: HashMap<Vec<u8>, Sum>,
-    /// The answer's gaps, the newest first.
+    /// The periods for which records are missing or incomplete, newest first.
     gaps: Vec<FlowGap>,
 }
 
 struct Selector<'a> {
     place: u32,
     wanted: &'a FlowSelector,
-    /// The selector's address ranges, sorted and disjoint.
+    /// The address ranges, sorted and disjoint, that one end of a flow must be in. Empty means any
+    /// address.
     ends: Vec<AddressRange>,
 }
 
@@ -74,7 +80,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// `windows`: the newest first. The answer lacks its node's name.
+    /// Runs the search over `windows`, which must come newest first. The caller must fill in the
+    /// node's name in the answer.
     pub fn run(
         mut self,
         windows: impl Iterator<Item = FlowWindow>,
@@ -140,7 +147,8 @@ impl<'a> Search<'a> {
                     .calls_before(wanted.until_wall_ms.saturating_add(1))
                     .saturating_sub(new.calls_before(wanted.from_wall_ms));
                 let mut key = self.key(&new, selector.place);
-                // Open connections are summed up apart, so that the calls keep their own times.
+                // Aggregate records of connections that merely stayed open separately, so that they
+                // do not stretch the time range of the new connections.
                 key.push((new.record.calls == 0 && new.record.open > 0).into());
                 if let Some(sum) = self.sums.get_mut(&key) {
                     sum.add(&new, calls);
@@ -164,7 +172,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The key includes how often both addresses had changed hands, at the record's beginning and at its end.
+    /// Returns the key under which a record is aggregated. It includes how often each address had
+    /// been reassigned by the record's start and end, so that flows of different pods with the same
+    /// address stay separate.
     fn key(&self, sum: &Sum, selector: u32) -> Vec<u8> {
         let mut key = sum.key(&selector.to_le_bytes());
         if self.changes.is_empty() {
@@ -181,7 +191,7 @@ impl<'a> Search<'a> {
         key
     }
 
-    /// Keeps the part of the gap that lies in the selected periods.
+    /// Adds a gap in the records to the answer, clipped to the queried period.
     fn add_gap(&mut self, mut gap: FlowGap) {
         gap.from_wall_ms = gap.from_wall_ms.max(self.from_wall_ms);
         gap.until_wall_ms = gap.until_wall_ms.min(self.needed_until_ms);

@@ -1,6 +1,8 @@
-//! The export's file: the end of the last period, the offset of its first unprinted line, and its lines.
+//! The file that tracks the progress of the flow export. It holds the end time of the last period,
+//! the offset of the first line not yet printed, and that period's lines.
 //!
-//! A period's lines and its end are saved in one step. So a restart loses no line, and repeats at most the one that a kill interrupted.
+//! A period's lines and its end time are saved atomically. So a restart loses no line, and repeats
+//! at most the one that was being printed.
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -8,7 +10,10 @@ use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read, Seek, SeekFr
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+/// The position in the file of the offset of the first unprinted line.
 const OFFSET_AT: u64 = 8;
+/// The size of the file's header, which holds the period's end time and the offset as two `u64`
+/// values.
 const HEADER_BYTES: u64 = 16;
 
 #[derive(Clone)]
@@ -19,12 +24,14 @@ impl Spool {
         Self(state_dir.join("flows-export"))
     }
 
-    /// The end of the last period; none = the node exports nothing.
+    /// Returns the end time of the last exported period, or `None` if the node does not export
+    /// flows.
     pub fn position_wall_ms(&self) -> Option<u64> {
         number(&File::open(&self.0).ok()?).ok()
     }
 
-    /// Makes the file, unless an earlier run has left one.
+    /// Creates the file with `wall_ms` as the export position, unless an earlier run left a usable
+    /// file.
     pub fn begin(&self, wall_ms: u64) -> io::Result<()> {
         if self.0.try_exists()? && self.0.metadata()?.len() >= HEADER_BYTES {
             return Ok(());
@@ -36,7 +43,8 @@ impl Spool {
         drop(fs::remove_file(&self.0));
     }
 
-    /// Replaces the last period, which must be drained.
+    /// Atomically replaces the file with a new period's lines and end time. All lines of the
+    /// previous period must have been printed.
     pub fn fill(
         &self,
         until_wall_ms: u64,
@@ -55,7 +63,8 @@ impl Spool {
         fs::rename(fresh, &self.0)
     }
 
-    /// Prints the remaining lines, and returns their period's end. `print` returns false if nobody reads.
+    /// Prints the lines that have not been printed yet, and returns the end time of their period.
+    /// `print` returns false if the output is closed.
     pub fn drain(&self, mut print: impl FnMut(&str) -> io::Result<bool>) -> io::Result<u64> {
         let mut file = File::options().read(true).write(true).open(&self.0)?;
         let until_wall_ms = number(&file)?;
