@@ -1,4 +1,5 @@
-//! Reports all features' findings, and streams that have fallen behind, to the log and to the servers.
+//! Reports the node's problems to the log and to the servers. These are the problems that the
+//! features detect, plus any stream from the servers that is out of date.
 
 pub mod limits;
 
@@ -10,13 +11,13 @@ use super::Parts;
 use crate::runner::{Cause, Reconciler};
 use crate::watch::Resource;
 
-/// See sessions.proto.
+/// The maximum number of problems that a session renewal can carry, as defined in sessions.proto.
 const PROBLEMS_MAX: usize = 20;
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     let health = Reconciler::new("report the node's problems", |round| {
         publish(parts);
-        // A change of these starts the next round, which publishes it.
+        // Problems found here are published by the next round, which a change to them triggers.
         round.problems = Vec::from_iter(
             Resource::ALL
                 .into_iter()
@@ -30,7 +31,7 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
 fn publish(parts: &Parts) {
     let mut problems = Vec::from_iter(parts.findings.borrow().values().flatten().cloned());
     limits::save(&parts.state_dir, &problems);
-    // Notes must not crowd out faults.
+    // Sort informational notes last, so that the limit drops them before real faults.
     problems.sort_by_key(|one| is_note(&one.reason));
     problems.truncate(PROBLEMS_MAX);
     let before = parts.cluster.problems.send_replace(problems.clone());
@@ -52,7 +53,8 @@ fn publish(parts: &Parts) {
 fn check_age(parts: &Parts, resource: Resource) -> Option<Problem> {
     let has_kube_proxy = parts.services.has_kube_proxy();
     let consequence = match resource {
-        // Without an overlay the stream only serves the probes.
+        // Without an overlay, an outdated route stream is harmless, because it is used only for
+        // probing other nodes.
         Resource::Routes if parts.cluster.settings.overlay.is_none() => return None,
         Resource::Routes => "it cannot reach new pods on other nodes",
         Resource::Policies => "changes to policies and labels have no effect on it",
@@ -68,7 +70,8 @@ fn check_age(parts: &Parts, resource: Resource) -> Option<Problem> {
     Some(problem)
 }
 
-/// Whether such a problem fails no check, and raises no alert.
+/// Returns true if the problem is only informational, so that it fails no check and raises no
+/// alert.
 pub fn is_note(reason: &Reason) -> bool {
     [Reason::DataPathLimited, Reason::SourceTranslatedAsAllowed].contains(reason)
 }

@@ -1,4 +1,5 @@
-//! Lets connections to pods skip kube-proxy's list of Services, while no other NAT rule concerns them.
+//! Lets connections to pods skip kube-proxy's long list of Service rules, as long as no other NAT
+//! rule applies to them.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use berth_datapath::{Node, Topic};
 use super::Parts;
 use crate::runner::{Cause, Reconciler};
 
-/// A round is cheap unless the proof is due, which has its own pace.
+/// How often the NAT bypass is checked. A round is cheap, because the expensive analysis of the NAT
+/// rules runs on its own, slower schedule.
 const ROUND_EVERY: Duration = Duration::from_secs(2);
 
 pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {

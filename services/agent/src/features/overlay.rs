@@ -1,4 +1,5 @@
-//! Repairs the routes to other nodes' pods. The stream's updates do not wait for it.
+//! Periodically repairs the routes to pods on other nodes. Updates from the servers are applied
+//! immediately, and do not wait for this.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::{Error, Overlay, Problem};
@@ -32,7 +33,8 @@ pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
         .error
         .clone()
         .map(|error| Problem::new(Reason::OverlayFailed, error));
-    // With direct routes only a node on another link needs the device, and that node is reported.
+    // With direct routes, a missing VXLAN device is not a problem in itself. It matters only for
+    // nodes on another link, and those are reported separately.
     let needs_device = cluster
         .settings
         .overlay
@@ -46,7 +48,8 @@ pub(super) fn problems(cluster: &Cluster) -> Vec<Problem> {
     )
 }
 
-/// An agent without an overlay removes that of an earlier run, whose routes would lead packets astray.
+/// Removes the overlay that an earlier run created, if the overlay is now disabled. Its stale
+/// routes would misdirect packets. If overlay pods are still running, reports a problem instead.
 fn remove_old(parts: &Parts, round: &mut Round) -> Result<(), Error> {
     let is_off = parts.cluster.settings.overlay.is_none();
     if is_off && parts.links.summary().has_overlay_pods {

@@ -1,4 +1,5 @@
-//! Finds out whether the node reaches other nodes and the pods: it probes a few peers in each round, and looks routes up.
+//! Checks that this node can reach other nodes and their pods. Each round probes a few other nodes,
+//! and looks up routes in the kernel.
 
 mod diagnose;
 mod probes;
@@ -46,7 +47,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     vec![peers.on(Cause::Cluster, cluster.check_now.subscribe())]
 }
 
-/// Probes these nodes at once, whether or not they have pods, and names the first that a pod with this MTU would not reach. Blocks.
+/// Probes the named nodes immediately, whether or not they have pods. Fails with a message about
+/// the first node that a pod with this MTU could not reach. Blocks the thread.
 pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result<(), String> {
     let uplink = Uplink::find(&cluster.settings).map_err(|error| error.to_string())?;
     let facts = {
@@ -83,7 +85,8 @@ pub(super) fn check_now(cluster: &Cluster, names: &[String], mtu: u32) -> Result
         .map_or(Ok(()), |problem| Err(problem.message))
 }
 
-/// Whether the machines of these nodes answer ARP, by name. A node that cannot be asked is left out. Blocks.
+/// Probes the named nodes by ARP, and returns for each name whether the node answered. Nodes that
+/// cannot be probed are left out. Blocks the thread.
 pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, bool> {
     let Ok(uplink) = Uplink::find(&cluster.settings) else {
         return HashMap::new();
@@ -102,7 +105,8 @@ pub fn answers(cluster: &Cluster, names: &BTreeSet<String>) -> HashMap<String, b
     let mut answers = HashMap::new();
     for (node, answer) in probes::senders(&targets) {
         let peer = &peers[&node];
-        // On the link, a router's proxy or the address's next host may answer.
+        // Count a broadcast probe only if the answer came from the node's own MAC. A router with
+        // proxy ARP, or a host that now has the address, could also answer.
         let is_its_own = |mac: Mac| {
             targets[&node].mac.is_some() || peer.macs.is_empty() || peer.macs.contains(&mac)
         };
@@ -124,7 +128,8 @@ fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Repor
     report.endpoint =
         networks.map(|own| mirror::endpoint(&uplink.addresses, port, &own.lans(), &own.macs));
     let facts = {
-        // With the lock, the paths belong to this state. The facts are a copy, so that no update waits for the probes.
+        // Hold the routes lock, so that the overlay's paths match the cluster's state. Take a copy,
+        // so that updates are not blocked while the probes run.
         let routes = cluster.routes();
         let (paths, subnets) = match &routes.overlay {
             Some(overlay) => (Some(overlay.paths()), overlay.subnets().unwrap_or_default()),
@@ -132,7 +137,8 @@ fn probe(parts: &Parts, probes: &mut Probes, uplink: &Uplink, report: &mut Repor
         };
         Facts::new(&cluster.mirror().state, settings, uplink, (paths, subnets))
     };
-    // During a move to the overlay, routed pods have a larger MTU than the tunnel.
+    // Limit the probe's size to what the path supports. During a migration to the overlay, older
+    // routed pods have a larger MTU than the tunnel.
     let largest = if settings.overlay.is_some() {
         uplink.overlay_mtu(ranges.subnets().any(|subnet| subnet.addr().is_ipv6()))
     } else {

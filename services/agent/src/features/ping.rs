@@ -1,4 +1,4 @@
-//! Sends a ready-made ping, whose source need not be the node's.
+//! Sends a prebuilt ping packet, which may have a source address other than the node's.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,7 +9,9 @@ use rustix::net::{
     AddressFamily, SendFlags, SocketFlags, SocketType, ipproto, sendto, socket_with,
 };
 
-/// A raw socket routes by the address of the call, not by the packet's, so a ping and its control take the same way.
+/// Sends `copies` copies of the packet to a next hop. A raw socket routes by the address passed to
+/// `sendto`, not by the packet's header. So a ping from a pod's address takes the same path as the
+/// control ping from the node's.
 pub fn send(packet: &[u8], hop: &Hop, copies: u32) -> io::Result<()> {
     let family = if hop.via.is_ipv6() {
         AddressFamily::INET6

@@ -1,4 +1,5 @@
-//! NetworkPolicies on this node: the state that the servers send, and how it reaches the kernel before a pod starts.
+//! Enforces NetworkPolicies on this node. It keeps the rules that the servers send, and installs
+//! them in the kernel before a pod starts.
 
 pub mod local;
 mod lookup;
@@ -28,41 +29,52 @@ use crate::pods::Pods;
 use lookup::Lookup;
 pub(super) use upkeep::reconcilers;
 
-/// The servers take requests of up to 512 KiB, which is enough for 150,000 peers with two addresses each.
+/// The maximum size of the list of allowed peers that the node sends when it opens the policy
+/// stream. The servers accept requests of up to 512 KiB, which is enough for 150,000 peers with two
+/// addresses each.
 const HELD_BYTES_MAX: usize = 500 << 10;
-/// If only the revision has changed. With an old one, a restart would cost the peers their rights that were bound anew since.
+/// How often the policy state is saved if only its revision has changed. If the agent restarted
+/// with an old revision, peers whose addresses were allocated again since then would lose their
+/// access.
 const SAVE_EVERY_MS: u64 = 10_000;
-/// A record that is no update. An agent that knows no shared rules would close their pods; after this, it keeps the kernel's rules.
+/// An undecodable record that makes older agents reject the policy file. An agent that does not
+/// support shared rules would otherwise block the pods that use them. Without a readable file, it
+/// keeps the kernel's rules.
 const NOT_FOR_OLDER_AGENTS: &[u8] = &[0];
 
 pub struct Policy {
     pods: &'static Pods,
     links: &'static Links,
-    /// None = they are off.
+    /// Whether NetworkPolicies are enforced or only audited. `None` if they are off.
     pub mode: Option<PolicyMode>,
     file: PathBuf,
     saved_at_ms: AtomicU64,
     saved_revision: AtomicU64,
-    /// Has the rules that the node has worked out by itself.
+    /// The file with the rules that the node computed itself, for pods that the servers have not
+    /// sent rules for yet.
     local_file: PathBuf,
     lookup: Lookup,
-    /// Sent after each change has reached the kernel. None = the node has no state yet.
+    /// The current policy state. Receivers are notified after each change has been passed to the
+    /// kernel. `None` until the node has any state.
     applied: watch::Sender<Option<NodeState>>,
-    /// The stream is open, and has sent its snapshot. Else the state may be of long ago.
+    /// True if the policy stream is open and has delivered its snapshot. Otherwise the state may be
+    /// very old.
     is_current: AtomicBool,
-    /// An ADD has waited for the stream in vain, and no pod has come since.
+    /// True if an ADD timed out waiting for its pod's rules, and the policy stream has not
+    /// delivered any pod's rules since.
     is_late: AtomicBool,
-    /// A query for flows waits for the denials to be read.
+    /// True while a flow query is waiting for the NetworkPolicy denials to be read from the kernel.
     are_denials_wanted: watch::Sender<bool>,
-    /// The last `PolicyUpdate.serial` that has come, and the last one that the kernel has.
+    /// The last `PolicyUpdate.serial` that was received. `applied_serial` is the last one that was
+    /// installed in the kernel.
     received_serial: AtomicU64,
     applied_serial: AtomicU64,
-    /// Why the kernel lacks the newest rules.
+    /// The error that prevented the newest rules from being installed in the kernel, if any.
     error: Mutex<Option<String>>,
 }
 
 impl Policy {
-    /// With the state that an earlier run saved. It changes nothing in the kernel.
+    /// Loads the policy state that an earlier run saved. Does not change the kernel.
     pub fn open(
         state_dir: &Path,
         socket: &Path,
@@ -73,7 +85,8 @@ impl Policy {
         let file = state_dir.join("policies");
         let local_file = state_dir.join("local-policies");
         if mode.is_none() {
-            // They would be outdated when policies are switched on again.
+            // Policies are off, so delete the saved rules. They would be outdated when policies are
+            // enabled again.
             drop(fs::remove_file(&file));
             drop(fs::remove_file(&local_file));
         }
@@ -100,7 +113,8 @@ impl Policy {
         self.applied.borrow().as_ref().is_some_and(holds)
     }
 
-    /// For a new stream.
+    /// Builds the request that opens the policy stream. It lists the peers that the node's rules
+    /// currently allow, so that the leader can revoke some.
     fn watch_request(&self, node: &str) -> WatchPoliciesRequest {
         let held = self.applied.borrow().as_ref().map(NodeState::held);
         WatchPoliciesRequest {
@@ -136,7 +150,8 @@ impl Policy {
         }
     }
 
-    /// Call it when the kernel has got these updates, or has refused them.
+    /// Records that these updates were received. Call this after trying to install them in the
+    /// kernel, with `is_installed` set to whether that succeeded.
     fn received(&self, updates: &[PolicyUpdate], is_installed: bool) {
         for update in updates {
             self.is_current
@@ -155,7 +170,8 @@ impl Policy {
         }
     }
 
-    /// Before the kernel gets the state, so that a restart never goes back to older rules.
+    /// Saves the policy state to disk. Call this before installing the state in the kernel, so that
+    /// a restart never goes back to older rules.
     fn save(&self, state: &NodeState) {
         self.saved_at_ms.store(boot_time_ms(), Ordering::Relaxed);
         self.saved_revision.store(state.revision, Ordering::Relaxed);
@@ -167,7 +183,8 @@ impl Policy {
     }
 }
 
-/// None for a container that is no pod.
+/// Returns the pod's identity for NetworkPolicies, or `None` if the container is not part of a
+/// Kubernetes pod.
 pub fn pod(identity: Option<&PodIdentity>) -> Option<PolicyPod> {
     let pod = identity.filter(|pod| !pod.name.is_empty())?;
     Some(PolicyPod {
@@ -177,7 +194,7 @@ pub fn pod(identity: Option<&PodIdentity>) -> Option<PolicyPod> {
     })
 }
 
-/// Gives the data path the saved state, before the first ADD.
+/// Passes the saved policy state to the data path. Call this before serving the first ADD.
 pub async fn restore(policy: &'static Policy) {
     local::restore(policy).await;
     let saved = policy.applied.borrow().clone();
@@ -209,7 +226,8 @@ async fn apply(policy: &'static Policy, updates: Vec<PolicyUpdate>) {
     .await;
 }
 
-/// Runs a change of the filters, and notes whether it failed.
+/// Runs `work`, which changes the NetworkPolicy filters, under the node's lock. Records whether it
+/// failed.
 async fn change(
     policy: &'static Policy,
     work: impl FnOnce(&mut Node) -> Result<(), Error> + Send + 'static,
@@ -224,7 +242,8 @@ async fn change(
 fn tell_bound_pods(policy: &Policy, node: &mut Node) {
     let attachments = policy.pods.attachments();
     if attachments.is_exhaustive() {
-        // An ADD that is under way has its address before its link.
+        // Leave out pods whose ADD is still running, because they have an address but no interface
+        // yet.
         let settled = attachments
             .iter()
             .filter(|(key, _)| !policy.pods.in_flight.has(key));
@@ -244,7 +263,8 @@ fn read_update(file: &Path) -> Option<PolicyUpdate> {
     PolicyUpdate::decode(&records.last()?[..]).ok()
 }
 
-/// Not synced: after a crash of the machine its pods are gone, and a torn file only makes new ones start closed.
+/// Atomically replaces a policy file, without syncing it. If the machine crashes, its pods are gone
+/// anyway, and a damaged file only makes new pods start with their traffic blocked.
 fn save(file: &Path, update: &PolicyUpdate) -> io::Result<()> {
     let fresh = file.with_extension("new");
     let mut bytes = Vec::new();

@@ -1,4 +1,5 @@
-//! Tells the installer whether Berth may displace the node's other plugin, and reports why new pods do not reach Berth.
+//! Checks for the installer whether Berth can safely replace the node's current network plugin.
+//! Also reports why the runtime does not use Berth for new pods.
 
 use std::time::{Duration, Instant};
 
@@ -10,14 +11,17 @@ use berth_proto::v1::{Displacement, Preflight};
 use super::{Parts, overlay, peers};
 use crate::runner::{Cause, Reconciler};
 
-/// Agents that start together have found each other by then, so a longer wait is a finding.
+/// How long the installer may be kept waiting before that is reported as a problem. Agents that
+/// start together have found each other by then.
 const SETTLES_WITHIN: Duration = Duration::from_secs(10);
-/// The first agent has nobody to probe while other nodes pull the image. They may also never get an agent.
+/// How long the first agent waits for a second one to probe, while other nodes may still be pulling
+/// the image. The wait is limited because those nodes may never get an agent.
 const FIRST_PEER_WITHIN: Duration = Duration::from_secs(120);
-/// A waiting installer asks far more often.
+/// The installer counts as no longer waiting if it has not asked for this long. While it waits, it
+/// asks far more often.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(15);
 
-/// The installer's wait.
+/// Records since when and why the installer has been waiting to replace the node's network plugin.
 pub struct Wait {
     since: Instant,
     asked_at: Instant,
@@ -50,7 +54,8 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     ]
 }
 
-/// Returns the reason to leave the node to the other plugin; none = a pod of Berth's would work. Blocks.
+/// Returns the reason why Berth should not replace the node's current plugin yet, or `None` if a
+/// pod on Berth's network would work. Blocks the thread.
 pub fn obstacle(parts: &Parts, plan: &Displacement, checks: &Preflight) -> Option<String> {
     let asked_at = Instant::now();
     let since = parts

@@ -1,11 +1,13 @@
-//! Keeps the reverse-path filter loose on the links of another plugin's network, also when that plugin makes them again.
+//! Keeps `rp_filter` in loose mode on the interfaces of another plugin's pod network, even when
+//! that plugin recreates them.
 
 use berth_datapath::{ReversePathFilters, Topic};
 
 use super::Parts;
 use crate::runner::Reconciler;
 
-/// Notes the uplink's filter before the overlay loosens it. The reconciler tries again after a failure, and reports it.
+/// Runs a first round at startup, which saves the uplink's `rp_filter` value before the overlay
+/// loosens it. A failure is ignored here, because the reconciler retries and reports it.
 pub fn begin(parts: &Parts) {
     drop(open(parts).reconcile(parts.host, &parts.cluster.settings));
 }

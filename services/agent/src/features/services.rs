@@ -1,4 +1,6 @@
-//! Kubernetes' Services on a node with DataPath V2: it hands the servers' stream and the node's pods to the translation at the socket.
+//! Load-balances Kubernetes Services on a node with DataPath V2. It passes the servers' stream of
+//! Services and the node's pods to the eBPF programs, which replace Service addresses with backends
+//! at the socket.
 
 mod reconcilers;
 pub mod stream;
@@ -18,16 +20,17 @@ use crate::watch::{Batch, Streams};
 
 pub struct Services {
     streams: &'static Streams,
-    /// None = it is off.
+    /// The eBPF programs and maps that load-balance Services. `None` if that is off.
     kernel: Option<services::Services>,
-    /// Why it is off, although it should be on.
+    /// The reason why Service load balancing is off, if it was requested but could not be started.
     fallback: Option<Problem>,
     started_at_ms: u64,
     udp_is_stranded: watch::Sender<()>,
 }
 
 impl Services {
-    /// Attaches the programs. Until the servers send a snapshot, an earlier run's entries serve only callers without kube-proxy.
+    /// Attaches the eBPF programs for Services. Until the servers send a snapshot, the entries of
+    /// an earlier run are used only for clients that cannot fall back to kube-proxy.
     pub fn open(
         host: &'static Host,
         settings: &Settings,
@@ -63,7 +66,8 @@ impl Services {
         }
     }
 
-    /// Whether kube-proxy takes over when the Services are old.
+    /// Returns true if kube-proxy is available to take over when this node's Service data is
+    /// outdated.
     pub fn has_kube_proxy(&self) -> bool {
         self.kernel
             .as_ref()
@@ -79,13 +83,14 @@ fn freshness(services: &Services) -> services::Freshness {
     }
 }
 
-/// Translates for the pods that the node has now.
+/// Updates the set of pods whose Service traffic the eBPF programs handle, to match the node's
+/// current pods.
 pub async fn update_pods(services: &'static Services, links: &Links) {
     let Some(kernel) = services.kernel.as_ref() else {
         return;
     };
     let freshness = freshness(services);
-    // Under the links' lock, so that an older list never replaces a newer one.
+    // Hold the node's lock while writing, so that an older list of pods never replaces a newer one.
     if let Err(reason) = links
         .with(move |node| kernel.set_pods(node.attachments(), freshness))
         .await

@@ -1,4 +1,5 @@
-//! Repairs the pods' links, and withdraws the routes of addresses that the node no longer holds.
+//! Periodically repairs the pods' interfaces, and withdraws the routes of addresses that are no
+//! longer allocated on this node.
 
 use std::net::IpAddr;
 
@@ -35,14 +36,15 @@ pub(super) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
     ]
 }
 
-/// One more round, for a caller that must know when it has reached the kernel.
+/// Runs one extra round of repair, and returns when its changes have reached the kernel.
 pub async fn round(parts: &'static Parts) {
     parts.cluster.wait_for_report().await;
-    // The runner's next round tries again, and reports what lasts.
+    // Ignore a failure. The next periodic round retries, and reports the error if it persists.
     drop(parts.links.with(|node| repair(parts, node)).await);
 }
 
-/// Restores what was flushed, and removes orphans.
+/// Restores the pods' routes and rules that another program removed, and removes interfaces that no
+/// longer have an allocation.
 fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
     let Parts { links, cluster, .. } = parts;
     let cleared = enis::clear(parts, node);
@@ -59,8 +61,11 @@ fn repair(parts: &Parts, node: &mut Node) -> Result<(), Error> {
     links.look_for_enis(node).and(cleared)
 }
 
+/// Maps each attachment with an allocation to whether it may send packets. Returns `None` until the
+/// servers have sent the node's allocations.
 fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
-    // The servers' list is applied a moment before its session counts. Fenced addresses must keep their routes meanwhile.
+    // Wait until the first session is open. The servers' list of allocations is applied just before
+    // that, and in between, fenced addresses would wrongly lose their routes.
     if !session.state.borrow().has_opened() {
         return None;
     }
@@ -74,7 +79,8 @@ fn held(cluster: &Cluster, session: &Session, pods: &Pods) -> Option<Held> {
     attachments.is_synced().then(|| all.collect())
 }
 
-/// Other links send until the stream has their address elsewhere. A target waits until the stream has it here.
+/// Keeps the target of a live migration from sending until the cluster's state places its addresses
+/// on this node. Other interfaces may send until their addresses are placed elsewhere.
 fn hold_back(cluster: &Cluster, node: &Node, held: Option<&mut Held>) {
     let Some(held) = held else { return };
     for request in node.requests().filter(|one| one.is_standby) {

@@ -1,6 +1,9 @@
-//! The windows on the node's disk: a ring of journals, each named by the time at which it begins.
+//! Stores windows of flow records on the node's disk, in a ring of journal files (segments). Each
+//! file is named after the time at which it starts.
 //!
-//! A merged journal is named `FIRST_LAST_LEVEL`, by the new ones that it replaces. So one rename hides them, and a crash counts nothing twice.
+//! A merged file is named `FIRST_LAST_LEVEL`, after the first and last original file that it
+//! replaces. A single rename therefore hides the originals, and a crash cannot cause flows to be
+//! counted twice.
 
 use std::cmp::Reverse;
 use std::fs::{self, DirBuilder};
@@ -16,33 +19,37 @@ use tracing::warn;
 use super::coarse::{LAST_LEVEL, merge_next};
 use crate::journal::{self, Journal};
 
-/// The ring loses its records in so many steps.
+/// The number of segment files that the store's size is divided into. Old records are deleted one
+/// segment at a time.
 const SEGMENTS: u64 = 64;
-/// A query holds one segment in memory.
+/// The maximum size of a segment file, which a query loads into memory as a whole.
 const SEGMENT_BYTES_MAX: u64 = 1 << 20;
-/// A window's two times come first, and take no more than this.
+/// The number of bytes at the start of an encoded window that is enough to hold its start and end
+/// time.
 const HEAD_BYTES: usize = 22;
-/// An ADD needs the same disk, so flows leave this much of it free.
+/// The disk space that flow recording always leaves free, because ADDs write to the same disk.
 const SPARE_BYTES: u64 = 16 << 20;
-/// The most that a record of IPv6 takes.
+/// The maximum encoded size of one flow record, which is reached with IPv6 addresses.
 const RECORD_BYTES_MAX: u64 = 96;
-/// The smallest file takes so much of a disk.
+/// The assumed block size of the disk. Even the smallest file takes up this much space.
 const BLOCK_BYTES: u64 = 4_096;
 
 pub struct Store {
     folder: PathBuf,
     size_bytes: u64,
-    /// The segment that this run appends to.
+    /// The segment file that new windows are appended to.
     current: Option<Journal>,
-    /// The end of the last window, also if it could not be saved.
+    /// The end time of the last window, even if that window could not be saved.
     pub until_wall_ms: Option<u64>,
-    /// An earlier run's last window, until this run has made its first.
+    /// The last window that an earlier run of the agent saved. It is kept until this run appends
+    /// its first window.
     pub inherited: Option<FlowWindow>,
 }
 
 struct Segment {
     path: PathBuf,
-    /// The names of the first and the last journal of level 0 whose records it has.
+    /// The name (start time) of the first original journal whose records are in this file.
+    /// `last_name` is that of the last one.
     from_wall_ms: u64,
     last_name: u64,
     level: u8,
@@ -61,7 +68,8 @@ impl Store {
         }
     }
 
-    /// The window begins where the one before ended. After an error it is lost, and queries show that gap.
+    /// Appends a window of flow records, which starts where the previous one ended. If this fails,
+    /// the window is lost, and queries show a gap for it.
     pub fn append(&mut self, mut window: FlowWindow) -> io::Result<()> {
         let from_wall_ms = self.until_wall_ms.replace(window.until_wall_ms);
         window.from_wall_ms = from_wall_ms.unwrap_or(u64::MAX).min(window.until_wall_ms);
@@ -96,10 +104,12 @@ impl Store {
         self.current.insert(journal).append_unsynced(&encoded)
     }
 
-    /// Deletes the oldest segments until the new one fits.
+    /// Creates a new segment file, after deleting as many of the oldest segments as are needed to
+    /// make room for it.
     fn begin_segment(&self, from_wall_ms: u64, bytes: u64) -> io::Result<Journal> {
         let segments = segments(&self.folder)?;
-        // A merge needs room for its result beside its sources.
+        // Reserve two more segments' worth of space, because a merge writes its result before it
+        // deletes its sources.
         let mut total_bytes = bytes + BLOCK_BYTES + 2 * segment_bytes(self.size_bytes);
         for segment in segments.iter().rev() {
             total_bytes += segment.bytes.next_multiple_of(BLOCK_BYTES);
@@ -107,14 +117,17 @@ impl Store {
                 remove(&segment.path)?;
             }
         }
-        // The names stay in order, although the clock may have been set back.
+        // Make sure that the new name sorts after the newest file's, even if the clock was set
+        // back.
         let newest_ms = segments.last().map_or(0, |newest| newest.last_name);
         let name = from_wall_ms.max(newest_ms + 1).to_string();
         Ok(Journal::open(&self.folder.join(name))?.0)
     }
 }
 
-/// A connection that was open at the agent's stop may have ended at any time before its start, without a trace.
+/// Adds the connections that were open when the agent stopped to the first window after the
+/// restart. Each may have ended unrecorded at any time in between, so it counts as possibly open
+/// for the whole pause.
 fn carry_over(last: FlowWindow, first: &mut FlowWindow) {
     first.knows_open &= last.knows_open;
     let pause_ms = first.until_wall_ms - first.from_wall_ms;
@@ -143,7 +156,8 @@ fn check_room(folder: &Path, bytes: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Merges the oldest segments of each level that has outgrown its share. The two finest levels are small, which keeps queries cheap.
+/// Merges the oldest segments of each level that exceeds its share of the disk space. The two most
+/// detailed levels get small shares, which keeps queries cheap.
 pub fn coarsen(folder: &Path, size_bytes: u64, exported_ms: u64) -> io::Result<()> {
     let step_bytes = segment_bytes(size_bytes);
     let shares_bytes = [2 * step_bytes, step_bytes, size_bytes / 4 * 3];
@@ -153,7 +167,7 @@ pub fn coarsen(folder: &Path, size_bytes: u64, exported_ms: u64) -> io::Result<(
         if of_level.map(|one| one.bytes).sum::<u64>() <= share_bytes {
             continue;
         }
-        // The store still appends to the newest one.
+        // Never merge the newest segment, because the store is still appending to it.
         sources.pop();
         let mut bytes = 0;
         let sources = sources.into_iter().skip_while(|one| one.level != level);
@@ -192,7 +206,8 @@ fn merge(folder: &Path, sources: &[Segment], level: u8, exported_ms: u64) -> io:
     sources.iter().try_for_each(|source| remove(&source.path))
 }
 
-/// The ring and a merge may both delete a file.
+/// Deletes a segment file. A missing file is not an error, because both a merge and the deletion of
+/// old segments may remove the same file.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
@@ -218,7 +233,8 @@ impl Segment {
     }
 }
 
-/// Lists the segments, the oldest first. It deletes the sources that an interrupted merge has left.
+/// Lists the segment files, oldest first. Also deletes any source files that an interrupted merge
+/// left behind.
 fn segments(folder: &Path) -> io::Result<Vec<Segment>> {
     let mut segments = Vec::new();
     if folder.exists() {
@@ -230,7 +246,7 @@ fn segments(folder: &Path) -> io::Result<Vec<Segment>> {
     segments.dedup_by(|later, earlier| {
         let is_replaced = later.last_name <= earlier.last_name;
         if is_replaced {
-            // The file stays hidden if this fails.
+            // Ignore a failure, because the file is left out of the list either way.
             drop(remove(&later.path));
         }
         is_replaced
@@ -238,20 +254,23 @@ fn segments(folder: &Path) -> io::Result<Vec<Segment>> {
     Ok(segments)
 }
 
-/// The beginning of the oldest record; 0 = there is none.
+/// Returns the start time of the oldest stored flow records, or 0 if there are none.
 pub fn oldest_wall_ms(folder: &Path) -> u64 {
     let segments = segments(folder).unwrap_or_default();
     segments.first().map_or(0, |oldest| oldest.from_wall_ms)
 }
 
-/// Decodes only the windows that overlap the period, the newest first. An unreadable one is left out, and so shows as a gap.
+/// Returns the windows of flow records that overlap the period, newest first. Other windows are not
+/// decoded. An unreadable window is skipped, and so appears as a gap.
 pub fn windows(
     folder: &Path,
     period: RangeInclusive<u64>,
 ) -> impl Iterator<Item = FlowWindow> + use<> {
     let (from_ms, until_ms) = period.into_inner();
     let mut segments = segments(folder).unwrap_or_else(|error| unreadable(folder, &error));
-    // After the clock was set back, a name only follows the one before, and tells no time.
+    // Skip segments that start after the period. Keep a segment whose name is just its
+    // predecessor's plus one: it was created after the clock was set back, so its name is not a
+    // real time.
     let mut next_name = 0;
     segments.retain(|one| {
         let only_follows = one.from_wall_ms == next_name;
@@ -268,14 +287,16 @@ pub fn windows(
     });
     let wanted = encoded.filter(move |bytes| {
         let mut head = FlowWindow::default();
-        // The decoding fails where the bytes are cut, which is behind the times.
+        // Decode only the first bytes. This fails at the cut, but the start and end time have been
+        // read by then.
         drop(head.merge(&bytes[..bytes.len().min(HEAD_BYTES)]));
         head.from_wall_ms <= until_ms && from_ms <= head.until_wall_ms
     });
     wanted.flat_map(|bytes| FlowWindow::decode(bytes.as_slice()))
 }
 
-/// Logs the error, and gives no content. A missing file is no fault, because the ring removes its oldest segment at any time.
+/// Logs a read error, and returns an empty list. A missing file is not logged, because the oldest
+/// segment can be deleted at any time.
 fn unreadable<T>(path: &Path, error: &io::Error) -> Vec<T> {
     if error.kind() != ErrorKind::NotFound {
         warn!(path = %path.display(), %error, "recorded flows cannot be read, so answers have a gap; check this node's disk");

@@ -1,16 +1,21 @@
-//! The arithmetic of records and gaps, which searching and coarsening share. Pure.
+//! Adds up flow records and gaps in the records, for both searching and merging. This module does
+//! no I/O.
 
 use berth_proto::flow_gap::{self, CLOCKS_DIFFER_MS};
 use berth_proto::v1::{FlowGap, FlowRecord, FlowWindow};
 
-/// Merged records end at multiples of this time.
+/// The time grid of merged flow records. A merged record does not extend past a multiple of this
+/// interval.
 pub const GRID_MS: u64 = 300_000;
-/// A merged record may begin so long before such a multiple, as its first part did.
+/// How far before a grid boundary a merged record may start. This happens when its first original
+/// record spanned the boundary.
 const OVERHANG_MS: u64 = 45_000;
-/// Further gaps widen the last one of their cause.
+/// The maximum number of gaps in a list. Beyond it, a new gap is merged into the last one with the
+/// same cause.
 const GAPS_MAX: usize = 200;
 
-/// One or more records of a flow, with times that need no window.
+/// The sum of one or more records of a flow. Unlike a stored record, it has absolute times instead
+/// of times relative to its window.
 #[derive(Clone)]
 pub struct Sum {
     pub record: FlowRecord,
@@ -32,7 +37,8 @@ impl Sum {
         self.last_wall_ms + self.record.linger_ms
     }
 
-    /// Identifies the flow, and the caller's `group` within it. One run of bytes is hashed much faster than many fields.
+    /// Returns a key that identifies the flow, extended by the caller's `group` bytes. It is a
+    /// single byte string, because that hashes much faster than many separate fields.
     pub fn key(&self, group: &[u8]) -> Vec<u8> {
         let record = &self.record;
         let [low, high, ..] = record.port.to_le_bytes();
@@ -46,7 +52,9 @@ impl Sum {
         key
     }
 
-    /// The calls that count before this moment; see `FlowSelector`.
+    /// Returns the number of connections that count as made before `wall_ms`. Those of a merged
+    /// record are assumed to be evenly spread, and all others count at the record's end. See
+    /// `FlowSelector`.
     pub fn calls_before(&self, wall_ms: u64) -> u64 {
         let calls = self.record.calls;
         if wall_ms > self.last_wall_ms {
@@ -65,7 +73,7 @@ impl Sum {
         1 + (calls - 1).saturating_mul(wall_ms - 1 - first_ms) / (self.last_wall_ms - first_ms)
     }
 
-    /// Adds the other one, but only so many of its calls.
+    /// Merges another sum into this one, counting only `calls` of its connections.
     pub fn add(&mut self, other: &Self, calls: u64) {
         let lingers_until_ms = self.lingers_until_ms().max(other.lingers_until_ms());
         self.first_wall_ms = self.first_wall_ms.min(other.first_wall_ms);
@@ -95,7 +103,8 @@ pub fn gap(cause: &str, from_wall_ms: u64, until_wall_ms: u64, missed: u64) -> F
     }
 }
 
-/// The error of the window's times. A larger offset is a gap instead.
+/// Returns the uncertainty of the window's timestamps, which is the node's clock offset. Returns 0
+/// for an offset too large to tolerate, because that is reported as a gap instead.
 pub fn slack_ms(window: &FlowWindow) -> u64 {
     let offset_ms = window.clock_offset_ms.unsigned_abs();
     if offset_ms > CLOCKS_DIFFER_MS {
@@ -128,7 +137,8 @@ pub fn gaps_of(window: &FlowWindow) -> Vec<FlowGap> {
     gaps
 }
 
-/// Joins the gap with the last one of its cause, if they touch. An answer has one cut at most.
+/// Adds a gap to the list, and merges it with the last gap of the same cause if they touch. Gaps
+/// caused by a truncated answer are always merged into one.
 pub fn add_gap(gaps: &mut Vec<FlowGap>, new: FlowGap) {
     let must_join = gaps.len() >= GAPS_MAX || new.cause == flow_gap::CUT;
     let touches = |old: &FlowGap| {

@@ -1,4 +1,5 @@
-//! Why a node uses less than all of DataPath V2. With `--data-path auto` that is a note, and no fault.
+//! Tracks the reasons why a node does not use all of DataPath V2. With `--data-path auto`, these
+//! are informational notes rather than faults.
 
 use std::fs;
 use std::path::Path;
@@ -6,10 +7,10 @@ use std::path::Path;
 use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
 
-/// In the state directory, for `inspect`.
+/// The file in the state directory from which `berth-agent inspect` reads the current limitations.
 const FILE: &str = "data-path-limits";
 
-/// Whether it is about using less than all of V2.
+/// Returns true if the problem means that DataPath V2 is limited, paused or not in use.
 fn is_limit(problem: &Problem) -> bool {
     [
         Reason::DataPathLimited,
@@ -19,7 +20,8 @@ fn is_limit(problem: &Problem) -> bool {
     .contains(&problem.reason)
 }
 
-/// Turns the limits among these problems into notes, if they cost only speed.
+/// Downgrades the DataPath V2 limitations among `problems` to informational notes, if
+/// `cost_only_speed` is true.
 pub fn as_notes_if(cost_only_speed: bool, mut problems: Vec<Problem>) -> Vec<Problem> {
     for problem in problems
         .iter_mut()
@@ -34,12 +36,13 @@ pub fn save(state_dir: &Path, problems: &[Problem]) {
     let limits = problems.iter().filter(|one| is_limit(one));
     let text = String::from_iter(limits.map(|one| format!("Note: {}\n", one.message)));
     if text != saved(state_dir) {
-        // The log and the servers have them too, and the next round tries again.
+        // Ignore a failure. The log and the servers also have these messages, and the next round
+        // tries again.
         drop(fs::write(state_dir.join(FILE), text));
     }
 }
 
-/// As of the agent's last round, a line each.
+/// Returns the DataPath V2 limitations that the agent last saved, one per line.
 pub fn saved(state_dir: &Path) -> String {
     fs::read_to_string(state_dir.join(FILE)).unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! Says which peers to probe, and what their silence or their settings mean. Pure.
+//! Decides which other nodes to probe, and turns unanswered probes and mismatched settings into
+//! problems. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -11,15 +12,17 @@ use ipnet::IpNet;
 
 use super::probes::{Outcome, Probes, Target};
 
-/// What one round knows before it probes.
+/// A snapshot of the other nodes and the paths to them, taken before a round of probes.
 pub struct Facts<'a> {
     settings: &'a Settings,
     uplink: &'a Uplink,
-    /// The other nodes that have an address of `holders`' subnets, or a path.
+    /// The other nodes that matter here: those with an overlay path, or with a pod address in one
+    /// of the subnets in `holders`.
     peers: BTreeMap<NodeId, Peer>,
-    /// The nodes that have addresses of each subnet.
+    /// Maps each pod subnet to the nodes that have addresses in it.
     holders: BTreeMap<IpNet, BTreeSet<NodeId>>,
-    /// None without an overlay.
+    /// How the overlay reaches each node, directly or through the tunnel. `None` if there is no
+    /// overlay.
     paths: Option<BTreeMap<NodeId, Path>>,
 }
 
@@ -49,7 +52,7 @@ impl<'a> Facts<'a> {
         }
     }
 
-    /// The facts about exactly these peers.
+    /// Creates a snapshot for exactly the given nodes, without any subnets.
     pub fn of_peers(
         peers: BTreeMap<NodeId, Peer>,
         settings: &'a Settings,
@@ -91,14 +94,17 @@ impl<'a> Facts<'a> {
             .collect()
     }
 
-    /// Its address is not of the uplink's networks, and it has not answered there either.
+    /// Returns true if the node seems to be behind a router: its address is outside the uplink's
+    /// networks, and it has not answered an ARP probe on the uplink.
     fn is_behind_router(&self, node: NodeId, probes: &Probes) -> bool {
         let is_near = |peer: &Peer| peer.addresses.iter().any(|ip| self.uplink.is_on_link(*ip));
         self.peers.get(&node).is_some_and(|peer| !is_near(peer))
             && probes.last(node).is_none_or(|last| last == Outcome::Silent)
     }
 
-    /// The routed subnets of other zones. `own`: the subnets of this node's pods. `shared`: those with other hosts too.
+    /// Returns the routed subnets whose nodes are all behind a router, as in another zone. The
+    /// subnets of this node's own pods (`own`) never count. `shared` lists the subnets that also
+    /// contain hosts other than pods.
     pub fn off_link(
         &self,
         probes: &Probes,
@@ -106,7 +112,9 @@ impl<'a> Facts<'a> {
         shared: &BTreeSet<IpNet>,
     ) -> BTreeSet<IpNet> {
         let is_far = |subnet: &IpNet, nodes: &BTreeSet<NodeId>| {
-            // Only what `--pod-cidr` names is on the link until a probe says otherwise. A wrong route would cut a LAN's hosts off.
+            // Only a subnet named in `--pod-cidr` is assumed to be on the link until a probe shows
+            // otherwise. For other subnets, a wrong on-link route could cut this node off from
+            // hosts on a LAN.
             let needs_no_probe = shared.contains(subnet)
                 || !nodes.is_empty() && !self.settings.pod_cidrs.contains(subnet);
             nodes
@@ -185,7 +193,8 @@ impl<'a> Facts<'a> {
         })
     }
 
-    /// Only what two probes in a row have shown: a new peer may not know this node yet.
+    /// Returns the problem that the probes of a node show, if any. A failure counts only if it
+    /// occurs twice in a row, because a new node may not have routes to this one yet.
     fn of_probes(&self, node: NodeId, peer: &Peer, probes: &Probes) -> Option<(Reason, String)> {
         let (outcome, _) = probes
             .outcomes

@@ -1,4 +1,6 @@
-//! Probes peers by ARP. A peer's kernel answers it without its agent, and no IP firewall inside the tunnel can raise a false alarm.
+//! Probes other nodes by ARP. ARP is used because the other node's kernel answers it even if its
+//! agent is down, and because no IP firewall inside the tunnel can block it and cause a false
+//! alarm.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,8 +10,9 @@ use tracing::debug;
 
 use crate::kernel::neighbour::{self, Mac};
 
-/// In each round, beside those that failed last time.
+/// The number of nodes that are probed in each round, in addition to those whose last probe failed.
 const PEERS_PER_ROUND: usize = 3;
+/// The maximum number of previously failed nodes that are probed again in one round.
 const FAILED_PEERS_PER_ROUND: usize = 8;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,35 +20,38 @@ pub struct Target {
     pub interface: String,
     pub source: Ipv4Addr,
     pub address: Ipv4Addr,
-    /// None = ask the whole link.
+    /// The MAC to send the probe to, or `None` to broadcast it.
     pub mac: Option<Mac>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Answered,
-    /// A packet of this MTU was lost, but a small one was answered.
+    /// A small probe was answered, but one of this size (the pods' MTU) was lost.
     TooLarge(u32),
     Silent,
 }
 
 #[derive(Debug, Default)]
 pub struct Probes {
-    /// The last outcome, and whether the one before it was the same.
+    /// Maps each node to its last probe's outcome, and to whether the probe before had the same
+    /// outcome.
     pub outcomes: BTreeMap<NodeId, (Outcome, bool)>,
-    /// The peer after which the next round begins.
+    /// The last node that was probed in turn. The next round starts after it.
     cursor: Option<NodeId>,
 }
 
 impl Probes {
-    /// One round. `mtu`: the largest that a pod has. Blocks for a second at most.
+    /// Runs one round of probes, which blocks for at most a second. `mtu` is the largest MTU of any
+    /// pod on this node.
     pub fn run(&mut self, targets: &BTreeMap<NodeId, Target>, mtu: Option<u32>) {
         self.outcomes.retain(|node, _| targets.contains_key(node));
         let chosen = self.choose(targets);
         self.probe(chosen, targets, mtu);
     }
 
-    /// Probes every target, and takes the first outcome for certain. A target that cannot be asked counts as silent.
+    /// Probes every target once, and treats each outcome as confirmed. A target that cannot be
+    /// probed counts as not answering.
     pub fn of_all(targets: &BTreeMap<NodeId, Target>, mtu: u32) -> Self {
         let mut probes = Self::default();
         probes.probe(targets.keys().copied().collect(), targets, Some(mtu));
@@ -79,7 +85,7 @@ impl Probes {
     }
 
     fn choose(&mut self, targets: &BTreeMap<NodeId, Target>) -> Vec<NodeId> {
-        // Nodes begin at different peers.
+        // Start at an arbitrary node, so that the agents do not all probe the same nodes at once.
         let anywhere = || {
             targets
                 .keys()
@@ -107,7 +113,8 @@ impl Probes {
     }
 }
 
-/// The MAC that has answered one small probe of each target. A probe that cannot be sent says nothing.
+/// Sends one small probe to each target, and returns the MAC that answered, if any. Targets whose
+/// probe could not be sent are left out.
 pub fn senders(targets: &BTreeMap<NodeId, Target>) -> Vec<(NodeId, Option<Mac>)> {
     let mut found = Vec::new();
     for ((interface, source), nodes) in by_link(targets.keys().copied(), targets) {

@@ -1,4 +1,5 @@
-//! Finds bound addresses to which this node has no working route, although it repairs its routes.
+//! Finds pod addresses to which this node has no working route, even though it regularly repairs
+//! its routes.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -10,18 +11,22 @@ use crate::clock::boot_time_ms;
 use crate::cluster::Cluster;
 use crate::kernel::links::Links;
 
-/// Two repairs have had their chance by then.
+/// How long a route must be broken before it is reported. Two periodic repairs have run by then.
 const LASTS_MS: u64 = 12_000;
-/// Every remote address is looked up once in so many rounds, or more often in a small cluster.
+/// The number of rounds over which the route lookups for all remote addresses are spread. A small
+/// cluster needs fewer rounds.
 const ROUNDS: usize = 5;
+/// The smallest batch of remote addresses whose routes are looked up in one round. It also limits
+/// the repeated lookups of broken routes.
 const ROUND_MIN: usize = 1_000;
-/// An update of the routes waits for so many lookups at most.
+/// The maximum number of route lookups while holding the routes lock, which limits how long an
+/// update from the servers has to wait.
 const LOOKUPS_PER_LOCK: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Unrouted {
     since_ms: BTreeMap<IpAddr, u64>,
-    /// How many remote addresses the current pass has behind it.
+    /// The number of remote addresses that the current pass over the cluster has already checked.
     passed: usize,
 }
 
@@ -61,10 +66,12 @@ impl Unrouted {
         Some(Problem::new(Reason::NoRoute, message))
     }
 
-    /// Looks at the next part of the cluster's addresses, and at those that failed before.
+    /// Looks up the routes of the next batch of remote addresses, and of those that failed before.
+    /// Returns the addresses that have no working route.
     fn remote(&mut self, cluster: &Cluster) -> Vec<IpAddr> {
         let mirror = cluster.mirror();
-        // With an outdated state the kernel may know better.
+        // Skip the check if our cluster state may be outdated, because the kernel's routes could
+        // then be the correct ones.
         if !mirror.is_current || cluster.settings.overlay.is_none() {
             return Vec::new();
         }
@@ -93,7 +100,8 @@ impl Unrouted {
                 );
             }
         }
-        // A route that is only missing is restored by the next repair. Doing that again for one that is overridden would not help.
+        // Request a full repair only for newly broken routes. The repair restores a missing route,
+        // but repeating it does not help if another route overrides ours.
         cluster.routes().has_gaps |= unrouted
             .iter()
             .any(|address| !self.since_ms.contains_key(address));

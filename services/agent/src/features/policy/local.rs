@@ -1,4 +1,5 @@
-//! Keeps the rules that the node has worked out by itself, until the servers send theirs.
+//! Maintains the NetworkPolicy rules that the node computes itself for new pods, until the servers
+//! send rules for those pods.
 
 use std::collections::{HashMap, HashSet};
 use std::fs;
@@ -12,12 +13,14 @@ use tracing::warn;
 
 use super::Policy;
 
-/// For pods that have had no answer yet.
+/// How often to retry the API server lookup for pods that have no rules yet.
 const RETRY_EVERY: Duration = Duration::from_secs(2);
-/// The others are looked up in one of so many rounds, because their labels and policies may change.
+/// Pods that already have locally computed rules are looked up again once in this many rounds,
+/// because their labels and policies may change.
 const ROUNDS_PER_REFRESH: usize = 8;
 
-/// Never returns. It asks the API server nothing while the servers know all pods.
+/// Keeps the locally computed rules up to date, forever. It does not contact the API server as long
+/// as the servers have sent rules for all pods.
 pub async fn run(policy: &'static Policy) {
     for round in (0..ROUNDS_PER_REFRESH).cycle() {
         sleep(RETRY_EVERY).await;
@@ -37,7 +40,8 @@ async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPol
     let mut found = HashMap::new();
     for pod in pods.await.unwrap_or_default() {
         let answer = policy.lookup.ask(&pod).await;
-        // A deleted pod ends with the rules that it has.
+        // If the pod was deleted from Kubernetes and its namespace has policies, keep its current
+        // rules until it terminates.
         if let Some(answer) = answer.filter(|one| one.pod.is_some() || one.policies.is_empty()) {
             let rules = local_rules(&pod, answer);
             found.insert(pod, rules);
@@ -46,12 +50,14 @@ async fn look_up(policy: &Policy, is_refresh: bool) -> HashMap<PolicyPod, PodPol
     found
 }
 
-/// For a pod whose ADD will write the filters.
+/// Stores the locally computed rules of a new pod. They reach the kernel when the pod's ADD writes
+/// the filters.
 pub(super) async fn add(policy: &'static Policy, pod: PolicyPod, rules: PodPolicy) {
     update(policy, HashMap::from([(pod, rules)])).await;
 }
 
-/// Also drops the rules of pods that have ended. Returns whether anything has changed.
+/// Stores newly computed local rules, and drops those of pods that have ended. Returns true if
+/// anything changed.
 async fn update(policy: &'static Policy, found: HashMap<PolicyPod, PodPolicy>) -> bool {
     let changed = policy.links.with(move |node| {
         let mut living: HashSet<_> = node.pods_awaiting_rules().into_iter().collect();

@@ -1,4 +1,5 @@
-//! Asks the API server about a pod and its namespace's policies, through `berth-operator node`. The agent itself has no token.
+//! Looks up a pod and its namespace's NetworkPolicies in the Kubernetes API server. The request
+//! goes through the `berth-operator node` process, because the agent has no API token.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,15 +15,19 @@ use tracing::warn;
 
 use crate::clock::boot_time_ms;
 
-/// See `PodLookup` in network_policy.proto.
+/// The file name of the lookup socket, in the same folder as the agent's socket. `PodLookup` in
+/// network_policy.proto describes the protocol.
 const SOCKET: &str = "pods.sock";
+/// The timeout for one lookup of a pod, which an ADD may have to wait for.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// After a timeout, so that an API server that hangs does not delay every ADD.
+/// How long to skip lookups after one has timed out, so that a hanging API server does not delay
+/// every ADD.
 const REST_MS: u64 = 5_000;
 
 pub struct Lookup {
     socket: PathBuf,
-    /// 0 = the last lookup has worked.
+    /// The time (in ms since boot) before which lookups are skipped, or 0 if the last lookup
+    /// succeeded.
     retry_at_ms: AtomicU64,
 }
 
@@ -34,7 +39,8 @@ impl Lookup {
         }
     }
 
-    /// None = there is no answer now.
+    /// Looks up the pod and its namespace's NetworkPolicies. Returns `None` if the lookup fails, or
+    /// is skipped after a recent timeout.
     pub async fn ask(&self, pod: &PolicyPod) -> Option<PodLookup> {
         if boot_time_ms() < self.retry_at_ms.load(Ordering::Relaxed) {
             return None;
@@ -45,7 +51,8 @@ impl Lookup {
                 return Some(answer);
             }
             Ok(Ok(answer)) => (answer.error, 0),
-            // Outside the chart a node need not run that program.
+            // A missing socket is not an error, because `berth-operator node` is optional if Berth
+            // is installed without the Helm chart.
             Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => return None,
             Ok(Err(error)) => (error.to_string(), 0),
             Err(_) => ("timed out".to_owned(), REST_MS),
@@ -70,7 +77,8 @@ impl Lookup {
         stream.shutdown().await?;
         let mut answer = Vec::new();
         stream.read_to_end(&mut answer).await?;
-        // Without the length, a broken connection would read as "no policies".
+        // The response has a length prefix, because a truncated response could otherwise be
+        // mistaken for "no policies".
         PodLookup::decode_length_delimited(&answer[..]).map_err(io::Error::other)
     }
 }

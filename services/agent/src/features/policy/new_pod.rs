@@ -1,4 +1,5 @@
-//! Gets a pod's rules before it gets its link: from the servers, or else from the API server.
+//! Gets a new pod's NetworkPolicy rules before its interface is created. The rules come from the
+//! Berth servers, or else are computed from a lookup in the Kubernetes API server.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,20 +13,26 @@ use tracing::info;
 use super::{Policy, local};
 use crate::session::Session;
 
-/// The stream normally takes a few milliseconds.
+/// How long an ADD waits for the policy stream to deliver its pod's rules, which normally takes a
+/// few milliseconds.
 const RULES_WITHIN: Duration = Duration::from_secs(1);
 
-/// The pod's rules by the API server's word, unless the node has them already. It runs beside the allocation.
+/// Computes the pod's rules from a lookup in the Kubernetes API server. Returns `None` if the node
+/// already has the rules, or if the lookup fails. Runs in parallel with the address allocation.
 pub async fn look_up_rules(policy: &Policy, pod: Option<&PolicyPod>) -> Option<PodPolicy> {
     let pod = pod.filter(|_| policy.is_on())?;
-    // The operator watches pods and policies separately, so only the API server can say that a namespace has no policy yet.
+    // Skip the lookup only if the namespace is already known to have a policy. The operator watches
+    // pods and policies separately, so the servers may report a pod before its namespace's first
+    // policy.
     if policy.state_is(|state| state.restricts(&pod.namespace) && state.rules_of(pod).is_some()) {
         return None;
     }
     Some(local_rules(pod, policy.lookup.ask(pod).await?))
 }
 
-/// Returns when the data path has the best rules that there are. Without any, the pod starts closed if its namespace has a policy.
+/// Waits until the data path has the pod's rules from the servers, or else falls back to the
+/// `local` ones. If there are neither, and the namespace has a policy, the pod starts with its
+/// traffic blocked.
 pub async fn wait_for_rules(
     policy: &'static Policy,
     session: &Session,
@@ -66,7 +73,8 @@ impl Policy {
         self.mode.is_some() && !self.state_is(|state| state.settings.exempt)
     }
 
-    /// Whether the kernel gets the pod's rules in time, and its addresses in this node's peer sets.
+    /// Waits until the servers' rules for the pod are installed, and this node's rules for other
+    /// pods include its addresses. Returns false on a timeout.
     async fn wait_for_stream(
         &self,
         pod: &PolicyPod,

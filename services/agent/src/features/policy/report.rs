@@ -1,4 +1,5 @@
-//! Tells the servers which update the filters have, what they have denied, and what they cannot enforce.
+//! Reports to the servers which policy update is installed, which connections were denied, and
+//! which pods' policies cannot be enforced.
 
 use super::Policy;
 use crate::session::Session;
@@ -10,13 +11,17 @@ use berth_proto::v1::{Denial, NetworkPolicyMode, PolicyReport};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, warn};
 
-/// The kernel forgets a denial after ten seconds.
+/// How often to read the denied connections from the kernel, which keeps each one for only ten
+/// seconds.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// network_policy.proto promises a report every 30 s.
+/// How often to report even if nothing has changed. network_policy.proto guarantees a report at
+/// least every 30 s.
 const REPORT_EVERY: Duration = Duration::from_secs(20);
+/// The maximum number of denials, and of pods without enforcement, in one report.
 const LISTED_MAX: usize = 200;
 
-/// For ever. Denials that the servers do not take only go to `count`.
+/// Reads the denied connections and reports them to the servers, forever. All denials are passed to
+/// `count`, but those in a failed report are not sent again.
 pub async fn run(
     policy: &'static Policy,
     session: &Session,
@@ -47,7 +52,8 @@ pub async fn run(
     }
 }
 
-/// Makes [`run`] count the denials now, and waits for that. A node that hangs delays the caller only briefly.
+/// Makes [`run`] read the denied connections now, and waits for it. The wait is limited to a few
+/// seconds, in case the read hangs.
 pub async fn count_denials(policy: &Policy) {
     if policy.mode.is_some() {
         policy.are_denials_wanted.send_replace(true);

@@ -1,4 +1,4 @@
-//! The handler for the servers' stream of policy rules.
+//! Handles the servers' stream of NetworkPolicy rules.
 
 use std::sync::atomic::Ordering;
 

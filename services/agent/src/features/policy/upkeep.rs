@@ -1,4 +1,5 @@
-//! Restores filters that another program has changed, and names the pods that are closed or without their filter.
+//! Restores NetworkPolicy filters that another program has changed. Also reports pods that are
+//! blocked because their rules have not arrived, and pods whose filter is missing.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::{Node, PolicyMode, Problem};
@@ -10,11 +11,13 @@ use crate::clock::boot_time_ms;
 use crate::features::Parts;
 use crate::runner::Reconciler;
 
-/// A filter that is lost twice within this time is a problem, for as long again. One loss is only repaired and logged.
+/// A filter that is lost twice within this time is reported as a problem, until this much time
+/// passes without a loss. A single loss is only repaired and logged.
 const LOST_AGAIN_MS: u64 = 30_000;
+/// The maximum number of pods that one message names.
 const NAMED_MAX: usize = 3;
 
-/// What earlier rounds have found. Pure.
+/// The results of earlier rounds, which are used to report only problems that persist or recur.
 #[derive(Default)]
 struct Findings {
     closed: Vec<PolicyPod>,
@@ -26,14 +29,16 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
     let policy = parts.policy;
     let mut findings = Findings::default();
     let filters = Reconciler::new("check the NetworkPolicy filters", move |round| {
-        // The policy keeps its own error, because the stream's updates set and clear it too.
+        // Store any error in the policy instead of failing the round, because updates from the
+        // servers set and clear the same error.
         policy.note(policy.links.change(|node| {
             super::tell_bound_pods(policy, node);
             node.keep_up_filters()
         }));
         match policy.mode {
             Some(PolicyMode::Enforce) => round.problems = problems(policy, &mut findings),
-            // The tables of an earlier run are gone.
+            // Policies are off and the tables of any earlier run have been removed, so no more
+            // rounds are needed.
             None if policy.error().is_none() => round.interval = None,
             _ => {}
         }
@@ -56,7 +61,9 @@ fn problems(policy: &Policy, findings: &mut Findings) -> Vec<Problem> {
 }
 
 impl Findings {
-    /// A pod counts from its second round on: a late stream or a deletion closes one for a moment.
+    /// Reports the pods that are blocked because their rules have not arrived. A pod counts only if
+    /// it was also blocked in the previous round, because a late update or a deletion can block it
+    /// briefly.
     fn closed(&mut self, mut pods: Vec<PolicyPod>) -> Option<Problem> {
         let before = std::mem::replace(&mut self.closed, pods.clone());
         pods.retain(|pod| before.contains(pod));

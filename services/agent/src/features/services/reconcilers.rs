@@ -1,4 +1,4 @@
-//! What keeps the translation of Services right between the stream's updates.
+//! The periodic tasks that keep Service load balancing correct between updates from the servers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,9 @@ use crate::features::health::limits;
 use crate::runner::{Cause, Reconciler, USUAL_INTERVAL};
 use crate::watch::CURRENT_FOR_MS;
 
+/// How often to check for kube-proxy, and for traffic that must be left to it.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often to check for TCP connections to deleted backends, which are then reset.
 const RESET_EVERY: Duration = Duration::from_millis(200);
 
 pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler> {
@@ -42,7 +44,7 @@ pub(in crate::features) fn reconcilers(parts: &'static Parts) -> Vec<Reconciler>
     ]
 }
 
-/// Reports why Services are not translated at all.
+/// Creates the reconciler that reports why Service load balancing could not be started.
 fn fallback(parts: &'static Parts) -> Reconciler {
     Reconciler::new("look for kube-proxy", |round| {
         let is_taken_over = parts.is_auto && services::has_kube_proxy(parts.host).unwrap_or(false);
@@ -52,19 +54,23 @@ fn fallback(parts: &'static Parts) -> Reconciler {
     })
 }
 
-/// Forgets deleted pods, and writes what did not fit.
+/// Creates the reconciler that removes deleted pods from the eBPF maps, and retries entries that
+/// did not fit into them.
 fn upkeep(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
     let Parts { links, streams, .. } = parts;
     let task =
         "enable DataPath V2's Service load balancing for some pods, which use kube-proxy for now";
     Reconciler::new(task, |round| {
         let freshness = super::freshness(parts.services);
-        // Under the links' lock, so that an older list never replaces a newer one.
+        // Hold the node's lock while writing, so that an older list of pods never replaces a newer
+        // one.
         let listed = links.read(|node| kernel.set_pods(node.attachments(), freshness));
         if freshness.is_current {
             kernel.retry();
         } else if streams.services.age_ms() >= Some(CURRENT_FOR_MS) && streams.routes.is_current() {
-            // No operator reports deleted backends, but the ledger still releases their addresses. The next round tries again.
+            // The Service data is outdated, so deleted backends are not being reported. Use the
+            // released addresses from the route stream to find them instead. After a failure, the
+            // next round tries again.
             drop(kernel.disconnect_udp_from(|backend| parts.cluster.is_unused(backend)));
         }
         let is_taken_over = parts.is_auto && kernel.has_kube_proxy();
@@ -73,7 +79,8 @@ fn upkeep(parts: &'static Parts, kernel: &'static Services) -> Reconciler {
     })
 }
 
-/// Tells the programs whether kube-proxy can take over, and logs who has the Services.
+/// Creates the reconciler that tells the eBPF programs whether kube-proxy can take over. It also
+/// logs each switch between kube-proxy and DataPath V2.
 fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
     let mut had_expired = false;
     let reconciler = Reconciler::new("decide whether kube-proxy should take over", move |_| {
@@ -88,11 +95,13 @@ fn find_kube_proxy(kernel: &'static Services) -> Reconciler {
         had_expired = has_expired;
         Ok(())
     });
-    // The first round waits, so that a start with a prompt stream logs nothing.
+    // Delay the first round, so that a normal start, where the Services arrive promptly, logs no
+    // switch to kube-proxy.
     reconciler.every(LOOK_EVERY).after(sleep(LOOK_EVERY))
 }
 
-/// The reconciler looks a second time after each change, for a `connect` that had just chosen the old backend.
+/// Creates the reconciler that disconnects UDP sockets from deleted backends. It runs twice after
+/// each change, to catch a `connect` that had just chosen the old backend.
 fn disconnect_udp(parts: &Parts, kernel: &'static Services) -> Reconciler {
     let reconciler = Reconciler::new("disconnect UDP sockets from deleted backends", |round| {
         let is_new = matches!(round.cause, Cause::Signal);
@@ -106,7 +115,8 @@ fn disconnect_udp(parts: &Parts, kernel: &'static Services) -> Reconciler {
         }
         Ok(())
     });
-    // Before the first snapshot, no backend seems to serve.
+    // Do not start before the first snapshot of Services, because every backend would appear to be
+    // deleted.
     let mut is_stranded = parts.services.udp_is_stranded.subscribe();
     let reconciler = reconciler.on(Cause::Signal, is_stranded.clone());
     reconciler.after(async move { drop(is_stranded.changed().await) })

@@ -1,4 +1,4 @@
-//! The handler for the servers' stream of Services.
+//! Handles the servers' stream of Kubernetes Services.
 
 use std::time::Duration;
 
@@ -10,7 +10,8 @@ use tonic::Streaming;
 use crate::features::Parts;
 use crate::watch::{Batch, CURRENT_FOR_MS, Handler, Resource};
 
-/// The servers send something every second. The kernel's limit is rounded down to whole seconds.
+/// How long the eBPF programs keep handling Services after the last message from the servers, which
+/// send one every second. The kernel's copy of this deadline is rounded down to whole seconds.
 const SILENT_AT_MOST: Duration = Duration::from_secs(3);
 
 pub struct ServiceHandler(pub &'static Parts);
