@@ -181,9 +181,9 @@ impl NodeSessions {
         problems
     }
 
-    /// Returns whether the problem that this session reports with the node `peer` is confirmed, by
-    /// that node being alive. Returns `None` if the peer is not renewing its session, or its Node
-    /// is deleted.
+    /// Returns whether the problem that this session reports with the node `peer` is a real fault:
+    /// both nodes have finished starting, and the peer has renewed its session since the problem
+    /// was reported. Returns `None` if the peer is not renewing, or its Node is deleted.
     fn confirms(&self, ledger: &Ledger, session: SessionEpoch, peer: &NodeName) -> Option<bool> {
         let epoch = ledger.open_session(ledger.node_named(peer)?.id)?.epoch;
         let is_alive = self.sessions.is_renewing(epoch) && !self.is_deleted(ledger, peer);
