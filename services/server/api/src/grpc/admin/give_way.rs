@@ -1,4 +1,5 @@
-//! Ends the claims that are in a Kubernetes object's way. Their pods keep their addresses until their sandboxes end.
+//! Deletes claims that block the creation or deletion of a Kubernetes object (an IPClaim or
+//! IPClaimTemplate). The claims' pods keep their addresses until their sandboxes end.
 
 use super::{AdminService, claim, pool};
 use crate::grpc::decode::Change;
@@ -20,10 +21,11 @@ use berthd_facts::declared::{TEMPLATE, is_young};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// The answer to the last claim's end; none = no claim was in the way.
+/// The reply to the deletion of the last claim, or `None` if no claim had to be deleted.
 type Ended = Result<Option<DeleteResponse>, Failure>;
 
-/// What an IPClaim asks for.
+/// The name, vSwitches and addresses that an IPClaim object requests, and when the object was
+/// created.
 pub(super) struct Declaration {
     pub name: ClaimName,
     pub vswitches: Vec<VSwitchName>,
@@ -31,7 +33,8 @@ pub(super) struct Declaration {
     pub created_wall_ms: u64,
 }
 
-/// Ends the claim that a faster pod has made, so that the IPClaim can reserve its address now.
+/// Deletes the claim that a pod created because it started before its IPClaim was applied, so that
+/// the IPClaim can now reserve its address.
 pub(super) async fn to_declared(
     service: &AdminService,
     caller: &Caller,
@@ -46,7 +49,8 @@ pub(super) async fn to_declared(
     end(service, caller, change, claims).await
 }
 
-/// Ends the claim of a deleted IPClaim whose pod is terminating.
+/// Deletes the claim of a deleted IPClaim, if the pod that uses it is terminating. Returns `None`
+/// if no such IPClaim is being deleted.
 pub(super) async fn to_deleted_claim(
     service: &AdminService,
     caller: &Caller,
@@ -69,7 +73,9 @@ pub(super) async fn to_deleted_claim(
     end(service, caller, change, claims).await
 }
 
-/// Ends the claim that a generated IPClaim has shown, and no other of its name. A pod between two sandboxes still uses it.
+/// Deletes the claim with this ID, which a generated IPClaim represented, but never a newer claim
+/// of the same name. Refuses while the claim's pod still exists and is not terminating, even if it
+/// currently has no sandbox.
 pub(super) async fn once_unused(
     service: &AdminService,
     caller: &Caller,
@@ -127,7 +133,8 @@ pub(super) async fn once_unused(
     service.propose_end(caller, change, command).await
 }
 
-/// Ends the used slots of a deleted IPClaimTemplate, if all their pods are terminating.
+/// Deletes the claims of a deleted IPClaimTemplate that are still in use, provided that all their
+/// pods are terminating.
 pub(super) async fn to_deleted_template(
     service: &AdminService,
     caller: &Caller,
@@ -154,7 +161,9 @@ pub(super) async fn to_deleted_template(
     end(service, caller, change, terminating(service, slots).await?).await
 }
 
-/// The named claims that have a holder, which must be terminating. An object that waited for such a pod would be lost to the next `helm install`.
+/// Returns those of the named claims that a pod is using, and fails unless all these pods are
+/// terminating. The object's deletion must not wait for terminating pods, because a `helm install`
+/// in the meantime would lose its new object when that deletion completes.
 async fn terminating(
     service: &AdminService,
     names: impl FnOnce(&Ledger) -> Vec<ClaimName> + Send + 'static,
@@ -171,7 +180,8 @@ async fn terminating(
             continue;
         };
         let fact = reads.facts().last_of(&row.key.cluster, &row.pod);
-        // Fencing gets only a claim's address back from a dead node.
+        // Do not count a pod on an unreachable node as about to end. Fencing can recover an address
+        // from a dead node only while it has a claim.
         let ends_soon = fact
             .is_some_and(|fact| fact.is_terminating && !reads.facts().is_unreachable(&fact.node));
         if !(may_end && ends_soon) {
@@ -220,7 +230,8 @@ fn needs_restart(claim: &Claim, pod: &PodIdentity) -> Failure {
     })
 }
 
-/// A restart is not enough, because an older claim's next pod waits for no object.
+/// Returns the error that asks the user to scale the workload down. Restarting the pod is not
+/// enough, because the next pod of an older claim does not wait for the IPClaim to be applied.
 fn needs_stop(claim: &Claim, pod: &PodIdentity) -> Failure {
     Failure::Refused(Refusal::InUse {
         what: "claim",
@@ -240,7 +251,9 @@ fn holder<'a>(ledger: &'a Ledger, claim: &Claim) -> Option<&'a Arc<Allocation>> 
 }
 
 impl Declaration {
-    /// The young claim of its name, or the one that its pod has made by naming the same address in an annotation.
+    /// Returns the existing claim that this IPClaim replaces, if there is one. That is either a
+    /// recently created claim of the same name, or the claim that its pod created by requesting the
+    /// same address in an annotation.
     fn replaces(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let Some(claim) = ledger.claim_named(&self.name) else {
             return self.annotated(ledger);
@@ -254,7 +267,9 @@ impl Declaration {
         self.checked(ledger, claim).map(Some)
     }
 
-    /// A pod's IPClaim takes the annotated address over while the pod runs, and a key's once the sandbox has ended.
+    /// Returns the claim that a pod's annotation has created for an address that this IPClaim
+    /// requests. An IPClaim for that pod can take the address over while the pod runs. An IPClaim
+    /// for a key has to wait until the sandbox has ended.
     fn annotated(&self, ledger: &Ledger) -> Result<Option<Arc<Claim>>, Failure> {
         let singles = self.ranges.iter().filter(|range| range.first == range.last);
         let found = singles
@@ -278,7 +293,8 @@ impl Declaration {
         }
     }
 
-    /// Refuses the usual mistakes first, so that they do not cost a pod its claim.
+    /// Checks that this IPClaim can replace `claim`. Common mistakes, such as a wrong or taken
+    /// address, are refused here so that the pod does not lose its claim for nothing.
     fn checked(&self, ledger: &Ledger, claim: &Arc<Claim>) -> Result<Arc<Claim>, Failure> {
         let ids = pool::ids(ledger, &self.vswitches)?;
         let vswitches = ids.iter().filter_map(|id| ledger.vswitch(*id));
@@ -293,7 +309,8 @@ impl Declaration {
                 return Err(refusal.into());
             }
         }
-        // An agent renews only the leases of static addresses, so it would cut this pod off.
+        // On a vSwitch with lease fencing, a running pod must be restarted. An agent only renews
+        // the leases of static addresses, so it would cut the pod off once its claim is gone.
         let has_lease = ledger
             .vswitch(claim.vswitch)
             .is_some_and(|row| row.lease.is_on);

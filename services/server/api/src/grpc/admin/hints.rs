@@ -1,4 +1,5 @@
-//! Why a question about the past found nothing. It is a call of its own, because only the caller knows that all pages were empty.
+//! Explains why a query of the history returned nothing. This is a separate call, because only the
+//! client knows that all pages of the result were empty.
 
 mod names;
 
@@ -14,7 +15,8 @@ use berthd_replica::failure::Failure;
 use names::{Kind, Name};
 use std::net::Ipv4Addr;
 
-/// More ranges than these are not checked, and more subnets not named.
+/// The maximum number of address ranges that are checked for one request, and of subnets that one
+/// hint names.
 const RANGES_MAX: usize = 4;
 
 pub(super) async fn list(
@@ -49,7 +51,8 @@ pub(super) async fn list(
     for name in names {
         let lower = name.in_lower_case();
         if let Some(subject) = question.recorded(&name).await? {
-            // A node's or a vSwitch's events say little about the times of its pods.
+            // Report events outside the period only for pods and claims. The events of a node or
+            // vSwitch reveal little about when its pods ran.
             if matches!(name.kind, Kind::Pod | Kind::Claim) {
                 hints.extend(question.events_outside(&subject, &name.text).await?);
             }
@@ -105,7 +108,8 @@ fn two_namespaces(request: &v1::ListHintsRequest) -> Option<String> {
         .then(|| format!("the question names two namespaces, {own:?} and {other:?}; omit one"))
 }
 
-/// Why no pod can get these addresses today.
+/// Returns a hint if no pod can currently get the addresses in this range: they belong to a node,
+/// are excluded, or lie outside all vSwitches.
 fn unusable(ledger: &Ledger, range: &AddressRange) -> Option<String> {
     if range.first == range.last {
         let address = range.first;
@@ -154,12 +158,14 @@ struct Question<'a> {
 }
 
 impl Question<'_> {
-    /// Where the history does not cover the period. Every answer already says what retention has deleted.
+    /// Returns a hint for each part of the period that the history does not cover. Gaps caused by
+    /// the retention limit are left out, because every reply already reports them.
     async fn gaps(&self) -> Result<Vec<String>, Failure> {
         let asked = v1::ListHoldingsRequest {
             from_wall_ms: self.request.from_wall_ms,
             until_wall_ms: self.request.until_wall_ms,
-            // Gaps are the same for all addresses, and this one has no events to read.
+            // Query the address 0.0.0.0, which has no events to read. The gaps are the same for
+            // every address.
             address: Ipv4Addr::UNSPECIFIED.to_string(),
             stale: self.request.stale,
             ..Default::default()
@@ -174,7 +180,7 @@ impl Question<'_> {
             .collect())
     }
 
-    /// The name as the history's index has it, if it has an event.
+    /// Returns the history subject for this name, if the history has at least one event for it.
     async fn recorded(&self, name: &Name) -> Result<Option<Subject>, Failure> {
         let Some(subject) = name.subject() else {
             return Ok(None);
@@ -183,7 +189,8 @@ impl Question<'_> {
         Ok(first.map(|_| subject))
     }
 
-    /// The nearest events, if none is in the period. They reveal a wrong day or zone.
+    /// If the subject has no event in the requested period, returns a hint with the times of its
+    /// nearest events before and after. These help the user to notice a wrong day or time zone.
     async fn events_outside(
         &self,
         subject: &Subject,
@@ -227,13 +234,15 @@ impl Question<'_> {
         let asked = v1::ListHistoryRequest {
             subject: Some(subject.clone()),
             page_size: 1,
-            // `gaps` has made the fresh read.
+            // A stale read is enough, because `gaps` has already made a linearizable read for this
+            // request.
             stale: true,
             ..bounds
         };
         match history::list(self.service, self.caller, asked).await {
             Ok(page) => Ok(page.groups.first().map(|group| group.wall_time_ms)),
-            // A pattern, or a name without its namespace.
+            // The history rejected the name, because it is a pattern or lacks its namespace. Treat
+            // it as having no events.
             Err(Failure::Refused(_)) => Ok(None),
             Err(failure) => Err(failure),
         }

@@ -1,4 +1,5 @@
-//! The history: pages of event groups, who held an address, and a watch.
+//! Handles the admin calls that read the history: listing events page by page, finding who had an
+//! address, and watching new events.
 
 use super::history_filter::{Conditions, Selection, is_bookkeeping};
 use super::history_holders::Holders;
@@ -22,7 +23,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, mpsc};
 use tonic::Status;
 
-/// Event groups that a watch takes at once.
+/// The maximum number of event groups that a watch reads from the history at once.
 const WATCH_GROUPS: usize = 256;
 
 pub(super) async fn list(
@@ -42,7 +43,8 @@ pub(super) async fn list(
             (ledger.revision(), node.map(|node| node.id))
         })
         .await?;
-    // A replica that answers by itself may be behind the one that made the token.
+    // Reject a page token from a future revision, except in a stale read. There, this replica may
+    // simply be behind the one that issued the token.
     if query.after > revision && !request.page_token.is_empty() && !request.stale {
         let why = "was not issued by this cluster; restart the listing without it";
         return Err(decode::invalid("page_token", why).into());
@@ -61,7 +63,8 @@ pub(super) async fn list(
         || !conditions.is_empty()
         || !request.namespace.is_empty();
     let tagged = tagged(service, &query.subject, &selection, revision).await?;
-    // Conditions and holders need the rows in words, so they come last, and most events may fail them.
+    // Read the largest possible page. Filters on conditions and holders can only be applied after
+    // the events are formatted, and they may drop most events.
     if !conditions.is_empty() || holders.is_some() && tagged.is_none() {
         query.limit = Query::LIMIT_MAX;
     }
@@ -128,7 +131,8 @@ pub(super) async fn list(
     })
 }
 
-/// The subject that finds a selection's events through the index, for a query that has no other.
+/// For a query without a subject, returns one that finds the selected events through the history's
+/// index. Returns `None` if the index cannot help.
 async fn tagged(
     service: &AdminService,
     subject: &Subject,
@@ -151,7 +155,8 @@ async fn tagged(
     Ok(selection.tags(&vswitches).map(Subject::Tagged))
 }
 
-/// A page, the last revision that was read for it, and the revisions that were hidden as bookkeeping.
+/// Reads one page of matching events. Returns the page, the last revision that was read, and the
+/// revisions that were hidden because they are routine bookkeeping.
 async fn read(
     service: &AdminService,
     query: Query,
@@ -170,7 +175,7 @@ async fn read(
         let is_selected = selection.has(group);
         let is_hidden = is_selected && selection.hides_bookkeeping && is_bookkeeping(group);
         if is_hidden {
-            // The caller may have gone away.
+            // Ignore a failure to send, because the caller may have been cancelled.
             let _ = hide.send(group.revision);
         }
         is_selected && !is_hidden
@@ -204,7 +209,8 @@ pub(super) async fn who_has(
 ) -> Result<v1::WhoHasResponse, Failure> {
     let mut answer = state(service, &request).await?;
     holdings::add_possible_holders(service, &request, &mut answer).await?;
-    // A node's address lies in no subnet, or is kept from the pods of one.
+    // Also check whether the address belongs to a node or an egress claim, and list the pods behind
+    // it. A node's address is either outside all subnets, or excluded or foreign in one.
     let others = [
         v1::AddressState::Unspecified,
         v1::AddressState::Excluded,
@@ -220,7 +226,8 @@ pub(super) async fn who_has(
     Ok(answer)
 }
 
-/// What an address' vSwitch says about it.
+/// Returns the state of an address in its vSwitch at the requested time, including the pod or claim
+/// that had it.
 pub(super) async fn state(
     service: &AdminService,
     request: &v1::WhoHasRequest,
@@ -242,7 +249,7 @@ pub(super) async fn state(
             ..v1::WhoHasResponse::default()
         });
     };
-    // What happened in a vSwitch that had the address before does not count.
+    // Ignore the last event if it happened in another vSwitch that contained the address earlier.
     let then = match then.vswitch == Some(vswitch.id) {
         true => then,
         false => WhoHas {
@@ -250,7 +257,8 @@ pub(super) async fn state(
             ..WhoHas::default()
         },
     };
-    // An exclusion makes no event for each of its addresses.
+    // Check the vSwitch's exclusions directly, because excluding a range creates no events for its
+    // individual addresses.
     let state = match vswitch.excludes(address) {
         true => v1::AddressState::Excluded,
         false => then
@@ -283,7 +291,8 @@ pub(super) async fn state(
             )
         })
         .await?;
-    // While a cloud job moves a static address, its state names only the job.
+    // While a cloud job moves a static address, the address's state only names the job, so look up
+    // its claim separately.
     if [v1::AddressState::Reserved, v1::AddressState::Releasing].contains(&state) {
         claim = holdings::claim_at(service, address, at.unwrap_or_else(now_wall_ms)).await?;
     }
@@ -313,7 +322,8 @@ pub(super) async fn state(
     })
 }
 
-/// Each group as it becomes durable here; a follower answers as well, a little later.
+/// Streams each event group as soon as it is durable on this replica. This also works on a
+/// follower, with a short delay.
 pub(super) async fn watch(
     service: &AdminService,
     _caller: &Caller,
@@ -338,7 +348,8 @@ pub(super) async fn watch(
     Ok(groups.try_flatten().boxed())
 }
 
-/// From the ledger, and from the history for what is gone.
+/// Looks up the names of these nodes and vSwitches in the ledger. The names of deleted ones come
+/// from the history.
 pub(super) async fn names(
     service: &AdminService,
     nodes: BTreeSet<NodeId>,
@@ -369,7 +380,8 @@ async fn written(
     let changes = groups.iter().flat_map(|group| &group.changes);
     let vswitches = changes.filter_map(vswitch_of).collect();
     let names = names(service, nodes, vswitches).await?;
-    // A page takes milliseconds to put into words, and this thread serves all queries.
+    // Format the events on a blocking thread. A page takes milliseconds, and the current thread
+    // serves all queries.
     blocking(move || {
         let write = |group| {
             let mut event = event::group(group, &names);

@@ -1,4 +1,4 @@
-//! Which events a question about the history wants, beyond its subject, times and words.
+//! Filters for history queries, beyond the subject, the period and the search words.
 
 use super::history_holders::Holders;
 use crate::grpc::decode::{Decoded, invalid, optional_name};
@@ -11,10 +11,13 @@ use berthd_replica::history::holdings::{Pattern, Query};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+/// The maximum number of field conditions in one history query.
 const CONDITIONS_MAX: usize = 16;
+/// The maximum length of one field condition.
 const TEXT_BYTES_MAX: usize = 512;
 
-/// Commands that servers and agents give all day by themselves.
+/// The commands that servers and agents constantly issue on their own. Their events count as
+/// bookkeeping, which a query can hide.
 const ROUTINE: [&str; 12] = [
     "advance-job",
     "begin-job",
@@ -30,7 +33,8 @@ const ROUTINE: [&str; 12] = [
     "stock",
 ];
 
-/// Whether an event is neither something that a person did, nor something that a pod or a claim got or lost.
+/// Returns true if an event is routine bookkeeping: it was not caused by a person, and no pod or
+/// claim gained or lost an address.
 pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
     let is_routine = ROUTINE.contains(&group.cause);
     group.changes.iter().all(|change| match change {
@@ -45,7 +49,8 @@ pub(super) fn is_bookkeeping(group: &EventGroup) -> bool {
     })
 }
 
-/// What is decided on the events as they are stored.
+/// The filters of a history query that can be evaluated on the stored events, before they are
+/// formatted.
 pub(super) struct Selection {
     namespace: Option<Namespace>,
     by: Option<String>,
@@ -72,7 +77,8 @@ impl Selection {
             && !self.hides_bookkeeping
     }
 
-    /// The posting keys that every wanted event has one of, if it names a workload, namespace or vSwitch.
+    /// Returns keys of the history's index, such that every matching event has at least one of
+    /// them. Returns `None` unless the filter names a workload, namespace or vSwitch.
     pub fn tags(&self, vswitches: &BTreeMap<VSwitchId, VSwitchName>) -> Option<Vec<Vec<u8>>> {
         let holders = self.holders.as_ref();
         let mut query = holders.map_or_else(Query::default, |holders| holders.query.clone());
@@ -83,7 +89,8 @@ impl Selection {
         query.tags(vswitches.iter().map(|(id, name)| (*id, name)))
     }
 
-    /// Whether the event has the namespace, the caller and the holders.
+    /// Returns true if the event matches the filters for the namespace, the caller, and the pods or
+    /// claims involved.
     pub fn has(&self, group: &EventGroup) -> bool {
         let touches = |namespace| {
             group
@@ -114,7 +121,9 @@ fn namespace_of(change: &Change) -> Option<&Namespace> {
     })
 }
 
-/// Without TLS every caller is "local", and only berthctl's default reason names the person.
+/// Returns true if the event was caused by `by`, which may be a full identity, a role or a name.
+/// Also checks berthctl's default reason text, because without TLS every caller is "local" and only
+/// that text names the person.
 fn is_by(by: &str, principal: &str, reason: &str) -> bool {
     let (role, name) = principal.split_once('/').unwrap_or((principal, principal));
     let user = reason.strip_prefix("berthctl by ").unwrap_or(principal);
@@ -123,18 +132,20 @@ fn is_by(by: &str, principal: &str, reason: &str) -> bool {
         .any(|one| one.eq_ignore_ascii_case(by))
 }
 
-/// What is decided on the events in words.
+/// The field conditions of a history query, such as `cause=release`. They are evaluated on the
+/// formatted events.
 pub(super) struct Conditions(Vec<Condition>);
 
 type Field = for<'a> fn(&'a v1::EventGroup, &'a v1::RowChange) -> &'a str;
 
 struct Condition {
     field: Field,
-    /// The field is among those that a search for words reads.
+    /// True if the history's word search covers this field, so that the condition can also narrow
+    /// that search.
     has_words: bool,
     is_negated: bool,
     is_part: bool,
-    /// In small letters.
+    /// The text to compare the field with, in lower case.
     text: String,
 }
 
@@ -161,7 +172,8 @@ impl Conditions {
         self.0.is_empty()
     }
 
-    /// Adds the words that every match has, since a search for words skips most events without decoding them.
+    /// Adds to `words` the texts that every matching event must contain. This speeds up the query,
+    /// because a word search skips most events without decoding them.
     pub(crate) fn narrow(&self, words: Option<Words>) -> Option<Words> {
         let implying = self.0.iter().filter(|one| one.has_words && !one.is_negated);
         implying.fold(words, |words, one| {
@@ -169,7 +181,7 @@ impl Conditions {
         })
     }
 
-    /// Whether one of the event's changes meets all.
+    /// Returns true if at least one of the event's changes meets all conditions.
     pub(crate) fn are_met(&self, group: &v1::EventGroup) -> bool {
         let meets = |change| self.0.iter().all(|one| one.is_met(group, change));
         self.is_empty() || group.changes.iter().any(meets)

@@ -1,4 +1,5 @@
-//! Selects events by the ranges and name patterns that also select holdings.
+//! Filters history events by address ranges and name patterns, using the same syntax as
+//! `ListHoldings`.
 
 use super::holdings;
 use crate::grpc::decode::Decoded;
@@ -32,7 +33,8 @@ impl Holders {
         Ok(Self { asked, query })
     }
 
-    /// Adds the literal parts of the pod's name, because a search for words skips most events without decoding them.
+    /// Adds the literal parts of the namespace and pod patterns to `words`. This speeds up the
+    /// query, because a word search skips most events without decoding them.
     pub fn narrow(&self, words: Option<Words>) -> Words {
         let names = format!("{} {}", self.asked.namespace, self.asked.pod);
         words
@@ -40,7 +42,8 @@ impl Holders {
             .and(&names.replace(['*', '?'], " "))
     }
 
-    /// Judges a stored event, which knows nodes and vSwitches only by number.
+    /// Returns true if a stored event may match the filter. The node and vSwitch patterns are not
+    /// checked, because a stored event has only their IDs.
     pub fn may_match(&self, group: &EventGroup) -> bool {
         group
             .changes
@@ -48,7 +51,8 @@ impl Holders {
             .any(|change| self.admits(group, change))
     }
 
-    /// Judges an event whose written form has those names too.
+    /// Returns true if an event matches the whole filter. `written` is the formatted event, which
+    /// provides the names of nodes and vSwitches.
     pub fn matches(&self, group: &EventGroup, written: &v1::EventGroup) -> bool {
         let mut rows = group.changes.iter().zip(&written.changes);
         rows.any(|(change, row)| {
@@ -90,7 +94,8 @@ impl Holders {
         names.iter().any(|name| !name.is_empty())
     }
 
-    /// Whether `row` has a reservation of a requested address that `other` lacks.
+    /// Returns true if `row` has a reservation that covers a requested address, and `other` does
+    /// not have the same reservation.
     fn reserves_more(&self, row: Option<&VSwitch>, other: Option<&VSwitch>) -> bool {
         row.into_iter().flat_map(VSwitch::reservations).any(|one| {
             self.query.addresses.periods_in(one.range).next().is_some()

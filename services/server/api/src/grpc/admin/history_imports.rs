@@ -1,4 +1,5 @@
-//! Shows an import as one event. The ledger stores each of its steps as an event of its own; a shared trace id ties them together.
+//! Shows an import as a single history event. The ledger stores each step of an import as a
+//! separate event, and they share a trace ID.
 
 use berth_domain::event::EventGroup;
 use berth_domain::id::{ClaimId, Revision, VSwitchId};
@@ -8,17 +9,19 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::{Page, Query, Reader};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The first bytes of an import's trace id. It is stored in the history, so it cannot change.
+/// The first bytes of every import's trace ID. This value is stored in the history, so it must
+/// never change.
 const MARK: &[u8] = b"import";
 
-/// A new trace id for an import.
+/// Generates a random trace ID that is marked as belonging to an import.
 pub(super) fn trace_id() -> [u8; 16] {
     let mut id = uuid::Uuid::new_v4().into_bytes();
     id[..MARK.len()].copy_from_slice(MARK);
     id
 }
 
-/// Callers can choose their trace ids, so the mark alone must not hide an event.
+/// Returns true if the event is a step of an import. Its cause is checked as well as its trace ID,
+/// because callers can choose their trace IDs and could otherwise hide any event.
 fn is_step(group: &EventGroup) -> bool {
     let causes = [
         "create-vswitch",
@@ -38,7 +41,8 @@ fn continues(step: &EventGroup, next: &EventGroup) -> bool {
         && step.principal == next.principal
 }
 
-/// What one import has created or changed.
+/// The revisions of one import, and the subnets, reservations and claims that it created or
+/// changed.
 #[derive(Default)]
 pub(super) struct Summary {
     pub revisions: BTreeSet<Revision>,
@@ -47,8 +51,9 @@ pub(super) struct Summary {
     claims: BTreeSet<ClaimId>,
 }
 
-/// Keeps one event of each import in the page, and returns the summaries by those events' revisions. If the page ends within an import,
-/// the rest of it is read too, and `last` moves to its end.
+/// Reduces each import in the page to a single event, and returns the imports' summaries keyed by
+/// the revisions of those events. If the page ends in the middle of an import, reads the rest of it
+/// too and moves `last` to its end.
 pub(super) async fn fold(
     history: &Reader,
     query: Query,
@@ -112,7 +117,8 @@ impl Summary {
         }
     }
 
-    /// Turns the event that was kept into the summary, at the import's last revision.
+    /// Rewrites the one remaining event of an import so that it shows this summary, with the
+    /// import's last revision.
     pub fn write(&self, event: &mut v1::EventGroup) {
         let (Some(first), Some(last)) = (self.revisions.first(), self.revisions.last()) else {
             return;

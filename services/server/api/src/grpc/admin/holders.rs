@@ -1,4 +1,4 @@
-//! Who has, or had at a moment, the addresses of a range.
+//! Lists the pods and claims that have the addresses of a range, either now or at a given time.
 
 use super::{AdminService, history};
 use crate::grpc::decode::{self, Decoded, invalid};
@@ -16,11 +16,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Each takes a look into the history.
+/// The maximum number of entries in one page. It is small because each entry needs a lookup in the
+/// history.
 const PAGE_ENTRIES: usize = 200;
-/// Queries run at a low priority. A busy server returns a shorter page, so that the call does not time out.
+/// The time after which a page is returned even if it is not full. History queries run at a low
+/// priority, so on a busy server a full page could make the call time out.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// A lookup mostly waits for other threads, so several run at once.
+/// The number of history lookups that run concurrently. A lookup spends most of its time waiting
+/// for other threads.
 const CONCURRENT_LOOKUPS: usize = 8;
 
 type Rows = BTreeMap<VSwitchId, Arc<VSwitch>>;
@@ -59,7 +62,8 @@ pub(super) async fn list(
     Ok(answer)
 }
 
-/// The holders of the first entries, in order: at least one, and at most a page.
+/// Looks up who had each of the first `entries`, in order. Stops after a full page or after
+/// `PAGE_TIME`, but always returns at least one result if there are entries.
 async fn look_up(
     service: &AdminService,
     entries: &[AddressRange],
@@ -70,7 +74,8 @@ async fn look_up(
         let asked = v1::WhoHasRequest {
             address: entry.first.to_string(),
             at_wall_ms,
-            // This replica has applied at least the revision that the entries are from.
+            // A stale read is enough, because this replica has already applied the revision that
+            // the entries were read at.
             stale: true,
         };
         let mut holder = history::state(service, &asked).await?;
@@ -89,7 +94,7 @@ async fn look_up(
     Ok(holders)
 }
 
-/// What is left of the range after the pages before.
+/// Returns the part of the requested address range that earlier pages have not covered.
 fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
     let ranges = parse::ranges(&request.range).map_err(|error| invalid("range", error))?;
     let [whole] = ranges[..] else {
@@ -115,7 +120,8 @@ fn range(request: &v1::ListHoldersRequest) -> Decoded<AddressRange> {
     Ok(AddressRange { first, ..whole })
 }
 
-/// The vSwitches as they were at a wall time.
+/// Returns the vSwitches as they were at the time `wall_ms`, by undoing all later changes from the
+/// history in `rows`.
 pub(super) async fn rewind(
     service: &AdminService,
     mut rows: Rows,
@@ -155,7 +161,9 @@ pub(super) async fn rewind(
     }
 }
 
-/// The ledger no longer knows which addresses a deleted or narrowed subnet had in use.
+/// Returns a warning for each subnet in the range that has been deleted or shrunk since the
+/// requested time. The ledger no longer records which of its addresses were in use, so the list may
+/// be incomplete.
 fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
     let mut sentences = Vec::new();
     for row in then.values() {
@@ -175,14 +183,16 @@ fn lost(then: &Rows, now: &Rows, range: AddressRange) -> Vec<String> {
     sentences
 }
 
-/// What may not be free, lowest first: a page, and one more. An address that is free now may have been in use in the past.
+/// Returns the addresses and excluded ranges within `range` that may not be free, lowest first, up
+/// to one more than a page. If `is_past` is true, addresses that are free now are included, because
+/// they may have been in use then.
 fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> Vec<AddressRange> {
     let mut excluded = Vec::new();
     for row in rows.values() {
         let mut reserved: Vec<_> = row.reservations().iter().map(|one| one.range).collect();
         reserved.retain(|one| one.overlaps(&range));
         reserved.sort_unstable();
-        // Later ones lie beyond the page.
+        // Later reservations cannot be part of this page.
         reserved.truncate(PAGE_ENTRIES + 1);
         excluded.extend(without(row.excluded.clone(), &reserved));
         excluded.extend(reserved);
@@ -193,7 +203,8 @@ fn entries(rows: &Rows, phases: &Phases, range: AddressRange, is_past: bool) -> 
         .filter(|(_, phase)| is_past || !matches!(phase, Phase::Free | Phase::NeverUsed))
         .filter(|(at, _)| !excluded.iter().any(|one| one.contains(address(*at))))
         .map(|(at, _)| AddressRange::of(at, at))
-        // The numbers of IPv4 lie among those of IPv6.
+        // Filter by the range again, because IPv4 and IPv6 addresses are numbered in the same
+        // space, so the numeric span can include the other family.
         .filter(|one| one.overlaps(&range));
     let clipped = excluded.iter().map(|one| AddressRange {
         first: one.first.max(range.first),

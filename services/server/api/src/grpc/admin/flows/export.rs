@@ -1,4 +1,5 @@
-//! Lists a node's own flows for its agent's export.
+//! Returns a node's own flows (recorded connections) with pod names added, so that its agent can
+//! export them.
 
 use super::{AdminService, calling_node, listing};
 use crate::grpc::principal::Caller;
@@ -6,9 +7,11 @@ use berth_proto::{flow_gap, v1};
 use berthd_leader::wall_clock::now_wall_ms;
 use berthd_replica::failure::Failure;
 
-/// A node can forge records to learn who had an address, so it gets no older names.
+/// The maximum age of the flows that a node may export. A node could forge flow records to find out
+/// which pod had an address, so it gets no pod names from earlier times.
 const AGE_MAX_MS: u64 = 86_400_000;
-/// All nodes together export at most 20 times a second.
+/// The interval between a node's exports is this value times the number of nodes. All nodes
+/// together then export at most 20 times per second.
 const INTERVAL_PER_NODE_MS: u64 = 50;
 
 pub(super) async fn list(

@@ -1,4 +1,5 @@
-//! Lists the flows of a period: it asks the nodes, and names the addresses in their answers from the history.
+//! Lists the flows (recorded connections) of a period. It queries the nodes' agents, and then looks
+//! up in the history which pods had the addresses in their replies.
 
 use super::{AdminService, RECORDS_MAX, holders, holdings, of_addresses, other_network};
 use crate::grpc::decode::{self, Decoded, invalid, optional_name};
@@ -20,22 +21,30 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+/// The length of the period if a request gives no start time: one hour.
 const USUAL_PERIOD_MS: u64 = 3_600_000;
-/// All nodes together answer with no more sums, unless that leaves each too few.
+/// The total number of aggregated flow records that one query requests, divided evenly among the
+/// nodes. Each node may still return at least `RECORDS_MIN`.
 const ALL_RECORDS_MAX: usize = 400_000;
+/// The smallest limit on the number of flow records that one node is given, however many nodes
+/// there are.
 const RECORDS_MIN: usize = 100;
-/// Every node gets the wanted addresses. With more ranges, the leader alone filters.
+/// The maximum number of address ranges in the filter that is sent to every node. With more ranges,
+/// the nodes get no address filter, and the leader filters their replies.
 const SPANS_MAX: usize = 1_000;
-/// Each checked gap costs a question to the history.
+/// The maximum number of recording gaps that are checked for whether the node had pods at the time.
+/// Each check costs a history query.
 const CHECKED_GAPS_MAX: usize = 50;
-/// The size of an answer's flows, with room below the 4 MiB that gRPC clients accept.
+/// The maximum encoded size of the flows in one reply. It leaves room below the 4 MiB that gRPC
+/// clients accept.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
 
-/// The nodes of a period.
+/// The nodes that existed during the requested period.
 struct Nodes {
-    /// The nodes to ask, with their addresses.
+    /// The nodes that still exist and can be queried, each with its addresses.
     present: BTreeMap<String, Vec<IpAddr>>,
-    /// A gap for each node that has left the cluster with its records.
+    /// One gap for each node that has since been removed, and whose flow records are therefore
+    /// lost.
     removed: Vec<v1::FlowGap>,
 }
 
@@ -130,7 +139,8 @@ async fn nodes(service: &AdminService, request: &v1::ListFlowsRequest) -> Result
         .history()
         .former_nodes(period, revision)
         .await?;
-    // A namesake reports by itself which times it lacks.
+    // Skip a removed node if a new node has the same name, because that node reports by itself
+    // which times it has no records for.
     former.retain(|name, _| {
         !present.contains_key(name.as_str())
             && only
@@ -185,7 +195,8 @@ fn query(request: &v1::ListFlowsRequest, wanted: &Wanted, nodes: &Nodes) -> Deco
         Wanted::Addresses(ranges) => ranges.clone(),
         Wanted::Pods(pods) => pods.addresses().map(single).collect(),
     };
-    // A masqueraded caller is denied under a node's address.
+    // When listing denied connections, also match the nodes' addresses. A connection from a
+    // masqueraded pod is denied under its node's address.
     if request.denied && !ends.is_empty() {
         ends.extend(nodes.present.values().flatten().copied().map(single));
     }
@@ -214,8 +225,9 @@ fn query(request: &v1::ListFlowsRequest, wanted: &Wanted, nodes: &Nodes) -> Deco
     })
 }
 
-/// A filter may match only one side of a call that one node has masqueraded for another node's pod.
-/// Returns the nodes of such calls, and a query for both sides.
+/// Builds a follow-up query for connections that one node masqueraded on the way to another node's
+/// pod. The two nodes record different source addresses, so the first query's filter may have
+/// matched only one side. Returns the nodes involved, and a query that matches both sides.
 fn across_nat(
     answers: &[NodeFlows],
     known: &Holders,
@@ -272,7 +284,9 @@ fn across_nat(
     })
 }
 
-/// Agents know no other node's pods. So a node whose sums span a hand-over is asked once more, with the moments at which to split them.
+/// Sends the flow query to the nodes, and looks up who had the addresses in their replies. Agents
+/// do not know other nodes' pods, so one aggregated record may span a change of an address's pod.
+/// Such a node is queried again, with the times at which to split its records.
 async fn ask(
     service: &AdminService,
     caller: &Caller,
@@ -317,7 +331,8 @@ async fn holders_in(
     Ok(holders(service, caller, listings).await?.0)
 }
 
-/// Each address in the answers, with the time of its calls.
+/// Returns each address that occurs in the nodes' replies, with the period that its connections
+/// span.
 fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
     let mut periods = BTreeMap::new();
     for record in answers.iter().flat_map(|answer| &answer.records) {
@@ -330,7 +345,8 @@ fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
             *last_ms = record.last_wall_ms.max(*last_ms);
         }
     }
-    // A node with a wild clock must not make the history refuse the question.
+    // Limit the times to the present, so that a node with a badly wrong clock cannot make the
+    // history reject the query.
     let now_ms = now_wall_ms();
     let periods = periods
         .into_iter()
@@ -342,7 +358,8 @@ fn ends(answers: &[NodeFlows]) -> Vec<v1::AddressPeriod> {
     periods.collect()
 }
 
-/// Leaves out the unrecorded times in which a node had no pod, such as all time before it joined.
+/// Removes the recording gaps during which the node had no pods, such as the time before it joined
+/// the cluster.
 async fn with_pods(
     service: &AdminService,
     caller: &Caller,
@@ -375,7 +392,8 @@ async fn with_pods(
     Ok(kept)
 }
 
-/// Keeps the latest flows that fit one answer.
+/// Truncates `flows` to the most recent ones that fit into one reply. Returns a gap that describes
+/// the dropped flows, if there are any.
 fn cut(flows: &mut Vec<v1::Flow>) -> Option<v1::FlowGap> {
     let mut bytes = 0;
     let count = flows.iter().position(|flow| {

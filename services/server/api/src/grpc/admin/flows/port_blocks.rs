@@ -1,4 +1,4 @@
-//! Reads from the history which nodes held an egress claim's ports.
+//! Reads from the history which node had which block of an egress claim's source ports, and when.
 
 use super::AdminService;
 use crate::grpc::admin::history;
@@ -13,16 +13,19 @@ use berthd_watch::flows::holders::Holders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The blocks of the sightings' addresses.
+/// The egress port blocks that nodes have had, for each of the source addresses that a request asks
+/// about.
 pub(super) struct PortBlocks(BTreeMap<IpAddr, Vec<HeldBlock>>);
 
 pub(super) struct HeldBlock {
-    /// The claim's holding, with the block's node and period.
+    /// The egress claim's record for the address, with the node and the period replaced by those of
+    /// this port block.
     pub holding: v1::Holding,
     ports: PortRange,
 }
 
-/// A time in which a node held a block. The end is 0 if the node still holds it.
+/// A period during which a node had a block of source ports. `until_wall_ms` is 0 if the node still
+/// has it.
 struct Tenure {
     node: NodeId,
     ports: PortRange,
@@ -37,7 +40,8 @@ impl HeldBlock {
 }
 
 impl PortBlocks {
-    /// `owners`: the holders of the sightings' addresses.
+    /// Reads the port blocks for the addresses in `sightings` (each an address seen at some time).
+    /// `owners` must list who had those addresses, and is used to find their egress claims.
     pub async fn read(
         service: &AdminService,
         owners: &Holders,
@@ -83,14 +87,17 @@ impl PortBlocks {
         Ok(Self(all))
     }
 
-    /// The blocks that were held at the sighting's time.
+    /// Returns the port blocks that nodes had for the sighting's address, around the time at which
+    /// it was seen.
     pub fn near<'a>(&'a self, sighting: &Sighting) -> impl Iterator<Item = &'a HeldBlock> {
         let blocks = self.0.get(&sighting.address).into_iter().flatten();
         blocks.filter(|block| sighting.is_near(&block.holding))
     }
 }
 
-/// Follows the claim's events through the period. The first one after its start also says what was before.
+/// Returns which nodes had which port blocks of an egress claim during `period`, by replaying the
+/// claim's history events. The first event after the period's start also provides the state before
+/// it.
 async fn tenures(
     service: &AdminService,
     name: ClaimName,
@@ -139,7 +146,8 @@ async fn tenures(
     Ok(all)
 }
 
-/// Ends and begins tenures by the state that the claim has had since then.
+/// Updates the periods in `all` with the state that the claim has had since `since_ms`. Ends the
+/// periods of port blocks that are gone, and starts new ones for added blocks.
 fn follow(all: &mut Vec<Tenure>, claim: Option<&Claim>, address: IpAddr, since_ms: u64) {
     let claim = claim.filter(|claim| claim.addresses.contains(&address));
     let blocks = claim

@@ -1,4 +1,5 @@
-//! Compares the names of a question with those in the ledger.
+//! Compares the names in a history query with those in the ledger, and suggests corrections for
+//! unknown ones.
 
 use super::holdings::without_kind;
 use crate::grpc::decode::{Decoded, invalid};
@@ -8,10 +9,14 @@ use berth_proto::v1::list_history_request::Subject;
 use berthd_replica::history::holdings::{Pattern, workload_of};
 use std::collections::BTreeSet;
 
+/// The maximum length of a name in a request.
 const NAME_BYTES_MAX: usize = 512;
+/// The maximum number of similar names that one hint suggests.
 const SUGGESTIONS_MAX: usize = 3;
+/// The largest edit distance at which a known name is suggested as a correction of a typo.
 const TYPOS_MAX: usize = 2;
-/// Measuring typos takes microseconds a name, and a ledger may have a million.
+/// The maximum number of names for which the edit distance is computed. Each takes microseconds,
+/// and a ledger may have a million names.
 const MEASURED_MAX: usize = 20_000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -26,7 +31,7 @@ pub(super) enum Kind {
     Eni,
 }
 
-/// A name or a pattern, as it was asked for.
+/// A name or a pattern from the user's query, with the kind of object that it refers to.
 pub(super) struct Name {
     pub kind: Kind,
     pub text: String,
@@ -66,7 +71,8 @@ impl Name {
         }
     }
 
-    /// None = the history has no index of its kind.
+    /// Returns the history subject for this name, or `None` if the history has no index for this
+    /// kind of object.
     pub fn subject(&self) -> Option<Subject> {
         let text = self.text.clone();
         match self.kind {
@@ -79,10 +85,12 @@ impl Name {
         }
     }
 
-    /// None = something has this name now.
+    /// Returns a hint with suggestions if no object in the ledger has this name, or `None` if one
+    /// does.
     pub fn check(&self, ledger: &Ledger) -> Option<String> {
         let parts: Vec<_> = self.text.rsplit('/').map(Pattern::new).collect();
-        // ListHistory compares these kinds exactly, so another letter case is a slip.
+        // `ListHistory` compares the names of these kinds exactly, so treat a difference in letter
+        // case as a mistake.
         let is_exact =
             self.subject().is_some() && self.kind != Kind::Node && !self.text.contains(['*', '?']);
         let typed = last_part(&self.text).replace(['*', '?', '^', '$'], "");
@@ -148,7 +156,7 @@ impl Name {
         format!("{what} named {:?}; {next}", self.text)
     }
 
-    /// All names of its kind, some more than once.
+    /// Returns all names of this kind that are in the ledger. Some may occur more than once.
     fn known<'a>(&self, ledger: &'a Ledger) -> Box<dyn Iterator<Item = String> + 'a> {
         let pods = ledger.allocations_unordered();
         let claims = ledger.claims().map(|claim| &claim.name);
@@ -180,7 +188,8 @@ impl Name {
     }
 }
 
-/// Without its namespace, because that may be the slip.
+/// Returns the name in lower case and without its namespace, because the namespace may be the part
+/// that the user got wrong.
 fn last_part(name: &str) -> String {
     name.rsplit('/').next().unwrap_or_default().to_lowercase()
 }
