@@ -1,4 +1,5 @@
-//! Who held which address from when to when.
+//! Lists holdings from the history. A holding is a period during which a pod, claim or node had an
+//! address.
 
 use super::{AdminService, history};
 use crate::grpc::decode::{self, Decoded, invalid};
@@ -16,12 +17,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The number of holdings in a page if the request does not set a page size.
 const PAGE_SIZE: usize = 1_000;
+/// The largest page size that a request may set.
 const PAGE_SIZE_MAX: usize = 10_000;
-/// Queries run at a low priority. A busy server returns a shorter page, so that the call does not time out.
+/// The time after which a page is returned even if it is not full. History queries run at a low
+/// priority, so on a busy server a full page could make the call time out.
 const PAGE_TIME: Duration = Duration::from_secs(1);
+/// The maximum length of a name pattern in a request.
 const PATTERN_BYTES_MAX: usize = 512;
-/// The end of the year 9999. It stands for an open end, because no later time can be printed.
+/// The end of the year 9999, which is the latest time that can be formatted. It represents a period
+/// without an end.
 const LAST_WALL_MS: u64 = 253_402_300_799_999;
 
 pub(super) async fn list(
@@ -32,7 +38,8 @@ pub(super) async fn list(
     read_page(service, &request).await
 }
 
-/// The name of the claim that had an address at a moment; empty if none had it.
+/// Returns the name of the claim that had the address at this time, or an empty string if no claim
+/// had it.
 pub(super) async fn claim_at(
     service: &AdminService,
     address: IpAddr,
@@ -45,7 +52,8 @@ pub(super) async fn claim_at(
     Ok(likely.unwrap_or_default().claim)
 }
 
-/// Names the other holders that an address may have had, if a server's clock was wrong around that time.
+/// Adds to the reply the other pods and claims that may have had the address at the requested time.
+/// There are only such candidates if a server's clock was wrong around that time.
 pub(super) async fn add_possible_holders(
     service: &AdminService,
     request: &v1::WhoHasRequest,
@@ -140,7 +148,8 @@ async fn read_page(
     .await
 }
 
-/// The holding of an address that one event ended.
+/// Returns the holding (the period in which a pod or claim had the address) that the event at
+/// `revision` ended.
 pub(super) async fn ended_by(
     service: &AdminService,
     revision: Revision,
@@ -188,7 +197,7 @@ fn holding(holding: &Holding, names: &Names) -> v1::Holding {
 
 pub(super) fn gap(gap: &Gap) -> v1::HistoryGap {
     let from = date(gap.from_wall_ms);
-    // A clock that is still behind leaves the end open.
+    // The gap has no end yet if the server's clock is still behind.
     let until = match gap.until_wall_ms {
         LAST_WALL_MS.. => "now".to_owned(),
         wall_ms => date(wall_ms),
@@ -282,7 +291,8 @@ pub(super) fn query(request: &v1::ListHoldingsRequest) -> Decoded<Query> {
     })
 }
 
-/// The parts between slashes. The first ones may be left out.
+/// Splits `text` at its slashes into `N` patterns. Leading parts may be omitted, and then match
+/// everything. `form` describes the expected syntax for the error message.
 fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Decoded<[Pattern; N]> {
     if text.len() > PATTERN_BYTES_MAX {
         return Err(invalid(
@@ -302,7 +312,9 @@ fn patterns<const N: usize>(field: &'static str, text: &str, form: &str) -> Deco
     Ok(patterns)
 }
 
-/// Of two parts the first is a namespace, unless kubectl takes it for a controller. Plurals stay namespaces: "jobs" is a common one.
+/// Removes the kind from a workload name of the form `[NAMESPACE/][KIND/]NAME`. If there are only
+/// two parts, the first is a namespace unless it looks like a controller kind that kubectl accepts.
+/// Plurals count as namespaces, because "jobs" is a common namespace name.
 pub(super) fn without_kind(workload: &str) -> String {
     const KINDS: &str = "cj cloneset cronjob daemonset deploy deployment ds job rc replicaset replicationcontroller rollout rs statefulset sts virtualmachineinstance vmi";
     let is_kind = |text: &str| {

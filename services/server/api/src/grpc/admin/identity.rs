@@ -1,4 +1,4 @@
-//! Revokes identities and certificates, takes that back, and lists them.
+//! Handles the admin calls that revoke, restore and list client identities and their certificates.
 
 use super::AdminService;
 use crate::grpc::authorisation::Role;
@@ -17,7 +17,8 @@ pub(super) async fn revoke(
     request: v1::RevokeIdentityRequest,
 ) -> Result<v1::CallerIdentity, Failure> {
     let (target, serial) = (target(&request.name)?, serial(&request.serial)?);
-    // The peers' port has certificates of its own.
+    // Revocation only works if the server requires client certificates. Members are an exception,
+    // because the port for traffic between servers uses its own certificates.
     if caller.certificate.is_none() && target.role != Role::Member {
         let reason = "cannot be revoked, because this server does not require client certificates; set berthd's options tls_client_* first";
         return Err(invalid("name", reason).into());
@@ -118,13 +119,15 @@ fn target(name: &str) -> Decoded<Caller> {
     Caller::from_name(name.trim()).map_err(|_| invalid("name", reason))
 }
 
-/// In any of the ways that tools print one: "serial=0A1B", "0a:1b", "0xA1B".
+/// Parses a certificate's serial number, in any of the forms that tools print: "serial=0A1B",
+/// "0a:1b" or "0xA1B".
 fn serial(text: &str) -> Decoded<SerialNumber> {
     let upper = text.trim().to_ascii_uppercase();
     let digits = upper.trim_start_matches("SERIAL=").trim_start_matches("0X");
     let digits = digits.replace([':', ' '], "");
     let number = match digits.trim_start_matches('0') {
-        // Taken for none, it would revoke the whole identity.
+        // Reject a text without digits. Treating it as "no serial number" would revoke the whole
+        // identity.
         "" if digits.is_empty() && !text.is_empty() => {
             return Err(invalid(
                 "serial",

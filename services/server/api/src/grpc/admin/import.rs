@@ -1,4 +1,5 @@
-//! Records addresses that running pods have from another IPAM.
+//! Handles the admin call that records the addresses which a running pod got from another IPAM
+//! plugin.
 
 use super::AdminService;
 use crate::grpc::decode::{self, invalid, name};

@@ -1,4 +1,5 @@
-//! Cloud calls under way: list.
+//! Handles the admin call that lists the cloud jobs in progress. A cloud job is a change that takes
+//! several calls to the cloud API.
 
 use super::{AdminService, node, view};
 use crate::grpc::decode::{self, optional_name};

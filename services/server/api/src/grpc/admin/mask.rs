@@ -1,16 +1,17 @@
-//! Update masks. With a mask, a call changes only the fields that it names. Without one, it replaces the whole row, as callers of
-//! the first release expect.
+//! Implements update masks. A call with a mask changes only the fields that the mask names. A call
+//! without one replaces the whole object, which is what clients of the first release expect.
 
 use crate::grpc::decode::{self, Decoded};
 
-/// The fields that a request sets.
+/// The names of the fields that an update request changes.
 #[derive(Debug)]
 pub(super) struct Mask(Vec<String>);
 
 // === impl Mask ===
 
 impl Mask {
-    /// Refuses a name that is none of the message's: who misspells one would think that it is set.
+    /// Creates a mask from the request's field names. Rejects a name that is not in `known`,
+    /// because a user who misspells a field would otherwise believe that it was changed.
     pub fn new(paths: Vec<String>, known: &[&str]) -> Decoded<Self> {
         match paths.iter().find(|path| !known.contains(&path.as_str())) {
             None => Ok(Self(paths)),
@@ -23,13 +24,15 @@ impl Mask {
         }
     }
 
-    /// Whether the request sets it.
+    /// Returns true if the request changes this field.
     pub fn names(&self, field: &str) -> bool {
         self.0.iter().any(|path| path == field)
     }
 }
 
-/// Fills a request up with what is there, but for the fields that its mask names. None is there: it is made of what the request says.
+/// Applies a request's update mask: copies every listed field that the mask does not name from the
+/// existing object `$there` into the request. If the object does not exist yet, the request is left
+/// as it is.
 macro_rules! fill_up {
     ($request:ident, $there:expr, [$($field:ident),* $(,)?]) => {
         if let Some(mask) = $request.update_mask.take() {

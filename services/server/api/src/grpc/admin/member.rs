@@ -1,4 +1,4 @@
-//! Members: list, promote, remove.
+//! Handles the admin calls that list, promote and remove the members of the raft cluster.
 
 use super::{AdminService, view};
 use crate::grpc::decode::{self, Decoded};
@@ -8,7 +8,8 @@ use berth_domain::id::Revision;
 use berth_proto::v1;
 use berthd_replica::failure::Failure;
 
-/// A name is as long as a node's may be, and an id is shorter.
+/// The maximum length of a member's name or ID in a request. A name can be as long as a Kubernetes
+/// node name, and an ID is shorter.
 const MEMBER_BYTES_MAX: usize = 253;
 
 pub(super) async fn list(

@@ -1,4 +1,4 @@
-//! Nodes: register, remove, show, list.
+//! Handles the admin calls that register, remove, show and list nodes.
 
 use super::mask::fill_up;
 use super::{AdminService, pool, view};
@@ -70,13 +70,16 @@ pub(super) async fn register(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// An empty identity names none, and so does the node's name in any spelling. A registered node then keeps its own.
+/// Returns the identity to register the node with. If the request gives none, or just the node's
+/// name in any spelling, an existing node keeps its identity and a new one is identified by its
+/// name.
 async fn identity(
     service: &AdminService,
     request: &v1::RegisterNodeRequest,
 ) -> Result<NodeIdentity, Failure> {
     let node = name("name", &request.name, NodeName::said)?;
-    // A pool's node must name its instance, because the cloud attaches ENIs to it.
+    // A node in a pool cannot omit its identity, because that is the ID of the instance to which
+    // the cloud attaches ENIs.
     let is_left_out = request.identity.is_empty() && request.pool.is_empty();
     if !is_left_out && !node.is_said(&request.identity) {
         return Ok(name("identity", &request.identity, NodeIdentity::new)?);
@@ -122,7 +125,8 @@ pub(super) async fn remove(
     service.propose_end(caller, change, command).await
 }
 
-/// The ledger has a node's addresses only if other nodes route to it.
+/// Adds the node's addresses as Kubernetes reports them. The ledger only has a node's addresses if
+/// other nodes route pod traffic to it.
 fn add_reported_addresses(service: &AdminService, node: &mut v1::Node) {
     let name = NodeName::said(&node.name);
     for address in name
@@ -188,14 +192,16 @@ fn missing(name: &NodeName) -> Refusal {
     Refusal::NotFound { what: "node", name }
 }
 
-/// The node that is asked about, if one is.
+/// Resolves an optional node filter to the node's ID. Fails if a name is given but no such node
+/// exists.
 pub(super) fn of(ledger: &Ledger, name: Option<NodeName>) -> Result<Option<NodeId>, Failure> {
     let Some(name) = name else { return Ok(None) };
     let id = view::node_id(ledger, &name);
     id.map(Some).ok_or_else(|| Failure::Refused(missing(&name)))
 }
 
-/// With the families that its pods have.
+/// Looks up the named pool, and the IP families that its pods get. Returns `None` if the name is
+/// empty.
 async fn pool(
     service: &AdminService,
     text: &str,
@@ -211,10 +217,12 @@ async fn pool(
     found.await?.map(Some).ok_or(Failure::Refused(missing))
 }
 
-/// Who it is, its type and its pool.
+/// The identity, instance type and pool that a node is to be registered with.
 type Wanted = (NodeIdentity, InstanceType, Option<NodePoolId>);
 
-/// The room of a node that is there, of this type and in this pool: it joined by the rules of its day, and is only said again.
+/// Returns the stored capacity if the node is already registered with this instance type and pool.
+/// Registering it again must not apply today's limits, because it was accepted under the rules of
+/// that time.
 fn joined(ledger: &Ledger, (identity, instance_type, pool): &Wanted) -> Option<Capacity> {
     let known = ledger.node_identified(identity)?;
     let is_same = known.instance_type == *instance_type && known.pool == *pool;

@@ -1,4 +1,5 @@
-//! Reservations, tags, namespaces and networks' ranges of a vSwitch.
+//! Handles the admin calls that change a vSwitch's reservations, tags, allowed namespaces and
+//! per-network address ranges.
 
 use super::{AdminService, quota, vswitch};
 use crate::grpc::decode::{self, Decoded, invalid, name};
@@ -75,7 +76,7 @@ pub(super) async fn set_tags(
 ) -> Result<v1::VSwitch, Failure> {
     let vswitch = name("vswitch", &request.vswitch, VSwitchName::new)?;
     let mut set = request.set.iter().map(tag).collect::<Decoded<Vec<_>>>()?;
-    // A repeat must be the same command.
+    // Sort the tags, so that a retry of this request produces an identical command.
     set.sort();
     let remove = request
         .remove
@@ -122,7 +123,8 @@ pub(super) async fn set_network_ranges(
     note(service, (caller, request.change), vswitch, ranges).await
 }
 
-/// Another spelling of the one key with a meaning must not become a tag without one.
+/// Parses a tag key. Variants such as `warnAt` or `warn_at` become `warn-at`, the only key that
+/// Berth interprets, so that they are not stored as tags without effect.
 fn key(field: &'static str, text: &str) -> Decoded<TagKey> {
     let is_threshold = text
         .trim()

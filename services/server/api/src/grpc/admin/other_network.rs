@@ -1,4 +1,5 @@
-//! Names the addresses of another plugin's pods. The history lacks them, so they come from the leader's facts.
+//! Finds the pods that have addresses from another network plugin. The history does not record
+//! those, so they come from the Kubernetes state that the operator reports to the leader.
 
 use super::{AdminService, holdings};
 use berth_domain::Ledger;
@@ -11,7 +12,8 @@ use berthd_replica::history::blocking;
 use berthd_replica::history::holdings::workload_of;
 use std::collections::HashMap;
 
-/// The holdings that match the request's addresses, period, pod, workload and node.
+/// Returns the periods in which pods of another plugin had an address, filtered by the request's
+/// addresses, period, pod, workload and node.
 pub(super) async fn list(
     service: &AdminService,
     request: &v1::ListHoldingsRequest,
@@ -26,7 +28,8 @@ pub(super) async fn list(
         let mut found = Vec::new();
         for (cluster, shown) in facts.pod_ips(wants) {
             let mut one = holding(&cluster, &shown);
-            // A pod may be older than its address, which another pod had meanwhile.
+            // Start the period no earlier than the end of the address's previous one. A pod can be
+            // older than its address, which another pod may have used in the meantime.
             let last_end = last_ends.insert((cluster, shown.address), one.until_wall_ms);
             one.from_wall_ms = one.from_wall_ms.max(last_end.unwrap_or(0));
             let is_in_period = query
@@ -50,7 +53,8 @@ pub(super) async fn list(
     .await
 }
 
-/// The holding of one address at one moment.
+/// Returns the pod of another network plugin that had this address at `at_wall_ms`, or that has it
+/// now if `at_wall_ms` is 0.
 pub(super) async fn at(
     service: &AdminService,
     address: &str,
@@ -66,7 +70,8 @@ pub(super) async fn at(
     Ok(all.find(|one| at_wall_ms != 0 || one.until_wall_ms == 0))
 }
 
-/// The holding begins with the pod's creation, because a pod calls others before its status shows an address.
+/// Describes the period in which a pod of another plugin had an address. The period starts at the
+/// pod's creation, because a pod makes connections before its status shows the address.
 fn holding(cluster: &ClusterName, shown: &PodIp) -> v1::Holding {
     let (namespace, name) = &shown.pod;
     let workload = match shown.fact.workload() {

@@ -1,4 +1,5 @@
-//! Capacity and address plans. They look at no ledger; the leader asks the cloud about instance types that it does not know.
+//! Handles the admin calls that compute node capacity and validate address plans. They do not read
+//! the ledger. The leader fetches unknown instance types from the cloud.
 
 use super::AdminService;
 use crate::grpc::decode::name;
@@ -29,7 +30,8 @@ pub(super) async fn validate(
     request: v1::ValidatePlanRequest,
 ) -> Result<v1::ValidatePlanResponse, Failure> {
     for instance_type in berth_planning::instance_types(&request)? {
-        // If the cloud does not answer, the finding is that the type is not known.
+        // Ignore a failure of the cloud call. The validation then reports the instance type as
+        // unknown.
         if let Err(failure @ Failure::NotLeader { .. }) = service
             .backend
             .cloud

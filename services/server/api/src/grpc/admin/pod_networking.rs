@@ -1,4 +1,5 @@
-//! PodNetworkings: set, delete, show, list; and which pods they reach.
+//! Handles the admin calls that set, delete, show and list PodNetworking rules, and that show which
+//! pods they apply to.
 
 mod pods;
 mod readiness;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 pub(super) use pods::{check_claim, match_pod};
 
-/// All, in the order in which they apply, each with what is shown of it.
+/// All PodNetworking rules in order of precedence, each paired with its API form.
 type PodNetworkings = Vec<(Arc<PodNetworking>, v1::PodNetworking)>;
 
 const EVERYBODY: &str = "an empty selector matches every pod in every namespace; the rule will be rejected unless you confirm that with --match-all";
@@ -61,7 +62,8 @@ pub(super) async fn set(
     let vswitches = names("vswitches", &request.vswitches)?;
     let mut command = command(&request)?;
     let selector = &mut command.spec.selector;
-    // Refused when it is meant; tried, it shows how many pods that would be.
+    // A rule that selects every pod is refused unless `match_all` confirms it. A dry run accepts it
+    // with a warning, to show how many pods it would affect.
     let is_everybody = request.dry_run && is_empty(selector);
     selector.match_all |= is_everybody;
     let named = service
@@ -79,7 +81,7 @@ pub(super) async fn set(
     if request.dry_run {
         let proposal = decode::change(None)?.proposal(caller, command);
         let look = service.backend.reads.read(move |ledger| {
-            // What is tried on a copy has happened nowhere.
+            // Apply the command to a copy of the ledger, so that the dry run changes nothing.
             let mut copy = ledger.clone();
             let now = Header {
                 ledger_time_ms: 0,
@@ -164,7 +166,8 @@ async fn find(
         .remove(0))
 }
 
-/// One, and all beside which it stands.
+/// Returns the rule's name together with all PodNetworking rules, or an error if no rule has this
+/// name.
 fn found(ledger: &Ledger, name: PodNetworkingName) -> Decoded<(PodNetworkingName, PodNetworkings)> {
     match ledger.pod_networking_named(&name) {
         Some(_) => Ok((name, pod_networkings(ledger))),
@@ -198,7 +201,8 @@ async fn with_reach(
     }
 }
 
-/// All but the vSwitches, whose names are looked up.
+/// Decodes the request into a command. Its list of vSwitches is left empty, because the caller must
+/// look up their names in the ledger.
 pub(super) fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNetworking> {
     let pods = selector("pod_selector", request.pod_selector.as_deref())?;
     let namespaces = selector("namespace_selector", request.namespace_selector.as_deref())?;
@@ -220,7 +224,8 @@ pub(super) fn command(request: &v1::SetPodNetworkingRequest) -> Decoded<SetPodNe
     })
 }
 
-/// Whether it has selectors, and none leaves anybody out.
+/// Returns true if selectors are given but all of them are empty, so that they match every pod, and
+/// `match_all` does not confirm this.
 fn is_empty(selector: &PodSelector) -> bool {
     let given = || [&selector.pods, &selector.namespaces].into_iter().flatten();
     let mut all = given();

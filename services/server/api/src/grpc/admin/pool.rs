@@ -1,4 +1,4 @@
-//! Node pools: set, delete, show, list.
+//! Handles the admin calls that set, delete, show and list node pools.
 
 use super::mask::fill_up;
 use super::{AdminService, view};
@@ -126,7 +126,7 @@ async fn find(
     found.await?.ok_or(Failure::Refused(missing))
 }
 
-/// A pool that is not there.
+/// Returns the `NotFound` error for a pool with this name.
 pub(super) fn missing(name: &NodePoolName) -> Refusal {
     let name = name.to_string();
     Refusal::NotFound {
@@ -135,7 +135,8 @@ pub(super) fn missing(name: &NodePoolName) -> Refusal {
     }
 }
 
-/// A pool that gets IPv6 has no nodes without enough of it: they could not join now.
+/// Refuses to change a pool from IPv4 to dual stack if one of its nodes lacks sufficient IPv6
+/// support. Such a node would not be allowed to join the changed pool.
 fn check_nodes(
     ledger: &Ledger,
     (pool, vswitches): (&NodePoolName, &[VSwitchId]),
@@ -181,7 +182,8 @@ pub(super) fn ids(ledger: &Ledger, names: &[VSwitchName]) -> Decoded<Vec<VSwitch
     names.iter().map(id).collect()
 }
 
-/// All but the vSwitches, whose names are looked up.
+/// Decodes the request into a command. Its lists of vSwitches are left empty, because the caller
+/// must look up their names in the ledger.
 pub(super) fn command(request: &v1::SetNodePoolRequest) -> Decoded<SetNodePool> {
     let blocked = request.blocked_enis.iter();
     Ok(SetNodePool {

@@ -1,4 +1,4 @@
-//! Quotas of namespaces: set, delete, show, list.
+//! Handles the admin calls that set, delete, show and list the address quotas of namespaces.
 
 use super::AdminService;
 use crate::grpc::decode::{self, Decoded, invalid, name};
@@ -82,7 +82,8 @@ async fn find(service: &AdminService, of: Quota, stale: bool) -> Result<v1::Quot
     Ok(view(found.await?.ok_or(missing)?))
 }
 
-/// Of "shop" or "CLUSTER/shop".
+/// Parses a name of the form "shop" or "CLUSTER/shop" into a quota without limits for that
+/// namespace.
 fn unlimited(text: &str) -> Decoded<Quota> {
     let text = text.trim();
     let (cluster, namespace) = text.split_once('/').unwrap_or(("default", text));
@@ -94,7 +95,8 @@ fn unlimited(text: &str) -> Decoded<Quota> {
     })
 }
 
-/// A limit for a name that no namespace can have would do nothing.
+/// Parses a namespace name strictly, because a limit for a name that no Kubernetes namespace can
+/// have would silently do nothing.
 pub(super) fn namespace_name(field: &'static str, text: &str) -> Decoded<Namespace> {
     let is_allowed = |letter: char| matches!(letter, 'a'..='z' | '0'..='9' | '-');
     if text.is_empty() || !text.chars().all(is_allowed) {

@@ -1,5 +1,6 @@
-//! The import of a spreadsheet's rows. Each is tried on a copy of the ledger, so a dry run applies the very rules that the real one does.
-//! If none is refused, one command makes all changes.
+//! Imports subnets, reservations and claims from the rows of a spreadsheet. Each row is first
+//! applied to a copy of the ledger, so a dry run uses exactly the same rules as a real import. If
+//! no row is refused, a single command makes all the changes.
 
 mod claims;
 mod overlaps;
@@ -20,7 +21,8 @@ use berthd_replica::history::blocking;
 use std::sync::Arc;
 pub(super) use trial::Trial;
 
-/// Pods may take an address between the trial and the commit. The next trial then names the row, or chooses another address.
+/// How many times an import is attempted. A pod may take an address between the trial run and the
+/// commit. The next trial then reports the affected row, or chooses another address.
 const TRIES: u32 = 3;
 
 pub(super) async fn import(
@@ -107,7 +109,8 @@ async fn tried(
         Ok(trial)
     })
     .await?;
-    // Rules go by facts, which the ledger does not have.
+    // Check the new claims against PodNetworking rules separately. That needs the pods' labels from
+    // the operator, which the ledger does not have.
     if forbids_claims {
         for (row, claim) in std::mem::take(&mut trial.new_claims) {
             if let Err(why) = pod_networking::check_claim(service, &claim).await {

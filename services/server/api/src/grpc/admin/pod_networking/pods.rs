@@ -1,4 +1,5 @@
-//! Matches PodNetworkings against the pods in the facts: the pods of a rule, and the rule of a pod.
+//! Matches PodNetworking rules against the pods that the operator reports, to find the pods of a
+//! rule or the rule of a pod.
 
 use super::super::AdminService;
 use super::pod_networkings;
@@ -16,17 +17,19 @@ use berthd_facts::{Facts, Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// Pods that are named beside the counts.
+/// The maximum number of example pods that are listed along with the counts.
 const NAMED_MAX: usize = 5;
 
-/// Whom a rule selects, and whom of those it is for, beside all others; none = this replica does not know the pods.
+/// Counts the pods that a PodNetworking rule selects, and those it actually applies to because no
+/// other rule takes precedence. Returns `None` if this replica has no report of the pods.
 pub(super) async fn reach(
     service: &AdminService,
     ledger: Ledger,
     name: PodNetworkingName,
 ) -> Option<v1::PodReach> {
     let facts = service.backend.reads.facts().clone();
-    // There may be a hundred thousand, and this thread serves everybody.
+    // Count on a blocking thread. There may be a hundred thousand pods, and the current thread
+    // serves all requests.
     let counted =
         tokio::task::spawn_blocking(move || Some(count(&ledger, &facts, &name, &facts.pods()?)));
     counted.await.ok()?
@@ -62,7 +65,7 @@ fn count(
     }
     reach.applies = ruled.len() as u64;
     reach.outside = mismatches::count_outside_rule(ledger, facts, &ruled) as u64;
-    // The same ones each time.
+    // Sort the names, so that every call lists the same example pods.
     reach.some.sort();
     reach.some.truncate(NAMED_MAX);
     reach
@@ -83,7 +86,8 @@ pub(in crate::grpc::admin) async fn match_pod(
         pod,
     } = &request;
     let pod = decode::claim_name_of("pod", [cluster, namespace, pod])?;
-    // Only the leader answers, and it alone has the facts.
+    // Use a linearizable read, so that only the leader replies. It is the only replica that has the
+    // operator's report of the pods.
     let look = service
         .backend
         .reads
@@ -144,8 +148,8 @@ fn known(service: &AdminService, pod: &ClaimName) -> Result<Arc<PodFact>, Failur
     }
 }
 
-/// A claim for a pod that may have no static address is refused before it is made. Of a pod that does not exist yet only what is true of
-/// its whole namespace is known.
+/// Refuses a claim if a PodNetworking rule forbids static addresses for its pod. If the pod does
+/// not exist yet, only rules that apply to its whole namespace can be checked.
 pub(in crate::grpc::admin) async fn check_claim(
     service: &AdminService,
     claim: &ClaimName,
@@ -158,12 +162,13 @@ pub(in crate::grpc::admin) async fn check_claim(
     let facts = service.backend.reads.facts();
     let rule = match facts.of_claim(claim) {
         Some(Lookup::Known(fact, _)) => applying(service, &rules, claim, &fact),
-        // One that is for several pods is for whichever come.
+        // The pod does not exist, or the claim is not tied to a single pod. Check only the rules
+        // that apply to every pod in the namespace.
         None | Some(Lookup::Gone(_)) => {
             let (namespace, _) = facts.namespace(&claim.cluster, &claim.namespace);
             of_whole_namespace(rules.iter().map(|rule| &**rule), &namespace).cloned()
         }
-        // As with an ADD: no rule applies.
+        // No operator reports on this cluster, so no rule applies. An ADD is handled the same way.
         Some(Lookup::NoSource) => None,
         Some(Lookup::Missing(reason)) => {
             let cluster = claim.cluster.clone();
@@ -176,12 +181,12 @@ pub(in crate::grpc::admin) async fn check_claim(
     }
 }
 
-/// All of them, in no order.
+/// Returns all PodNetworking rules, in no particular order.
 pub(in crate::grpc::admin) fn rules(ledger: &Ledger) -> Vec<Arc<PodNetworking>> {
     ledger.pod_networkings().cloned().collect()
 }
 
-/// The one that applies to a pod of which this is known.
+/// Returns the PodNetworking rule that applies to the pod, based on the labels and owner in `fact`.
 fn applying(
     service: &AdminService,
     rules: &[Arc<PodNetworking>],

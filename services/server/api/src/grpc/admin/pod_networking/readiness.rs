@@ -1,4 +1,4 @@
-//! Whether any node can serve a rule's pods.
+//! Checks whether any node can serve the pods of a PodNetworking rule.
 
 use super::super::AdminService;
 use berth_domain::Ledger;
@@ -7,7 +7,9 @@ use berthd_leader::scheduling::{self, Needs, never_served};
 use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 
-/// Returns the same rules, each with the reason if it is not ready. Only the leader can look at the pods, and only for rules in force.
+/// Returns the rules with a reason added to each one whose pods no node can serve. If `with_pods`
+/// is true, pending pods are checked too. That only works on the leader, and only for rules that
+/// are already stored.
 pub(super) async fn judge(
     service: &AdminService,
     ledger: Ledger,
@@ -45,7 +47,8 @@ pub(super) async fn judge(
     .await
 }
 
-/// For a rule that was just set. The audit of the cloud would find a mistyped group only in a minute or two.
+/// Adds a warning if one of a new rule's security groups does not exist in the cloud. The periodic
+/// comparison with the cloud would take a minute or two to find a mistyped group.
 pub(super) async fn check_groups(service: &AdminService, rule: &mut v1::PodNetworking) {
     if rule.unservable.is_empty()
         && !rule.security_groups.is_empty()

@@ -1,4 +1,5 @@
-//! Rows that are fixed addresses. An existing claim gets the row's description, and never another address.
+//! Imports the rows that describe claims (static addresses). If a claim already exists, the import
+//! can change its description, but never its address.
 
 use super::super::{AdminService, chosen, description, pool, vswitch};
 use super::reservations::containing;
@@ -18,7 +19,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The cooling addresses that rows name for the claim that had them last. If another row names one too, the import fails as a whole.
+/// Returns the addresses in their cooling period (the delay before reuse) that a row requests for
+/// the same claim that last had them. These can be reused immediately. If another row requests one
+/// too, the whole import fails.
 pub(super) async fn own_cooling(
     service: &AdminService,
     ledger: &Ledger,
@@ -42,7 +45,8 @@ pub(super) fn try_all(
     own_cooling: &BTreeSet<IpAddr>,
 ) {
     let mut rows: Vec<_> = request.claims.iter().collect();
-    // A chosen address must not be one that a later row names.
+    // Process the rows that name addresses first, so that an automatically chosen address cannot be
+    // one that a later row requests.
     rows.sort_by_key(|row| Reverse(row.addresses.len()));
     for row in rows {
         match try_one(trial, row, own_cooling) {
@@ -150,7 +154,8 @@ fn singles(addresses: &[IpAddr]) -> Vec<AddressRange> {
         .collect()
 }
 
-/// Refuses a row that says anything else than the claim has.
+/// Refuses a row whose address, vSwitch, policy or security groups differ from those of the
+/// existing claim.
 fn compare(
     ledger: &Ledger,
     known: &Claim,

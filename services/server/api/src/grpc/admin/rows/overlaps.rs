@@ -1,17 +1,20 @@
-//! Reservations cannot overlap, but other IPAMs list addresses inside ranges. A row gets what smaller rows and existing reservations leave.
+//! Resolves overlaps between imported reservations. Berth's reservations cannot overlap, but other
+//! IPAM tools list single addresses inside larger ranges. So each row gets only the addresses that
+//! smaller rows and existing reservations do not cover.
 
 use crate::grpc::decode::{Decoded, invalid};
 use berth_domain::address::{AddressRange, without};
 use berth_domain::row::{Reservation, VSwitch};
 
-/// What remains of a row.
+/// The part of a row's range that no other reservation covers.
 pub(super) enum Remainder {
     Ranges(Vec<AddressRange>),
-    /// Nothing, and why.
+    /// No address remains. The text explains what covers them.
     Covered(String),
 }
 
-/// `taken` is what the import's smaller rows have got, sorted. `free` is the row's range without the vSwitch's exclusions.
+/// Returns the part of `row` that is not reserved otherwise. `taken` holds the reservations of the
+/// import's smaller rows, sorted. `free` is the row's range minus the vSwitch's exclusions.
 pub(super) fn remainder(
     vswitch: &VSwitch,
     taken: &[Reservation],
@@ -21,7 +24,9 @@ pub(super) fn remainder(
     let ranges = |all: &[&Reservation]| all.iter().map(|one| one.range).collect::<Vec<_>>();
     let mut others: Vec<&Reservation> = overlapping(taken, row.range).collect();
     let parts = without(free, &ranges(&others));
-    // A reservation of exactly such a part is the row's own, and one that a smaller row updates is counted already.
+    // Add the existing reservations that overlap the row, with two exceptions. One that equals a
+    // remaining part is this row's own from an earlier import, and one that a smaller row updates
+    // is already counted.
     others.extend(
         overlapping(vswitch.reservations(), row.range).filter(|old| {
             parts.binary_search(&old.range).is_err()

@@ -1,4 +1,5 @@
-//! Rows that are reservations. Those of one vSwitch are one step, because every step stores the whole vSwitch in the history.
+//! Imports the rows that describe reservations. All reservations of one vSwitch are made in a
+//! single step, because each step stores a full copy of the vSwitch in the history.
 
 use super::overlaps::{Remainder, remainder};
 use super::trial::{Action, Trial};
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Finding one refused row takes a dozen tries.
+/// The number of refused rows after which the remaining ones are no longer checked. Finding one
+/// refused row by bisection takes about a dozen attempts.
 const REFUSED_MAX: usize = 100;
 
 struct Wanted {
@@ -45,7 +47,8 @@ pub(super) fn try_all(trial: &mut Trial, request: &v1::ImportRowsRequest) {
     }
 }
 
-/// What these rows would create or change. The results of all other rows are noted.
+/// Returns the reservations that these rows would create or change. Rows that are skipped,
+/// unchanged or refused are recorded in `trial`.
 fn changes(
     trial: &mut Trial,
     vswitch: &VSwitch,
@@ -57,7 +60,8 @@ fn changes(
     let mut taken: Vec<Reservation> = Vec::new();
     for (range, row) in rows {
         let wanted = |range| wanted(vswitch, range, row, default_owner);
-        // Other IPAMs list the gateway among their addresses.
+        // Leave out addresses that the vSwitch already excludes, because other IPAM tools list the
+        // gateway as a reserved address.
         let free = without(vec![range], &exclusions);
         let remainder = match free.is_empty() {
             true => Ok(Remainder::Covered(format!(
@@ -101,7 +105,8 @@ fn locate(
     Ok((range, containing(ledger, range.first, &row.vswitch)?))
 }
 
-/// The vSwitch of an address. It has to be the one that the row names, if it names one.
+/// Returns the vSwitch that contains the address. If the row names a vSwitch (`named` is not
+/// empty), it must be that one.
 pub(super) fn containing(ledger: &Ledger, address: IpAddr, named: &str) -> Decoded<Arc<VSwitch>> {
     let reason = match ledger.vswitch_containing(address) {
         Some(row) if ["", row.name.as_str()].contains(&named) => return Ok(row.clone()),
@@ -177,7 +182,8 @@ fn expect_lent_back(trial: &mut Trial, vswitch: VSwitchId, wanted: &[Wanted]) {
     }
 }
 
-/// Tries all at once. If the ledger refuses that, tries each half, down to the rows at fault.
+/// Tries to apply all reservations in one step. If the ledger refuses that, tries each half
+/// recursively to find the rows that cause the refusal.
 fn bisect(trial: &mut Trial, vswitch: &VSwitch, wanted: &[Wanted], refused: &mut usize) {
     if wanted.is_empty() || *refused >= REFUSED_MAX {
         return wanted
@@ -205,7 +211,7 @@ fn bisect(trial: &mut Trial, vswitch: &VSwitch, wanted: &[Wanted], refused: &mut
     }
 }
 
-/// The refusal that names a pod or a claim in the range.
+/// Returns an error that names a pod or claim with an address in the range, if there is one.
 fn holder(ledger: &Ledger, vswitch: VSwitchId, range: AddressRange) -> Option<Refusal> {
     let (address, _) = ledger.addresses(vswitch).find(|(at, state)| {
         range.contains(*at)
