@@ -1,6 +1,9 @@
-//! Loosens the reverse-path filter on the links of another plugin's network, and restores it.
+//! Switches reverse-path filtering (`rp_filter`) to loose mode on the interfaces of another CNI
+//! plugin's network, and restores it later.
 //!
-//! A packet takes the network of its destination, so it arrives by another link than its answer leaves by. A strict filter drops it.
+//! When Berth runs beside another plugin, each packet travels over the network of its destination.
+//! A request therefore arrives on a different interface than its reply leaves on, and strict mode
+//! would drop it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -15,21 +18,25 @@ use crate::model::error::{During, Error};
 use crate::{Host, Settings, Uplink};
 
 const LOOSE: &str = "2";
-/// A link with 0 is strict too if `all` has 1.
+/// The per-interface `rp_filter` values under which filtering can be strict. The value 0 is
+/// included because the interface is still strict if the `all` setting is 1.
 const STRICT_VALUES: [&str; 2] = ["0", "1"];
 
-/// The filters that Berth has loosened in this boot. A file keeps their earlier values for the next agent, and for the clean-up.
+/// Tracks the interfaces on which Berth has loosened reverse-path filtering since the last boot.
+/// The original values are saved in a file, so that a later agent process or the cleanup can
+/// restore them.
 #[derive(Debug)]
 pub struct ReversePathFilters {
     file: PathBuf,
     boot_id: String,
-    /// The earlier values, by their links' names.
+    /// Maps each interface's name to its original `rp_filter` value.
     loosened: BTreeMap<String, &'static str>,
     is_saved: bool,
 }
 
 impl ReversePathFilters {
-    /// Reads the file, and changes nothing. A reboot resets the filters, so other boots' lines do not count.
+    /// Loads the saved `rp_filter` values, without changing anything in the kernel. Entries from
+    /// other boots are ignored, because a reboot resets the settings.
     pub fn open(state_dir: &Path, boot_id: &str) -> Self {
         let file = state_dir.join("rp-filters");
         let text = fs::read_to_string(&file).unwrap_or_default();
@@ -45,7 +52,8 @@ impl ReversePathFilters {
         }
     }
 
-    /// Loosens the filters while the settings name another network, and restores them otherwise. Blocks.
+    /// Loosens reverse-path filtering if the settings list IPv4 ranges of another plugin's network,
+    /// and restores it otherwise. This call blocks.
     pub fn reconcile(&mut self, host: &Host, settings: &Settings) -> Result<(), Error> {
         let is_alone = !settings.beside_cidrs.iter().any(|it| it.addr().is_ipv4());
         if is_alone && self.loosened.is_empty() {
@@ -53,7 +61,8 @@ impl ReversePathFilters {
         }
         let uplink = Uplink::find(settings)?;
         if is_alone {
-            // The overlay needs a loose uplink for its own sake.
+            // Do not restore the uplink in overlay mode, because the overlay itself needs loose
+            // filtering there.
             return self.restore_except(settings.overlay.as_ref().map(|_| uplink.name()));
         }
         let mut kernel = Kernel::open()?;
@@ -66,7 +75,8 @@ impl ReversePathFilters {
                 self.is_saved = false;
             }
         }
-        // A full disk must not keep the networks apart.
+        // Loosen the filters even if saving the original values fails. A full disk must not break
+        // traffic between the two networks.
         let saved = self.save();
         for link in &links {
             write(&mut kernel, link, LOOSE)?;
@@ -74,7 +84,8 @@ impl ReversePathFilters {
         saved
     }
 
-    /// Gives all filters their earlier values, unless somebody has changed them since.
+    /// Restores the original `rp_filter` value of every interface, unless another program has
+    /// changed the value since.
     pub fn restore(&mut self) -> Result<(), Error> {
         self.restore_except(None)
     }
@@ -109,7 +120,9 @@ impl ReversePathFilters {
     }
 }
 
-/// The links that lead to other nodes' pods in these ranges. Local pods' links have no gateway, and keep their filter against spoofing.
+/// Returns the interfaces that lead to other nodes' pods in `cidrs`. The interfaces of local pods
+/// are not included, because their routes have no gateway. They keep strict filtering, which
+/// prevents spoofing.
 fn links_to(cidrs: &[IpNet], host: &Host, kernel: &mut Kernel) -> Result<BTreeSet<String>, Error> {
     let is_inside = |to: IpNet| to.addr().is_ipv4() && cidrs.iter().any(|cidr| cidr.contains(&to));
     let routes = kernel.main_paths(|route| is_inside(route.to))?;
@@ -120,7 +133,8 @@ fn links_to(cidrs: &[IpNet], host: &Host, kernel: &mut Kernel) -> Result<BTreeSe
         let mut all = addresses.iter();
         all.any(|(link, own)| *link == index && is_inside(own.addr().into()))
     };
-    // WireGuard's routes have no gateway, and may be in another table.
+    // Also include interfaces without ARP that have an address in the ranges. This finds WireGuard,
+    // whose routes have no gateway and may be in another table.
     let links = host.links()?;
     let found = links
         .iter()

@@ -1,4 +1,5 @@
-//! Writes the prefixes that the node announces into a kernel table, for a routing daemon to read. No packet uses that table.
+//! Writes the prefixes that the node announces into a kernel routing table, for a routing daemon to
+//! read. The table is not used to route any packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +10,8 @@ use crate::kernel::blackhole::Blackhole;
 use crate::kernel::foreign::Action;
 use crate::kernel::{Kernel, POD_TABLE, Protocol};
 
-/// A table's number as it was typed. 0 and an empty text mean none.
+/// Parses a routing table number given by the user. An empty string or 0 means that no routes are
+/// exported.
 pub fn parse_table(text: &str) -> Result<u32, String> {
     let reason = match text.trim().parse::<u32>() {
         _ if text.trim().is_empty() => return Ok(0),
@@ -23,7 +25,8 @@ pub fn parse_table(text: &str) -> Result<u32, String> {
     Err(format!("{reason}; choose an unused table, such as 100"))
 }
 
-/// Makes the table hold these prefixes with these metrics. Other programs' routes stay.
+/// Updates the routing table so that Berth's routes in it are exactly `routes`, which maps prefixes
+/// to metrics. Routes of other programs are left alone.
 pub fn write(table: u32, routes: &BTreeMap<IpNet, u32>) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Export)?;
     let rules = kernel.foreign_rules()?;
@@ -45,7 +48,8 @@ pub fn write(table: u32, routes: &BTreeMap<IpNet, u32>) -> Result<(), Error> {
                 .map(|(&to, &metric)| Blackhole { table, to, metric }),
         );
     let present = BTreeSet::from_iter(kernel.blackholes(Some(table))?);
-    // Adding comes first, so that the daemon does not withdraw a prefix whose metric changes.
+    // Add new routes before removing old ones, so that the routing daemon does not withdraw a
+    // prefix whose metric changes.
     let added = wanted
         .difference(&present)
         .try_for_each(|route| kernel.add_blackhole(route));
@@ -55,7 +59,8 @@ pub fn write(table: u32, routes: &BTreeMap<IpNet, u32>) -> Result<(), Error> {
     added.and(removed)
 }
 
-/// Removes the exported routes of all tables, except those whose table and prefix `keep` accepts.
+/// Removes Berth's exported routes from all tables, except those for which `keep(table, prefix)`
+/// returns true.
 pub fn retain(keep: impl Fn(u32, IpNet) -> bool) -> Result<(), Error> {
     let mut kernel = Kernel::open_as(Protocol::Export)?;
     let all = kernel.blackholes(None)?;

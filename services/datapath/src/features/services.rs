@@ -1,4 +1,5 @@
-//! Kubernetes' Services, translated at the socket by `bpf/services.c`. Every method blocks.
+//! Load-balances Kubernetes Services at the socket level: the eBPF programs in `bpf/services.c`
+//! replace a Service's address with a backend's. All methods block.
 
 mod backends;
 mod catalog;
@@ -50,39 +51,42 @@ use plain_pods::PlainPods;
 use plan::Frontend;
 use table::Table;
 
-/// In the agent's folder for pins.
+/// The subdirectory of `--bpf-dir` in which the Service programs and maps are pinned.
 const FOLDER: &str = "services";
 
-/// The translation for the calling thread's network namespace and its pods. Dropping it leaves new calls to kube-proxy, if there is one.
+/// Manages eBPF Service translation for the calling thread's network namespace and its pods. When
+/// this value is dropped, new connections fall back to kube-proxy, if the node runs it.
 #[derive(Debug)]
 pub struct Services {
     folder: PathBuf,
     state: Mutex<State>,
     host: &'static Host,
     plain_pods: PlainPods,
-    /// What the map of that name holds.
+    /// A copy of the value in the eBPF map `expiry`.
     expiry: Mutex<Expiry>,
     can_reset_tcp: bool,
     _unpinned_link: FdLink,
 }
 
-/// How current the caller's updates are. Times are on the boot-time clock.
+/// Describes how up to date the Service data from the servers is. All times are in milliseconds
+/// since boot.
 #[derive(Clone, Copy, Debug)]
 pub struct Freshness {
-    /// When the caller began to follow the stream.
+    /// The time at which the agent began to watch the stream of Service updates.
     pub started_at_ms: u64,
-    /// When the API server last confirmed the updates that were applied.
+    /// The last time at which the Kubernetes API server confirmed that the applied updates were
+    /// current.
     pub confirmed_at_ms: Option<u64>,
-    /// The stream works now.
+    /// True if the stream of Service updates is currently working.
     pub is_current: bool,
 }
 
-/// What the caller has to do after an update.
+/// The steps that the caller must take after applying Service updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FollowUp {
-    /// Call [`Services::set_pods`].
+    /// If true, the caller must call [`Services::set_pods`].
     pub set_pods: bool,
-    /// Call [`Services::disconnect_udp`].
+    /// If true, the caller must call [`Services::disconnect_udp`].
     pub disconnect_udp: bool,
 }
 
@@ -92,23 +96,27 @@ struct State {
     maps: Maps,
     cluster_ips: ClusterIps,
     namespaces: Namespaces,
-    /// What the maps hold.
+    /// An in-memory copy of the frontends and backends in the eBPF maps.
     table: Table,
     node_addresses: BTreeSet<IpAddr>,
     pod_addresses: BTreeSet<IpAddr>,
-    /// News for [`Services::reset_tcp`]: the addresses whose pods have left, and when.
+    /// The addresses whose pods have left this node, with the time at which that was noticed.
+    /// [`Services::reset_tcp`] consumes these entries.
     departed: BTreeMap<IpAddr, Instant>,
     backends_changed: bool,
-    /// Why UDP is left to kube-proxy.
+    /// The error that shows that the kernel cannot disconnect UDP sockets. If it is set, UDP
+    /// Services are left to kube-proxy.
     udp_error: Option<String>,
-    /// The frontends that did not fit, and what the first of them was told.
+    /// The Service frontends that could not be written to the eBPF maps. `map_error` holds the
+    /// first such error.
     left_out: BTreeSet<Frontend>,
     map_error: Option<String>,
 }
 
 impl Services {
-    /// Replaces the programs of an earlier run, and keeps its entries. After an error kube-proxy has all Services, because nobody
-    /// would update those entries.
+    /// Attaches the eBPF programs, replacing those of an earlier agent process and keeping the
+    /// contents of their maps. On failure it removes the programs and maps, so that kube-proxy
+    /// handles all Services. Otherwise the old entries would stay in use without being updated.
     pub fn open(
         host: &'static Host,
         bpf_dir: &Path,
@@ -123,7 +131,8 @@ impl Services {
             }
             opened
         };
-        // The second try has new maps, in case another release made the old ones in another shape.
+        // If the first attempt fails, retry with fresh maps. Another release may have created the
+        // old maps with a different layout.
         open().or_else(|_| open()).map_err(|error| {
             let subject = if matches!(error, Error::System { .. }) {
                 "the agent "
@@ -160,7 +169,9 @@ impl Services {
         })
     }
 
-    /// Leaves to kube-proxy the addresses that are local to the node, or that another program's rules name.
+    /// Finds the destinations that must not be translated at the socket, and leaves them to
+    /// kube-proxy. These are addresses that are local to the node, or that another program's
+    /// netfilter rules match.
     pub fn find_diversions(&self, diversions: &mut Diversions) -> Result<(), Error> {
         if !self.has_kube_proxy() {
             return Ok(());
@@ -168,12 +179,15 @@ impl Services {
         diversions.update(self.host, &self.folder)
     }
 
-    /// Leaves to kube-proxy the pods that have got rules or routes of their own. The monitor has heard of those in `notified`.
+    /// Stops translating Services for pods that have added their own netfilter rules or routes, and
+    /// leaves them to kube-proxy. `notified` holds the cookies of the network namespaces for which
+    /// the kernel has reported a change.
     pub fn check_pods(&self, notified: &BTreeSet<u64>) -> Result<(), Error> {
         self.plain_pods.check(notified)
     }
 
-    /// Updates up to a `synced` one. The first call must bring a snapshot.
+    /// Applies a batch of Service updates that ends with one marked `synced`. The first call must
+    /// include a full snapshot.
     pub fn apply(&self, updates: impl IntoIterator<Item = ServiceUpdate>) -> FollowUp {
         let state = &mut *self.state();
         let mut changes = state.catalog.apply(updates);
@@ -191,7 +205,7 @@ impl Services {
         }
     }
 
-    /// Writes again what did not fit.
+    /// Retries writing the entries that did not fit into the eBPF maps earlier.
     pub fn retry(&self) {
         let state = &mut *self.state();
         if state.map_error.take().is_some() {
@@ -201,8 +215,9 @@ impl Services {
         }
     }
 
-    /// Translates for the node, and for these pods unless they opt out. A pod that the servers do not know yet may have a mesh, so it
-    /// stays with kube-proxy if it can.
+    /// Enables Service translation for the node and for the given pods, except pods that opt out. A
+    /// pod that the servers have not seen yet may use a service mesh, so it stays with kube-proxy
+    /// for now if it can reach it.
     pub fn set_pods<'a>(
         &self,
         pods: impl Iterator<Item = &'a Attachment>,
@@ -222,13 +237,15 @@ impl Services {
                 None => freshness.is_current,
             };
             let has_fallback = has_kube_proxy && namespaces::reaches_kube_proxy(pod);
-            // An earlier run may have left the pod out for an opt-out.
+            // Before the first snapshot, only pods added since this agent started may join. An
+            // earlier agent process may have excluded an older pod because it opted out.
             let is_undecided = catalog.has_snapshot || added_at_ms >= freshness.started_at_ms;
             is_known
                 || freshness.confirmed_at_ms >= Some(added_at_ms)
                 || !has_fallback && is_undecided
         };
-        // Where Berth makes only a further interface, Services are another plugin's matter.
+        // Skip attachments that are only an additional interface of a pod. The pod's main CNI
+        // plugin is responsible for its Services.
         let served = pods.into_iter().filter(|pod| {
             pod.request.owner.is_first() && !catalog.opt_outs.contains(&pod.request.pod)
         });
@@ -237,14 +254,16 @@ impl Services {
         listed.and(self.plain_pods.set(watched.collect()))
     }
 
-    /// Disconnects the UDP sockets whose backends no longer serve, and returns how many. It does not delay updates.
+    /// Disconnects the UDP sockets whose Service backend is no longer serving, and returns how many
+    /// there were. Service updates can continue while this runs.
     pub fn disconnect_udp(&self) -> Result<usize, Error> {
         self.disconnect_udp_if(|frontend, backend| {
             !self.state().catalog.is_serving(frontend, backend)
         })
     }
 
-    /// The same for backends that the caller knows to be gone.
+    /// Disconnects the UDP sockets whose Service backend has an address for which `is_gone` returns
+    /// true. Returns how many there were.
     pub fn disconnect_udp_from(
         &self,
         is_gone: impl Fn(IpAddr) -> bool + Sync,
@@ -272,11 +291,13 @@ impl Services {
             let count = namespace.run(|| sockets::disconnect_udp(is_stranded));
             count.flatten().during("disconnect UDP sockets")
         });
-        // All namespaces have their turn before an error counts.
+        // Collect the results first, so that an error in one namespace does not keep the others
+        // from being processed.
         Vec::from_iter(counts).into_iter().sum()
     }
 
-    /// What is left to kube-proxy against the administrator's wish.
+    /// Returns a problem for each reason why some Service traffic cannot be handled by eBPF as
+    /// configured.
     pub fn problems(&self) -> Vec<Problem> {
         let state = self.state();
         let udp_error = state.udp_error.iter().filter(|_| !self.has_kube_proxy());
@@ -303,7 +324,8 @@ impl Services {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // The table records each frontend as it is written, so a panic leaves the others right.
+        // It is safe to ignore a poisoned lock. The in-memory table is updated after each frontend
+        // is written, so a panic leaves all other frontends consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -344,7 +366,7 @@ impl State {
             self.catalog.target(frontend).filter(|_| is_possible)
         };
         let mut frontends = Vec::from_iter(frontends);
-        // Removals make room.
+        // Process removals first, because they free space in the maps.
         frontends.sort_by_cached_key(|frontend| wanted(*frontend).is_some());
         for frontend in frontends {
             let kernel = &mut |write: &_| self.maps.write(frontend, write);

@@ -1,7 +1,9 @@
-//! The table `inet berth-policy`: it sends each packet of an isolated pod to that pod's rules.
+//! Builds the nftables table `inet berth-policy`, which checks every packet of an isolated pod
+//! against that pod's NetworkPolicy rules.
 //!
-//! Replies are judged like the requests that they answer. So a connection that becomes forbidden stops at once in both directions, and
-//! nobody has to search the kernel's connection table.
+//! A reply is checked against the same rules as the request that it answers. So when a connection
+//! becomes forbidden, it stops immediately in both directions, and the agent does not have to
+//! search the conntrack table for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
@@ -21,38 +23,46 @@ use crate::kernel::nftables::{
 use crate::kernel::{FAST_MARK, octets};
 use crate::pods::netfilter::{INVALID, LOCAL, REPLY, UNTRACKED};
 
-/// The chain runs before iptables' filter, or another policy controller would reject a denied call before Berth has recorded it.
-/// It also stays clear of the firewall's recorders, which are one step to each side of a chain.
+/// The priority of the policy's forward chain. It must run before the iptables `filter` table at
+/// priority 0, or another policy controller could reject a denied connection before Berth records
+/// it. It also avoids -1 and 1, where Berth records the packets that a firewall drops.
 const FORWARD_PRIORITY: i32 = -3;
-/// Behind IPVS, which takes packets for Services from the input hook.
+/// The priority of the policy's input chain. It runs after IPVS, which intercepts packets for
+/// Services at the input hook.
 const INPUT_PRIORITY: i32 = 110;
-/// Before IPVS gives the answers of a backend on the node the Service's address.
+/// The priority of the policy's output chain. It runs before IPVS rewrites the source of a local
+/// backend's replies to the Service's address.
 const OUTPUT_PRIORITY: i32 = -110;
-/// Bits of a connection's state.
+/// The conntrack state bit for packets that are related to an existing connection, such as ICMP
+/// errors.
 const RELATED: u32 = 4;
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
-/// For IPv4 and for IPv6.
+/// The names of the IPv4 and IPv6 sets that pair each pod interface with the pod's own addresses.
 const OWN_ADDRESSES: [&str; 2] = ["own4", "own6"];
 const SENDERS: [&str; 2] = ["senders4", "senders6"];
 
-/// Whose network namespace has the table.
+/// The network namespace for which a policy table is built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The links are the node's ends of veths.
+    /// The node's namespace. The filtered interfaces are the host-side ends of the pods' veths.
     Node,
-    /// The links are the pod's own, whose packets bypass the node.
+    /// A pod's namespace. The filtered interfaces are the pod's own, whose packets bypass the
+    /// node's network stack.
     Pod,
 }
 
-/// A link that leads to one pod. Rules belong to links, so they hold for any source address, and no address passes them on.
+/// An interface that leads to one pod, with that pod's policy rules. Rules are attached to
+/// interfaces instead of addresses. They therefore apply to any source address, and a pod that
+/// later reuses an address does not inherit them.
 pub struct Link<'a> {
     pub name: String,
     pub addresses: Vec<IpAddr>,
     pub isolation: Isolation<'a>,
 }
 
-/// The packets of one direction of a pod's connections.
+/// One of the four classes of a pod's packets: the requests or the replies of its ingress or egress
+/// connections.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Flow {
     direction: Direction,
@@ -71,9 +81,10 @@ struct Builder<'a> {
     mode: PolicyMode,
     sets: Sets,
     chains: BTreeMap<String, Vec<Rule>>,
-    /// Those of the pods' rules, once for each link.
+    /// The chains that hold the pods' rules. A chain that several interfaces share appears once for
+    /// each of them.
     pod_chains: Vec<Chain>,
-    /// The peer sets that those name.
+    /// The IDs of the peer sets that `pod_chains` refer to.
     set_ids: BTreeSet<u64>,
 }
 
@@ -81,14 +92,15 @@ pub fn id() -> TableId {
     TableId::new(Family::Inet, "berth-policy")
 }
 
-/// Whether the kernel's table on the node isolates any pod.
+/// Returns true if the policy table in the node's kernel currently isolates any pod.
 pub fn has_rules(nftables: &mut Nftables) -> bool {
     let rules = nftables.rules(&id(), Some("forward"));
     rules.is_ok_and(|rules| !rules.is_empty())
 }
 
 impl Policies {
-    /// Without chains if there are no links.
+    /// Builds the nftables table that enforces the policies on `links`. The table has no chains if
+    /// `links` is empty.
     pub fn table(&self, place: Place, mode: PolicyMode, links: &[Link<'_>]) -> Table {
         let mut builder = Builder {
             policies: self,
@@ -105,7 +117,9 @@ impl Policies {
             builder.add_refusals(links);
             chains = builder.hooks();
         } else if !links.is_empty() {
-            // No packet passes it, but it turns connection tracking on. A policy that comes later must tell replies from requests.
+            // No pod is isolated, but add an unused chain whose rule makes the kernel enable
+            // connection tracking. A policy that is added later needs conntrack to tell replies
+            // from requests.
             let tracking = Rule::from([is_reply(), Step::Return]);
             chains.push(Chain::regular("tracking", vec![tracking]));
         }
@@ -121,7 +135,8 @@ impl Flow {
         }
     }
 
-    /// Also that of its map from links to chains.
+    /// Returns the name of this packet class. It is also the name of the nftables map from
+    /// interfaces to the chains for this class.
     fn name(self) -> String {
         let kind = if self.is_reply { "_replies" } else { "" };
         format!("{}{kind}", self.direction.name())
@@ -145,7 +160,7 @@ impl Flow {
         }
     }
 
-    /// The field that names the pod's link.
+    /// Returns the packet field that identifies the pod's interface for this class of packets.
     fn link(self, place: Place) -> Field {
         match self.goes_to_pod() == (place == Place::Node) {
             true => Field::OutputName,
@@ -217,7 +232,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Returns the chain for requests, and then that for replies if they are judged.
+    /// Adds the chains for one list of policy rules, and returns them. The first chain checks
+    /// requests. A second one checks replies, but only if policies are enforced.
     fn add_chains(&mut self, direction: Direction, list: &Rules) -> &[Chain] {
         let policies = self.policies;
         let compiled = policies.compiled(direction, list, || compile(policies, direction, list));
@@ -228,7 +244,8 @@ impl Builder<'_> {
                 .iter()
                 .map(|set| (set.name.clone(), set.clone())),
         );
-        // In an audit the requests show all that there is to see.
+        // In audit mode, skip the chain for replies. The requests already show everything that
+        // would be denied.
         let count = 1 + usize::from(self.mode == PolicyMode::Enforce);
         self.pod_chains.extend_from_slice(&compiled.chains[..count]);
         &self.pod_chains[self.pod_chains.len() - count..]
@@ -245,7 +262,9 @@ impl Builder<'_> {
         self.sets.insert(set.name.clone(), set);
     }
 
-    /// What passes without a rule is checked last, where it costs allowed packets nothing.
+    /// Adds the chains that handle packets that no policy rule allowed. They let through the
+    /// traffic that is always allowed, and record and deny the rest. Checking for that traffic last
+    /// adds no cost for packets that a rule allows.
     fn add_refusals(&mut self, links: &[Link<'_>]) {
         for (name, is_ipv6) in OWN_ADDRESSES.into_iter().zip([false, true]) {
             let pairs = links.iter().flat_map(|link| {
@@ -277,7 +296,8 @@ impl Builder<'_> {
                 ]));
             }
             if !flow.is_reply {
-                // A late packet of a closed connection is no attempt to connect.
+                // Do not record invalid packets as denials. A late packet of a closed connection is
+                // not an attempt to connect.
                 let is_invalid = Field::ConnectionState.has_any(INVALID);
                 rules.push(Rule::from([is_invalid, verdict.clone()]));
                 rules.push(Rule::from([Step::Jump(denials::chain(flow.direction))]));
@@ -293,7 +313,9 @@ impl Builder<'_> {
         }
     }
 
-    /// They run after a Service's translation and before masquerading, so both addresses are the real ones.
+    /// Builds the base chains that send packets to the pods' rules. They run after a Service
+    /// address has been translated and before masquerading, so the rules see the real source and
+    /// destination.
     fn hooks(&mut self) -> Vec<Chain> {
         let place = self.place;
         let mut hook = |name: &str, hook, priority, requests: &[Flow], replies: &[Flow]| {
@@ -326,12 +348,15 @@ impl Builder<'_> {
             &[INGRESS],
             &[EGRESS_REPLIES],
         );
-        // The agent's pings from a pod's address. IPVS carries no pings, so no pod can send these.
+        // Accept the untracked pings that the agent sends from a pod's address. A pod cannot abuse
+        // this rule: its packets reach the output hook only through IPVS, which does not carry
+        // pings.
         Arc::make_mut(&mut output.rules).extend([false, true].map(|is_ipv6| {
             let own = [Field::ConnectionState.has_any(UNTRACKED), Step::Accept];
             Rule::from([echo::is_request(is_ipv6), own].concat())
         }));
-        // IPVS sends a pod's packets on through this hook, where they have no input link.
+        // IPVS forwards a pod's packets through the output hook, where they have no input
+        // interface. So find the sender's egress rules by its source address.
         Arc::make_mut(&mut output.rules).extend([false, true].map(|is_ipv6| {
             let senders = SENDERS[usize::from(is_ipv6)].to_owned();
             let by_source = Step::Dispatch(Field::Source { is_ipv6 }, senders);
@@ -341,7 +366,8 @@ impl Builder<'_> {
     }
 }
 
-/// A chain is named by its rules, so pods with the same rules share it.
+/// Builds the request chain and the reply chain for one list of policy rules. Each chain is named
+/// by a hash of its rules, so pods with the same rules share it.
 fn compile(policies: &Policies, direction: Direction, list: &Rules) -> Compiled {
     let mut sets = Sets::new();
     let chains = [false, true].map(|is_reply| {
@@ -373,12 +399,14 @@ fn exceptions(flow: Flow, place: Place) -> Vec<Rule> {
     let mut all = vec![
         vec![Field::Protocol.is(&[ICMP]), is_related.clone()],
         vec![Field::Protocol.is(&[ICMPV6]), is_related],
-        // Neighbour discovery and multicast listeners. Neither leaves the link.
+        // Allow IPv6 neighbour discovery and multicast listener discovery. Neither can leave the
+        // local link.
         [icmpv6(133, 136), vec![Field::HopLimit.is(&[u8::MAX])]].concat(),
         [icmpv6(130, 143), vec![on_link]].concat(),
     ];
     if place == Place::Node {
-        // A pod that a Service has led to itself.
+        // Allow hairpin traffic, where a Service has routed a pod's connection back to the same
+        // pod.
         all.extend([false, true].map(|is_ipv6| {
             let fields = vec![flow.link(place), flow.layout().peer(is_ipv6)];
             let is_own = Step::lookup(fields, OWN_ADDRESSES[usize::from(is_ipv6)]);
@@ -386,7 +414,8 @@ fn exceptions(flow: Flow, place: Place) -> Vec<Rule> {
         }));
     }
     if place == Place::Node && flow == EGRESS {
-        // The same behind IPVS, where it has no input link.
+        // Also allow hairpin traffic that IPVS has forwarded. Such packets have no input interface,
+        // so match them by their output interface.
         all.extend([false, true].map(|is_ipv6| {
             let is_own = |end| {
                 Step::lookup(
@@ -402,7 +431,7 @@ fn exceptions(flow: Flow, place: Place) -> Vec<Rule> {
         }));
     }
     if place == Place::Node && flow == INGRESS {
-        // The node's own connections, such as the kubelet's probes.
+        // Allow connections from the node itself, such as the kubelet's probes.
         let is_local = Field::SourceType.is(&LOCAL.to_ne_bytes());
         all.push(vec![Field::InputIndex.is(&[0; 4]), is_local]);
     }

@@ -1,4 +1,5 @@
-//! The frontends' slots in the kernel, several to an entry of the map.
+//! Stores the backends of each Service frontend in an eBPF map. Each backend occupies a numbered
+//! slot, and each map entry (a page) holds several slots.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -22,7 +23,8 @@ impl Backends {
         BACKEND_PAGES.open(folder).map(Self)
     }
 
-    /// Copies an older release's map. That lives on without its pin until its programs are replaced.
+    /// Copies the backends from an older release's map, which has one entry per slot, and then
+    /// unpins that map. The kernel keeps the old map until the programs that use it are replaced.
     pub fn take_over(folder: &Path) -> Result<(), Error> {
         let pin = folder.join(UNPAGED_BACKENDS.name);
         if !pin.exists() {
@@ -50,12 +52,12 @@ impl Backends {
         }
     }
 
-    /// The first slot of each page.
+    /// Returns the map key of every page of backends. A page's key is that of its first slot.
     pub fn pages(&self) -> impl Iterator<Item = SlotKey> {
         self.0.keys()
     }
 
-    /// The slots of one page, with their numbers.
+    /// Returns the number and the backend of each slot in the page that starts at `first`.
     pub fn slots(&self, first: SlotKey) -> impl Iterator<Item = (u32, Option<SocketAddr>)> {
         let page = self.0.get(&first).unwrap_or(EMPTY);
         (first.number..).zip(page.slots.map(|slot| slot.backend()))

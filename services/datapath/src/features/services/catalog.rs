@@ -1,6 +1,9 @@
-//! All that the servers have said about Services, and the plans that follow from it. An update plans only the Services that it names. Pure.
+//! Stores the Service and EndpointSlice data received from the servers, and the frontends and
+//! backends computed from it. An update recomputes only the Services that it affects. This module
+//! does no I/O.
 //!
-//! What a snapshot repeats stays where it is, so a restart of the servers does not fragment the heap.
+//! Values that a new snapshot leaves unchanged are not reallocated, so a restart of the servers
+//! does not fragment the heap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -12,24 +15,29 @@ use super::packed::Packed;
 use super::plan::{Frontend, Kind, Target, Topology, parse_address, plan};
 use crate::Encoded;
 
-/// "shop/web"
+/// The full name of a Kubernetes object as `NAMESPACE/NAME`, for example "shop/web".
 type Name = Arc<str>;
 
+/// All Services and EndpointSlices that the node has received, with the backends computed for each
+/// frontend.
 #[derive(Debug, Default)]
 pub struct Catalog {
     topology: Topology,
     services: BTreeMap<Name, Encoded<ServiceFact>>,
-    /// Those whose plans have the nodes' addresses.
+    /// The Services with `externalTrafficPolicy: Local`. Their frontends depend on the nodes'
+    /// addresses.
     external_local: BTreeSet<Name>,
-    /// By the Service's name and their own.
+    /// The EndpointSlices, keyed by the name of their Service and then by their own name.
     slices: BTreeMap<(Name, Name), Encoded<EndpointSliceFact>>,
     service_of_slice: BTreeMap<Name, Name>,
-    /// The first claim to a frontend wins.
+    /// The backends that each Service defines for a frontend. If several Services use the same
+    /// frontend, the first entry in key order wins.
     claims: BTreeMap<(Frontend, Kind, Name), PackedTarget>,
     claims_of_service: BTreeMap<Name, Vec<(Frontend, Kind)>>,
-    /// Pods whose sockets are left alone.
+    /// The names of the pods that have opted out of socket-level Service translation.
     pub opt_outs: BTreeSet<String>,
-    /// The uids of the pods that `opt_outs` covers. None = the server is older, and does not say.
+    /// The UIDs of the pods for which `opt_outs` is known to be complete. It is `None` if the
+    /// server is an older release that does not send them.
     pub scheduled: Option<BTreeSet<String>>,
     pub has_snapshot: bool,
 }
@@ -42,22 +50,24 @@ struct PackedTarget {
     keeps_source: bool,
 }
 
-/// What the catalog had before a snapshot, and no update has named since.
+/// The Services and EndpointSlices that existed before a snapshot began, and that the snapshot has
+/// not listed so far. Any that remain at its end are deleted.
 #[derive(Default)]
 struct Unlisted {
     services: BTreeSet<Name>,
     slices: BTreeSet<Name>,
 }
 
-/// What updates have touched.
+/// Summarises what a batch of Service updates has changed.
 #[derive(Debug, Default)]
 pub struct Changes {
-    /// Whatever the catalog lacks now is stale.
+    /// True if the updates included a full snapshot. Any frontend in the eBPF maps that is missing
+    /// from the catalog is then stale.
     pub is_snapshot: bool,
     pub frontends: BTreeSet<Frontend>,
     pub nodes: bool,
     pub opt_outs: bool,
-    /// A UDP socket may be connected to a backend that no longer serves.
+    /// True if a UDP socket may now be connected to a backend that is no longer serving.
     pub strands_udp: bool,
 }
 
@@ -68,7 +78,8 @@ impl Catalog {
         catalog
     }
 
-    /// Updates up to a `synced` one.
+    /// Applies a batch of Service updates that ends with one marked `synced`, and returns what
+    /// changed.
     pub fn apply(&mut self, updates: impl IntoIterator<Item = ServiceUpdate>) -> Changes {
         let (mut changes, mut touched) = (Changes::default(), BTreeSet::new());
         let mut unlisted = Unlisted::default();
@@ -121,7 +132,7 @@ impl Catalog {
         changes
     }
 
-    /// With the name of its Service.
+    /// Returns the name of the Service that owns `frontend`, and the frontend's backends.
     pub fn target(&self, frontend: Frontend) -> Option<(&str, Target)> {
         let mut claims = self
             .claims
@@ -130,13 +141,15 @@ impl Catalog {
         (*first == frontend).then(|| (&**service, target.unpack()))
     }
 
-    /// Whether a connected UDP socket may keep this backend.
+    /// Returns true if `backend` is still serving `frontend`, so that a UDP socket may stay
+    /// connected to it.
     pub fn is_serving(&self, frontend: Frontend, backend: SocketAddr) -> bool {
         let target = self.target(frontend);
         target.is_some_and(|(_, target)| target.serving.binary_search(&backend).is_ok())
     }
 
-    /// The addresses of all endpoints of the frontend's Service, in any condition. None before the first snapshot.
+    /// Returns the addresses of all endpoints of the frontend's Service, whether or not they are
+    /// ready. Returns `None` before the first snapshot has arrived.
     pub fn endpoints(&self, frontend: Frontend) -> Option<BTreeSet<IpAddr>> {
         let service = self.target(frontend).map(|(name, _)| Name::from(name));
         let slices = service.iter().flat_map(|name| self.slices_of(name));
@@ -176,7 +189,8 @@ impl Catalog {
         name
     }
 
-    /// Returns the Service that had the slice, and the one that has it.
+    /// Stores an EndpointSlice, or removes it if `fact` is `None`. Returns the affected Services:
+    /// the slice's previous owner and its new one.
     fn set_slice(&mut self, name: Name, fact: Option<&EndpointSliceFact>) -> Vec<Name> {
         let service = fact.map(|fact| full_name(&fact.namespace, &fact.service));
         let former = self.service_of_slice.get(&name).cloned();
@@ -194,7 +208,8 @@ impl Catalog {
         former.into_iter().chain(service).collect()
     }
 
-    /// Returns the Services whose plans may depend on the change.
+    /// Updates the nodes' addresses and this node's zone. Returns the Services whose frontends or
+    /// backends may change as a result.
     fn set_nodes(&mut self, nodes: Vec<ServiceNode>) -> Vec<Name> {
         let topology = &mut self.topology;
         let former_zone = topology.zone.clone();
@@ -270,7 +285,8 @@ fn full_name(namespace: &str, name: &str) -> Name {
     format!("{namespace}/{name}").into()
 }
 
-/// Inserts or removes, but keeps an equal value.
+/// Inserts `value`, or removes the key if `value` is `None`. An existing equal value is kept, which
+/// avoids fragmenting the heap.
 fn store<K: Ord, V: PartialEq>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     match value {
         Some(value) if map.get(&key) == Some(&value) => {}

@@ -1,4 +1,5 @@
-//! Chooses the cgroup for the programs. Nodes that are containers share a kernel, and may see each other's cgroups.
+//! Chooses the cgroup to which the Service programs are attached. This needs care when nodes are
+//! containers, because they share a kernel and may see each other's cgroups.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -6,17 +7,18 @@ use std::path::{Path, PathBuf};
 
 use crate::Error;
 
-/// PROC_PID_INIT_INO
+/// The inode number of the machine's initial PID namespace (`PROC_PID_INIT_INO` in the kernel).
 const MACHINE_PID_NAMESPACE: u64 = 0xefff_fffc;
-/// How `cgroup.procs` lists a process outside the reader's PID namespace.
+/// The PID that `cgroup.procs` shows for a process outside the reader's PID namespace.
 const FOREIGN_PID: &str = "0";
 
-/// Where the programs attach.
+/// Specifies the cgroup to which the eBPF programs are attached.
 #[derive(Clone, Copy, Debug)]
 pub enum Cgroup<'a> {
-    /// To this folder.
+    /// The cgroup at exactly this path.
     At(&'a Path),
-    /// To the node's own part of this tree. The agent must be a pod in the node's PID namespace.
+    /// The part of this cgroup tree that belongs to the node. The agent must run as a pod in the
+    /// node's PID namespace.
     Within(&'a Path),
 }
 
@@ -40,26 +42,29 @@ fn is_whole_machine() -> bool {
         && inode("/proc/thread-self/ns/net") == inode("/proc/1/ns/net")
 }
 
-/// The kubelet's cgroup root. It searches, because /proc/self/cgroup is relative to a namespace that need not be the mount's.
+/// Finds the kubelet's root cgroup by searching `tree` for the process `pid`. Reading
+/// `/proc/self/cgroup` would not work, because its path is relative to a cgroup namespace that may
+/// differ from the mount's.
 fn find(tree: &Path, pid: u32) -> Option<PathBuf> {
     let pid = pid.to_string();
     let own = search(tree, &|pids| pids.lines().any(|one| one == pid))?;
     let mut above = own.ancestors().take_while(|one| *one != tree);
     let pods = above.find(|one| is_kubepods(one))?;
     let node = pods.parent()?;
-    // Only the machine's root lacks this file.
+    // Only the machine's root cgroup has no `cgroup.events` file.
     let is_machine = !node.join("cgroup.events").exists();
     let is_foreign = |pids: &str| !pids.is_empty() && pids.lines().all(|one| one == FOREIGN_PID);
     (!is_machine && search(pods, &is_foreign).is_none()).then(|| node.to_owned())
 }
 
-/// With systemd, a slice's name begins with those of its parents.
+/// Returns true if `cgroup` is the kubelet's `kubepods` cgroup. With systemd only the suffix is
+/// compared, because a slice's name starts with the names of its parents.
 fn is_kubepods(cgroup: &Path) -> bool {
     let name = cgroup.file_name().unwrap_or_default().to_string_lossy();
     name == "kubepods" || name.ends_with("kubepods.slice")
 }
 
-/// The first cgroup from here down whose list of processes fits.
+/// Returns the first cgroup at or below `cgroup` whose `cgroup.procs` content satisfies `fits`.
 fn search(cgroup: &Path, fits: &dyn Fn(&str) -> bool) -> Option<PathBuf> {
     if fs::read_to_string(cgroup.join("cgroup.procs")).is_ok_and(|pids| fits(&pids)) {
         return Some(cgroup.to_owned());

@@ -1,4 +1,5 @@
-//! The frontends that are translated beside kube-proxy.
+//! Maintains the eBPF map of the Service frontends that may be translated at the socket while
+//! kube-proxy is also running.
 
 use std::path::Path;
 
@@ -19,7 +20,12 @@ impl ClusterIps {
         self.0.get(&Endpoint::of_frontend(frontend)).is_some()
     }
 
-    /// Only kube-proxy moves a UDP flow without an error. And it must see all calls of a Service with affinity, since it sees some.
+    /// Lists the frontend in the map if it is a TCP cluster IP without session affinity whose
+    /// backends are all pods, and removes it otherwise.
+    ///
+    /// UDP is excluded because only kube-proxy can move a UDP flow to another backend without an
+    /// error. Session affinity is excluded because kube-proxy handles some of a Service's
+    /// connections in any case, so it must handle all of them.
     pub fn set(&mut self, frontend: Frontend, target: Option<&Target>) -> Result<(), Error> {
         let is_plain = |one: &Target| {
             one.keeps_source && one.affinity_seconds == 0 && !one.backends.is_empty()

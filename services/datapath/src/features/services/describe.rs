@@ -1,4 +1,4 @@
-//! What the pinned maps hold, in plain words.
+//! Formats the contents of the pinned eBPF maps for Services as readable text.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -12,13 +12,14 @@ use super::table::{Entries, Header};
 use crate::Error;
 use crate::kernel::bpf;
 
-/// Whether an agent has left its programs and maps there.
+/// Returns true if an agent has pinned the Service programs and maps in `bpf_dir`.
 pub fn is_in_use(bpf_dir: &Path) -> bool {
     bpf_dir.join(FOLDER).exists()
 }
 
-/// The Services that this node translates, their backends, and for whom. Unless `lists_all`, they are only counted.
-/// Describes the Services in the pinned maps, also without a running agent.
+/// Returns a report on the Services that this node translates, their backends, and the pods that
+/// use the translation. They are listed individually if `lists_all` is true, and only counted
+/// otherwise. This works without a running agent.
 pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     if !is_in_use(bpf_dir) {
         return Ok("Services: all are left to kube-proxy on this node.\n".into());
@@ -69,7 +70,7 @@ pub fn describe(bpf_dir: &Path, lists_all: bool) -> Result<String, Error> {
     Ok(text)
 }
 
-/// What is translated on a node with kube-proxy.
+/// The restrictions on Service translation that apply on a node that also runs kube-proxy.
 struct Limits {
     callers: Vec<Cookie>,
     cluster_ips: ClusterIps,
@@ -77,7 +78,8 @@ struct Limits {
 }
 
 impl Limits {
-    /// None without kube-proxy, and for the pins of an older release.
+    /// Reads the restrictions from the pinned maps. Returns `None` if the node has no kube-proxy,
+    /// or if an older release without these maps pinned them.
     fn read(folder: &Path) -> Option<Self> {
         let (plain, unrouted) = (
             PLAIN_PODS.open(folder).ok()?,
@@ -91,7 +93,8 @@ impl Limits {
         (Expiry::load(folder).has_kube_proxy != 0).then_some(limits)
     }
 
-    /// None if it is translated.
+    /// Returns a report line that explains why `frontend` is not translated, or `None` if it is
+    /// translated.
     fn line(&self, frontend: Frontend) -> Option<String> {
         if !self.cluster_ips.contains(frontend) {
             return Some(format!("    {frontend} is left to kube-proxy\n"));

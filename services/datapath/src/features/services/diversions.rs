@@ -1,4 +1,6 @@
-//! Finds the destinations that something on the node may take before kube-proxy does, such as a DNS cache. Sockets must not bypass that.
+//! Finds the destinations that something on the node, such as a DNS cache, may intercept before
+//! kube-proxy sees them. These must not be translated at the socket, because that would bypass the
+//! interception.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,27 +22,34 @@ use crate::kernel::nftables::Family;
 use crate::model::error::{During, Error};
 
 const LEGACY_TABLES: [&str; 4] = ["raw", "mangle", "nat", "filter"];
-/// The targets and statements that send a packet elsewhere.
+/// The iptables targets and nftables statements that redirect a packet to another destination.
 const DIVERTING: [&str; 7] = [
     "DNAT", "REDIRECT", "NETMAP", "TPROXY", "nat", "redir", "tproxy",
 ];
-/// Half of the map, which holds the old and the new ones for a moment.
+/// The maximum number of intercepted destinations to list individually. Beyond that, all
+/// destinations are left to kube-proxy. This is half the eBPF map's capacity, because the map
+/// briefly holds both the old and the new entries.
 const DESTINATIONS_MAX: usize = 2_048;
 
-/// What the local addresses, nftables and iptables-legacy have last shown. After a source's error, its last result stands.
+/// The intercepted destinations that were last found in each of three sources: the node's local
+/// addresses, nftables, and iptables-legacy. If reading a source fails, its previous result is
+/// kept.
 #[derive(Debug, Default)]
 pub struct Diversions([Vec<Destination>; 3]);
 
-/// What a rule asks of a destination. A condition that is not understood is left out, so this may match more packets than the rule.
+/// The destination address and port that a netfilter rule matches. Conditions that cannot be
+/// interpreted are ignored, so this may match more packets than the rule does.
 struct Tested {
     network: Option<IpNet>,
     port: Option<u16>,
-    /// The rule looks at the address or the port in any way, also by a set, a range or a negation.
+    /// True if the rule tests the address or the port in any way, including with a set, a range or
+    /// a negation.
     is_tested: bool,
 }
 
 impl Diversions {
-    /// Reads the sources, and makes the map equal to them.
+    /// Reads the node's local addresses and netfilter rules, and updates the eBPF map of
+    /// intercepted destinations to match.
     pub fn update(&mut self, host: &Host, folder: &Path) -> Result<(), Error> {
         let ipvs = host.ipvs_link()?;
         let in_nftables = in_rules(host, ipvs.is_some(), |reader| reader.nftables_chains());
@@ -72,7 +81,8 @@ impl Diversions {
     }
 }
 
-/// In mode IPVS kube-proxy itself makes every Service's address local, on a link of its own.
+/// Returns the destinations that are local to the node. Addresses on the interface `ipvs` are
+/// ignored, because kube-proxy in IPVS mode puts every Service's address there.
 fn in_routing(ipvs: Option<u32>) -> Result<Vec<Destination>, Error> {
     let servers = ipvs.and_then(|_| File::open("/proc/thread-self/net/ip_vs").ok());
     if servers.is_some_and(|file| has_other_scheduler(BufReader::new(file))) {
@@ -84,7 +94,9 @@ fn in_routing(ipvs: Option<u32>) -> Result<Vec<Destination>, Error> {
         .collect())
 }
 
-/// A random choice can stand in for round robin, but not for source hashing or least connections. kube-proxy uses one for all Services.
+/// Returns true if IPVS uses a scheduler other than round robin. Berth's random choice of backend
+/// can replace round robin, but not source hashing or least connections. Checking the first Service
+/// is enough, because kube-proxy uses the same scheduler for all.
 fn has_other_scheduler(servers: impl BufRead) -> bool {
     let first = servers
         .lines()
@@ -102,7 +114,8 @@ fn in_rules(
     for family in FAMILIES {
         let mut reader = host.rules(family, Depth::Chains)?;
         for base in base_chains(&mut reader)? {
-            // Only IPVS takes calls of Services through the input hook.
+            // Check the input hook only with IPVS. Otherwise, connections to Services never pass
+            // through it.
             let sees_services = matches!(
                 base.hook,
                 Hook::Prerouting | Hook::Forward | Hook::Postrouting
@@ -116,7 +129,8 @@ fn in_rules(
     Ok(found)
 }
 
-/// The destinations that the rules of this chain, and of those that it jumps to, tell from a backend or send elsewhere.
+/// Follows a base chain and the chains that it jumps to. Returns the destinations that their rules
+/// redirect, or that they would treat differently from a backend's address.
 fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Vec<Destination>> {
     let mut pending = vec![(base.name.clone(), None)];
     let mut seen = BTreeSet::new();
@@ -126,7 +140,7 @@ fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Ve
             continue;
         }
         for rule in chains(&base.table, &chain)?.iter() {
-            // The rules for host ports match only the node's own addresses.
+            // Skip rules that match only the node's own addresses, such as those for host ports.
             if conditions(rule, Field::DestinationType).any(|types| *types == Values::of([LOCAL])) {
                 continue;
             }
@@ -148,7 +162,8 @@ fn follow(base: &BaseChain, is_ipv6: bool, chains: &mut Chains) -> io::Result<Ve
                         || packet.network.is_some()
                         || packet.is_tested && may_be_tcp
                 }
-                // Every firewall names ports here, and means the node's own.
+                // At the input hook, only a match on the address counts. Every firewall matches
+                // ports here, but those rules are meant for the node's own ports.
                 Hook::Input => packet.network.is_some(),
                 _ => false,
             };
@@ -181,7 +196,8 @@ impl Tested {
             }
         });
         let mut single_ports = conditions(rule, port).filter(|values| values.count() == 1);
-        // The matches `tcp` and `udp` of iptables-nft always have a range of ports.
+        // Do not count the full port range as a test. The `tcp` and `udp` matches of iptables-nft
+        // always contain a port range.
         let every_port = Values::range(0..=u16::MAX.into());
         Self {
             network,

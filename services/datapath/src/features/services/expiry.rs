@@ -1,4 +1,5 @@
-//! When the programs stop translating and leave Services to kube-proxy, unless the agent moves that time on.
+//! Manages the deadline at which the eBPF programs stop translating Services and leave them to
+//! kube-proxy. The agent keeps extending the deadline while its data is current.
 
 use std::path::Path;
 use std::sync::{MutexGuard, PoisonError};
@@ -10,7 +11,8 @@ use super::layout::{EXPIRY, Expiry};
 use crate::Error;
 
 impl Services {
-    /// Beside kube-proxy, translates until this time on the boot-time clock. It waits for no other work.
+    /// Sets the time, in milliseconds since boot, until which Services are translated. The deadline
+    /// applies only if the node runs kube-proxy. This call does not wait for other Service updates.
     pub fn translate_until(&self, at_ms: u64) -> Result<(), Error> {
         let mut expiry = self.expiry();
         if self.can_reset_tcp {
@@ -19,7 +21,8 @@ impl Services {
         EXPIRY.write(&self.folder, *expiry)
     }
 
-    /// Tells the programs whether the node has kube-proxy. Returns whether the translation has expired.
+    /// Detects whether the node runs kube-proxy, and writes the result to the eBPF map. Returns
+    /// true if the deadline for translating Services has passed.
     pub fn find_kube_proxy(&self) -> Result<bool, Error> {
         let has_kube_proxy = super::has_kube_proxy(self.host)?;
         let mut expiry = self.expiry();
@@ -28,7 +31,7 @@ impl Services {
         Ok(expiry.has_passed())
     }
 
-    /// As it was last found.
+    /// Returns true if the last check found kube-proxy on this node.
     pub fn has_kube_proxy(&self) -> bool {
         self.expiry().has_kube_proxy != 0
     }
@@ -39,7 +42,8 @@ impl Services {
 }
 
 impl Expiry {
-    /// The pins of an older release lack the map, and never expire.
+    /// Reads the deadline from the pinned eBPF map. An older release does not have this map, so its
+    /// translation is reported as never expiring.
     pub fn load(folder: &Path) -> Self {
         EXPIRY.read(folder).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! Attaches the programs to the cgroup. Pins hold all but one, so removing the folder detaches them.
+//! Attaches the Service eBPF programs to a cgroup. All attachments except one are held by their
+//! pins, so deleting the pin directory detaches them.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -13,9 +14,11 @@ use super::layout::{EXPIRY, Expiry};
 use crate::kernel::bpf::{Object, cause};
 use crate::model::error::{During, Error};
 
-/// CGROUP2_SUPER_MAGIC
+/// The file system type of a cgroup v2 mount (`CGROUP2_SUPER_MAGIC` in the kernel).
 const CGROUP_FILE_SYSTEM: u32 = 0x6367_7270;
-/// First those that translate back, so that no caller ever sees a backend's address.
+/// The names of the pinned programs, in the order in which they are attached. The programs that
+/// translate a backend's address back to the Service's come first, so that an application never
+/// sees a backend's address.
 const HOOKS: [&str; 10] = [
     "established",
     "sock_release",
@@ -28,24 +31,30 @@ const HOOKS: [&str; 10] = [
     "connect4",
     "connect6",
 ];
-/// Beside kube-proxy only the sockets that it has seen are translated. It has no pin, so the kernel detaches it when the agent dies.
+/// The only program whose attachment is not pinned, so the kernel detaches it when the agent exits.
+/// On a node with kube-proxy, only sockets that this program has seen are translated, so new
+/// sockets then fall back to kube-proxy.
 const UNPINNED_HOOK: &str = "sock_create";
 const LRU_MAPS: [&str; 4] = ["affinities", "udp_flows", "udp_replies", "udp_connections"];
 
-/// LRU maps take all their memory at once, and beside kube-proxy only pods that cannot reach it use them. Each processor holds back
-/// up to 128 free entries.
+/// Returns the capacity of each LRU map. It is smaller on a node with kube-proxy, because LRU maps
+/// allocate all their memory up front, and only pods that cannot reach kube-proxy use them there.
+/// Each CPU also keeps up to 128 free entries in reserve.
 fn lru_entries(has_kube_proxy: bool) -> u32 {
     let processors = aya::util::nr_cpus().unwrap_or(256) as u32;
     let usable = if has_kube_proxy { 4_096 } else { 32_768 };
     usable + 128 * processors
 }
 
-/// Each program is attached before its predecessor goes, and uses the same maps. Returns the link that has no pin.
+/// Loads the Service programs and attaches them to `cgroup`. Each one is attached before its
+/// predecessor is detached, and uses the same maps, so translation is not interrupted. Returns the
+/// one attachment that is not pinned, which the caller must keep alive.
 pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLink, Error> {
     let cgroup = open_cgroup(cgroup)?;
     let mut object = load(folder, has_kube_proxy)?;
     Backends::take_over(folder)?;
-    // What an earlier run has left is not current.
+    // Start with an expired deadline, because the map entries from an earlier agent process may be
+    // out of date.
     let expired = Expiry {
         at_seconds: 0,
         has_kube_proxy: has_kube_proxy.into(),
@@ -63,18 +72,19 @@ pub fn attach(folder: &Path, cgroup: &Path, has_kube_proxy: bool) -> Result<FdLi
     for name in HOOKS {
         let pin = folder.join(name);
         let next = folder.join("next_link");
-        // A crash may have left it.
+        // Remove a temporary pin that a crash may have left behind.
         drop(fs::remove_file(&next));
         let pinned = attach(name)?.pin(&next).map_err(cause);
         let renamed = pinned.and_then(|_| fs::rename(&next, &pin));
         renamed.during(format_args!("pin {}", pin.display()))?;
     }
-    // Older releases pinned it.
+    // Remove the pin that older releases created for this program.
     drop(fs::remove_file(folder.join(UNPINNED_HOOK)));
     attach(UNPINNED_HOOK)
 }
 
-/// Asks the verifier and not the kernel's version, because vendors backport helpers.
+/// Loads the Service programs, first with the helper `bpf_set_retval` and then without it. Support
+/// is detected by trying instead of by kernel version, because vendors backport helpers.
 fn load(folder: &Path, has_kube_proxy: bool) -> Result<Object, Error> {
     let now = clock_gettime(ClockId::Boottime);
     let load_id = (now.tv_sec * 1_000 + now.tv_nsec / 1_000_000) as u32;
@@ -121,7 +131,8 @@ fn open_cgroup(path: &Path) -> Result<File, Error> {
 }
 
 fn link(program: &mut Program, cgroup: &File) -> Result<FdLink, ProgramError> {
-    // A link takes no flag, and always runs beside other tools' programs.
+    // `Single` just means that no attach flag is passed, as BPF links require. A link always
+    // coexists with the programs of other tools.
     let link = if let Program::CgroupSock(program) = program {
         let id = program.attach(cgroup, CgroupAttachMode::Single)?;
         FdLink::try_from(program.take_link(id)?)

@@ -1,4 +1,5 @@
-//! Finds kube-proxy by what it has put into the kernel, in any of its modes, or by its port.
+//! Detects kube-proxy in any of its modes, by its rules and interfaces in the kernel or by its
+//! metrics port.
 
 use std::io;
 
@@ -11,11 +12,14 @@ use crate::model::error::{During, Error};
 
 pub const NFTABLES_TABLE: &str = "kube-proxy";
 const IPTABLES_CHAIN: &str = "KUBE-SERVICES";
-/// This port shows a running kube-proxy before its first sync, and after a flush of its rules. Replacements serve its health port too.
+/// kube-proxy's metrics port. It reveals a running kube-proxy before its first sync, and after its
+/// rules have been flushed. The health port is not used, because replacements for kube-proxy serve
+/// that too.
 const METRICS_PORT: u16 = 10249;
 const STEP: &str = "look for kube-proxy's rules";
 
-/// Whether kube-proxy runs, or has left its rules. It blocks.
+/// Returns true if kube-proxy is running on this node, or has left its rules in the kernel. This
+/// call blocks.
 pub fn has_kube_proxy(host: &Host) -> Result<bool, Error> {
     let tables = Nftables::open()?.foreign_tables().during(STEP)?;
     Ok(tables.iter().any(|table| table.name == NFTABLES_TABLE)

@@ -1,4 +1,5 @@
-//! The maps of `bpf/services.c` that the agent uses, with their keys and values. Pure.
+//! Declares the eBPF maps of `bpf/services.c` that the agent uses, and the Rust types that mirror
+//! their keys and values. This module does no I/O.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -14,7 +15,7 @@ pub const NO_FALLBACK: Pinned<Cookie, u32> = Pinned::new("no_fallback");
 pub const NODE_ADDRESSES: Pinned<Ipv6Addr, u32> = Pinned::new("node_addresses");
 pub const FRONTENDS: Pinned<Endpoint, FrontendValue> = Pinned::new("frontends");
 pub const BACKEND_PAGES: Pinned<SlotKey, BackendPage> = Pinned::new("backend_pages");
-/// Release 0.3.0 has an entry for each slot.
+/// The map of backends that release 0.3.0 used, with a separate entry for each slot.
 pub const UNPAGED_BACKENDS: Pinned<SlotKey, BackendValue> = Pinned::new("backends");
 pub const MEMBERS: Pinned<Member, u32> = Pinned::new("members");
 pub const UDP_CONNECTIONS: Pinned<Cookie, Member> = Pinned::new("udp_connections");
@@ -25,11 +26,13 @@ pub const DIVERTED: Pinned<Destination, u32> = Pinned::new("diverted");
 pub const PROBE: Pinned<u32, Probe> = Pinned::new("probe");
 pub const EXPIRY: Pinned<u32, Expiry> = Pinned::new("expiry");
 
+/// The number of backend slots in one entry of the map `backend_pages`. Slots share an entry
+/// because the kernel's overhead per entry is larger than a slot.
 pub const PAGE_SLOTS: usize = 7;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// The kernel's id of a socket or a network namespace.
+/// The kernel's unique ID for a socket or a network namespace.
 pub type Cookie = u64;
 pub type Name = [u8; 128];
 
@@ -71,9 +74,9 @@ c_structs! {
         namespace: Cookie,
         frontend: Endpoint,
         backend: Endpoint,
-        /// Its port is 0 until the connection is established.
+        /// The socket's local address and port. The port is 0 until the connection is established.
         local: Endpoint,
-        /// The sequence number of the backend's first byte.
+        /// The TCP sequence number of the first byte that the backend sends.
         first_sequence: u32,
     }
 
@@ -83,9 +86,10 @@ c_structs! {
     }
 
     struct Destination {
-        /// Of the port and the address.
+        /// The prefix length for the longest-prefix match. It counts the 32 bits of `port`,
+        /// followed by the bits of `address`.
         prefix_bits: u32,
-        /// 0 = all.
+        /// The destination port, or 0 to match all ports.
         port: u32,
         address: Ipv6Addr,
     }
@@ -95,17 +99,19 @@ c_structs! {
         namespace: Cookie,
     }
 
-    /// When the programs leave Services to kube-proxy, unless the agent moves that time on.
+    /// The deadline at which the eBPF programs stop translating Services and leave them to
+    /// kube-proxy, unless the agent extends it.
     #[derive(Default)]
     struct Expiry {
-        /// On the boot-time clock.
+        /// The deadline, in seconds since boot.
         at_seconds: u32,
-        /// Without it nothing expires.
+        /// Non-zero if the node runs kube-proxy. Otherwise the deadline is ignored.
         has_kube_proxy: u32,
     }
 }
 
-/// As `mix` in the programs computes it.
+/// Computes the checksum of a map entry, in the same way as the function `mix` in the eBPF
+/// programs.
 fn checksum(key: &[u8], value: &[u8]) -> u32 {
     let words = key.as_chunks().0.iter().chain(value.as_chunks().0);
     words.fold(0, |sum, word| {
@@ -205,9 +211,10 @@ impl PodAddresses {
 }
 
 impl Destination {
+    /// The length of a full key: 32 bits for the port and 128 bits for the address.
     const BITS: u32 = 32 + 128;
 
-    /// None = all.
+    /// Builds a map key for a network and a port. `None` matches any address or any port.
     pub fn new(network: Option<IpNet>, port: Option<u16>) -> Self {
         let network = network.unwrap_or(IpNet::V6(Default::default()));
         Self {
@@ -217,7 +224,8 @@ impl Destination {
         }
     }
 
-    /// As the programs' lookup decides.
+    /// Returns true if this key matches `frontend`, using the same logic as the eBPF programs' map
+    /// lookup.
     pub fn contains(self, frontend: Frontend) -> bool {
         let differing = self.address.to_bits() ^ mapped(frontend.address).to_bits();
         [0, frontend.port.into()].contains(&self.port)

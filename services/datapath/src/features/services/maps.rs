@@ -1,4 +1,4 @@
-//! The pinned maps that the agent writes.
+//! Reads and writes the pinned eBPF maps that hold the Services' frontends and backends.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,7 +13,8 @@ use crate::kernel::bpf::{self, Map};
 
 #[derive(Debug)]
 pub struct Maps {
-    /// From the cookie to a name for people.
+    /// The network namespaces for which Services are translated. It maps each namespace's cookie to
+    /// a human-readable name.
     pub namespaces: Map<Cookie, Name>,
     node_addresses: Map<Ipv6Addr, u32>,
     frontends: Map<Endpoint, FrontendValue>,
@@ -38,7 +39,8 @@ impl Maps {
             let header = Write::Header(Some(value.header()));
             table.record(key.to_frontend(), [header]);
         }
-        // Sorted, because each record packs the frontend's lists again.
+        // Sort the keys, so that each frontend is recorded in one call. Every call to `record`
+        // repacks that frontend's lists.
         for pages in
             sorted(self.backends.pages()).chunk_by(|one, next| one.frontend == next.frontend)
         {
@@ -78,7 +80,8 @@ impl Maps {
         keys.map(|key| key.to_canonical()).collect()
     }
 
-    /// Keeps `present` equal to the map.
+    /// Updates the eBPF map of node addresses to `wanted`. `present` is the caller's copy of the
+    /// map, and is updated after each successful write.
     pub fn set_node_addresses(
         &mut self,
         present: &mut BTreeSet<IpAddr>,

@@ -1,4 +1,5 @@
-//! Which network namespaces have their Services translated. The programs know a namespace by its cookie, which the kernel never uses again.
+//! Tracks the network namespaces for which Services are translated. The eBPF programs identify a
+//! namespace by its cookie, an ID that the kernel never reuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,7 +13,7 @@ use crate::kernel::bpf;
 use crate::model::error::{During, Error};
 use crate::{Attachment, Namespace, Owner};
 
-/// The name of the node's own namespace.
+/// The display name for the node's own network namespace.
 const NODE: &str = "the node";
 
 #[derive(Debug)]
@@ -20,12 +21,15 @@ pub struct Namespaces {
     folder: PathBuf,
     node_cookie: Cookie,
     no_fallback: bpf::Map<Cookie, u32>,
-    /// The pods that do not opt out, with their cookies. An owner may come back with another namespace, so the ADD's time is in the key.
+    /// The pods that have not opted out of Service translation, each with the cookie of its network
+    /// namespace. The key includes the time of the CNI ADD, because the same container may be added
+    /// again with a different namespace.
     pods: BTreeMap<(Owner, u64), (Attachment, Cookie)>,
 }
 
 impl Namespaces {
-    /// In the node's namespace, once the programs are attached.
+    /// Opens the maps and reads the cookie of the node's network namespace. Call this in that
+    /// namespace, after the eBPF programs have been attached.
     pub fn new(folder: &Path) -> Result<Self, Error> {
         Ok(Self {
             folder: folder.to_owned(),
@@ -35,8 +39,9 @@ impl Namespaces {
         })
     }
 
-    /// Makes the map list the node and those of these pods that it lists already, or that may join.
-    /// One pod's failure does not concern the others.
+    /// Updates the eBPF map of translated namespaces. It then lists the node, and each of `pods`
+    /// that was already listed or for which `may_join` returns true. An error for one pod does not
+    /// affect the others.
     pub fn set<'a>(
         &mut self,
         maps: &mut Maps,
@@ -76,7 +81,8 @@ impl Namespaces {
             .try_for_each(|cookie| self.no_fallback.insert(cookie, &1))
     }
 
-    /// An entry that stays is not written again, because a program could miss it meanwhile.
+    /// Adds and removes entries in the eBPF map of translated namespaces. Unchanged entries are not
+    /// rewritten, because an eBPF program could miss an entry while it is being replaced.
     fn write(&self, maps: &mut Maps, may_join: impl Fn(&Attachment) -> bool) -> Result<(), Error> {
         let present = BTreeSet::from_iter(maps.namespaces.keys());
         let pods = self
@@ -95,13 +101,15 @@ impl Namespaces {
         missing.try_for_each(|(cookie, name)| maps.namespaces.insert(&cookie, &bpf::name(name)))
     }
 
-    /// Those whose packets all pass the node. The others reach a backend by another link, and with another address, than a Service.
+    /// Returns the pods whose traffic all passes through the node's network stack. Other pods use a
+    /// different interface and source address for a backend than for a Service.
     pub fn veth_pods(&self) -> impl Iterator<Item = (Cookie, &Attachment)> {
         let pods = self.pods.values().map(|(pod, cookie)| (*cookie, pod));
         pods.filter(|(_, pod)| pod.request.mode.direct().is_none())
     }
 
-    /// Call it in the node's namespace.
+    /// Opens the network namespace that has this cookie. The calling thread must be in the node's
+    /// namespace.
     pub fn by_cookie(&self, cookie: Cookie) -> Option<Namespace> {
         if cookie == self.node_cookie {
             return Namespace::current().ok();
@@ -115,20 +123,25 @@ impl Namespaces {
     }
 }
 
-/// A pod that sends by an ENI itself passes the node only for the CIDRs that it routes there.
+/// Returns true if the pod's connections to Services pass through the node, where kube-proxy can
+/// handle them. A pod that sends directly through an ENI passes the node only for the CIDRs that it
+/// routes there.
 pub fn reaches_kube_proxy(pod: &Attachment) -> bool {
     let mut routes = pod.request.routes.iter();
     pod.request.mode.direct().is_none()
         || routes.any(|route| route.via_node && route.to.addr() != crate::NODE_LOCAL_DNS)
 }
 
-/// The node's, then those of the pods that still have one.
+/// Opens the node's network namespace, followed by those of the `pods` whose namespace still
+/// exists.
 pub fn open(pods: &[Attachment]) -> impl Iterator<Item = Namespace> {
     let pods = pods.iter().filter_map(Attachment::namespace);
     Namespace::current().into_iter().chain(pods)
 }
 
-/// Of the calling thread's namespace. No safe call reads SO_NETNS_COOKIE, so the program on `connect` tells it. No packet is sent.
+/// Returns the cookie of the calling thread's network namespace. Safe Rust has no call that reads
+/// `SO_NETNS_COOKIE`, so this connects a UDP socket, and the eBPF `connect` program writes the
+/// cookie to a map. No packet is sent.
 fn cookie(folder: &Path) -> Result<Cookie, Error> {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).during("open a socket")?;
     let probe = Probe {
@@ -136,7 +149,8 @@ fn cookie(folder: &Path) -> Result<Cookie, Error> {
         namespace: 0,
     };
     PROBE.write(folder, probe)?;
-    // The program runs before the kernel looks for a route.
+    // Ignore the result of `connect`. The eBPF program runs before the kernel looks up a route, so
+    // a failure does not matter.
     drop(socket.connect((Ipv4Addr::LOCALHOST, 0)));
     match PROBE.read(folder)?.namespace {
         0 => Err(Error::Config(

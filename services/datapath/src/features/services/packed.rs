@@ -1,8 +1,10 @@
-//! A list of backends in 7 bytes for each IPv4 one, where a `SocketAddr` takes 32. A large cluster has a million of them. Pure.
+//! A compact list of Service backends. It needs 7 bytes for an IPv4 backend, whereas a `SocketAddr`
+//! needs 32. This matters because a large cluster has a million backends. This module does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
-/// For each: the length of its address, the address and the port. A gap is a single zero.
+/// A list of backends, encoded as bytes. Each backend is stored as its address length, its address
+/// and its port. An empty slot is a single zero byte.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Packed(Box<[u8]>);
 
@@ -25,7 +27,8 @@ impl Packed {
             }
             bytes.extend_from_slice(&backend.port().to_be_bytes());
         }
-        // A copy, because shrinking would leave a hole in the heap.
+        // Copy the bytes into an allocation of the exact size. Shrinking the vector in place would
+        // fragment the heap.
         Self(bytes.as_slice().into())
     }
 
