@@ -1,5 +1,5 @@
-//! The one view of the node's links, routes and rule sets. Each part is read when it is first needed, and again after the monitor has
-//! heard of a change.
+//! A shared, cached view of the node's interfaces, routes and netfilter rules. Each part is read
+//! from the kernel when it is first needed, and again after the kernel reports a change.
 
 pub mod bridged;
 pub mod monitor;
@@ -25,10 +25,12 @@ use monitor::Monitor;
 use networks::NodeNetworks;
 use rules::LegacyTables;
 
-/// A change that the kernel does not announce shows after this time.
+/// The maximum age of a cached value. This bounds how long it takes to notice a change for which
+/// the kernel sends no notification.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
-/// The network namespace of the threads that use it. Each part has its own lock, so a slow read of rules delays no reader of links.
+/// A cached view of the network namespace in which its calling threads run. Each part has its own
+/// lock, so a slow read of netfilter rules does not delay a read of the interfaces.
 #[derive(Debug)]
 pub struct Host {
     pub monitor: Monitor,
@@ -51,7 +53,7 @@ struct Reading<T> {
 }
 
 impl Host {
-    /// Opens the view, and reads nothing yet.
+    /// Creates the view, without reading anything from the kernel yet.
     pub fn open() -> io::Result<Self> {
         Ok(Self {
             monitor: Monitor::open()?,
@@ -69,38 +71,42 @@ impl Host {
         self.links.get(version, || Kernel::open()?.links())
     }
 
-    /// The node's addresses with their prefix lengths, each behind its link's index.
+    /// Returns the node's addresses with their prefix lengths, each paired with the index of its
+    /// interface.
     pub fn addresses(&self) -> Result<Arc<Vec<(u32, IpNet)>>, Error> {
         let version = self.monitor.version(Source::Links);
         self.addresses.get(version, || Kernel::open()?.addresses())
     }
 
-    /// The index of kube-proxy's link, which has the Services' addresses in its mode `ipvs`.
+    /// Returns the index of `kube-ipvs0`, if it exists. In IPVS mode, kube-proxy puts the Services'
+    /// addresses on that interface.
     pub(crate) fn ipvs_link(&self) -> Result<Option<u32>, Error> {
         Ok(Kernel::open()?.link(IPVS_LINK)?.map(|link| link.index))
     }
 
-    /// Other programs' routing rules.
+    /// Returns the routing rules that other programs have installed.
     pub(crate) fn routing_rules(&self) -> Result<Arc<Vec<ForeignRule>>, Error> {
         let version = self.monitor.version(Source::Routing);
         self.routing_rules
             .get(version, || Kernel::open()?.foreign_rules())
     }
 
-    /// The networks that the node is attached to, and its default routes.
+    /// Returns the networks to which the node is attached, and its default gateways.
     pub fn networks(&self) -> Result<Arc<NodeNetworks>, Error> {
-        // Routes go with their link, unannounced.
+        // Also invalidate the cache when an interface changes. The kernel deletes an interface's
+        // routes without a separate notification.
         let versions = [Source::Links, Source::Routing].map(|source| self.monitor.version(source));
         self.networks
             .get(versions.into_iter().sum(), || NodeNetworks::read(self))
     }
 
-    /// The MACs of those among the links that may be ENIs.
+    /// Returns the MAC addresses of those `changed` interfaces that could be ENIs.
     pub fn cards(&self, changed: &ChangedLinks) -> Result<BTreeSet<Mac>, Error> {
         let mut kernel = Kernel::open()?;
         let mut links = Vec::new();
         match changed.indexes() {
-            // Each pod's start changes a link, and a list of all takes milliseconds on a full node.
+            // Query only the changed interfaces. Every pod start changes one, and listing all
+            // interfaces takes milliseconds on a full node.
             Some(indexes) => {
                 for index in indexes {
                     links.extend(kernel.link_at(*index)?);
@@ -114,7 +120,9 @@ impl Host {
 }
 
 impl<T> Cached<T> {
-    /// Reads the value again unless it has this version. Without a version nobody would tell of a change.
+    /// Returns the cached value if it is at least at `version` and is not too old, and otherwise
+    /// calls `read`. If `version` is `None`, change notifications are unavailable, so the value is
+    /// always read again.
     fn get<E>(
         &self,
         version: Option<u64>,
@@ -138,7 +146,8 @@ impl<T> Cached<T> {
     }
 }
 
-/// A panic leaves none of these values half changed.
+/// Locks a mutex even if it is poisoned. That is safe here, because a panic cannot leave any of the
+/// protected values partly updated.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! Finds other programs of the node that want one of Berth's BGP sessions. The speaker's `OVERVIEW.md` has the design.
+//! Detects other programs on the node that try to use a BGP session with the same router and local
+//! address as Berth. The design is described in the `OVERVIEW.md` of `services/bgp`.
 
 mod source;
 mod table;
@@ -16,38 +17,46 @@ use crate::kernel::tcp_sockets::{self, ESTABLISHED, LISTEN, Port, SYN_SENT, TcpS
 use crate::model::error::Error;
 use table::{Seen, id};
 
-/// The SO_PRIORITY of Berth's own sessions. Unlike a mark, it changes no route. Its low bits mean "interactive" to a queue.
+/// The `SO_PRIORITY` value that identifies the packets of Berth's own BGP sessions. Unlike a packet
+/// mark, it does not affect routing. Its low bits select the "interactive" class in queueing
+/// disciplines.
 pub const OWN_PRIORITY: u32 = 0xbe57_0006;
 const BGP_PORT: u16 = 179;
+/// How often the list of sockets that listen on the BGP port is read again, and the nftables table
+/// is repaired.
 const REFRESH_EVERY: Duration = Duration::from_secs(2);
 
-/// A router takes one session for each of these.
+/// A pair of a local address and a BGP router. A router accepts only one session for each such
+/// pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Peering {
     pub local: IpAddr,
     pub router: SocketAddr,
 }
 
-/// Its table outlasts it, and goes on recording.
+/// Watches for other BGP speakers on this node. Its nftables table stays in the kernel after this
+/// value is dropped, and keeps recording their connections.
 #[derive(Debug, Default)]
 pub struct SpeakerWatch {
-    /// By the peer's name.
+    /// The watched sessions, keyed by the name of the BGP peer.
     peerings: BTreeMap<String, Peering>,
     table: ManagedTable,
-    /// The keys of each set as last read, for when another program flushes the ruleset.
+    /// The keys that each nftables set had when it was last read. They are used to refill the sets
+    /// if another program flushes the ruleset.
     keys: BTreeMap<String, Vec<Vec<u8>>>,
     listeners: Vec<TcpSocket>,
     refreshed_at: Option<Instant>,
     has_failed: bool,
 }
 
-/// Deletes the table.
+/// Deletes the nftables table that records other programs' BGP connections.
 pub fn remove() -> Result<(), Error> {
     ManagedTable::remove([id()])
 }
 
 impl Peering {
-    /// Whether another process has a connection with the router, or is opening one. The kernel walks all connections for it.
+    /// Returns true if another process has a TCP connection with the router, or is opening one.
+    /// This is expensive, because the kernel scans all connections.
     pub fn has_other_socket(self) -> bool {
         !self.other_sockets(ESTABLISHED | SYN_SENT).is_empty()
     }
@@ -66,14 +75,16 @@ impl Peering {
         ends.local.ip() == self.local && (ends.peer == self.router || is_accepted)
     }
 
-    /// Then the program on BGP's port is the router itself.
+    /// Returns true if the router runs on this node. In that case, the program that listens on the
+    /// BGP port is the router itself, and not a competing speaker.
     fn is_within_node(self) -> bool {
         self.router.ip().is_loopback() || self.router.ip() == self.local
     }
 }
 
 impl SpeakerWatch {
-    /// Call it before asking about the peering. It also repairs the table.
+    /// Starts or continues watching a BGP session, and repairs the nftables table if necessary.
+    /// Call this before any query about `peering`.
     pub fn watch(&mut self, peer: &str, peering: Peering) {
         let is_new = self.peerings.insert(peer.to_owned(), peering) != Some(peering);
         if is_new
@@ -86,7 +97,8 @@ impl SpeakerWatch {
         }
     }
 
-    /// Forgets all other peers. Without any, it deletes the table, also that of an earlier run.
+    /// Stops watching all BGP peers except `peers`. If none remain, this deletes the nftables
+    /// table, even if an earlier agent process created it.
     pub fn retain(&mut self, peers: &BTreeSet<String>) {
         let had_some = !self.peerings.is_empty();
         self.peerings.retain(|name, _| peers.contains(name));
@@ -96,17 +108,21 @@ impl SpeakerWatch {
         }
     }
 
-    /// Whether another program speaks BGP with the router, or did so within its restart time.
+    /// Returns true if another program is exchanging BGP messages with the router, or did so within
+    /// the usual BGP restart time.
     pub fn has_speaker(&mut self, peering: Peering) -> bool {
         self.has(Seen::Speaking, peering)
     }
 
-    /// Whether another program has just begun to connect. If Berth leaves within a second, the router sees only that one.
+    /// Returns true if another program has just started to connect to the router. Its first SYN is
+    /// dropped, so if Berth closes its own session within a second, the router never sees two
+    /// connections.
     pub fn has_dialer(&mut self, peering: Peering) -> bool {
         self.has(Seen::Dialing, peering)
     }
 
-    /// The inode of the socket that would get a connection from the router.
+    /// Returns the inode of the listening socket that would accept a BGP connection from the
+    /// router, if there is one.
     pub fn listener(&self, peering: Peering) -> Option<u32> {
         let fits = |one: &&TcpSocket| {
             let address = one.ends.local.ip();
@@ -151,7 +167,7 @@ impl SpeakerWatch {
 
     fn write(&mut self) -> Result<(), Error> {
         let wanted = table::table(self.peerings.values());
-        // The rules fill the sets, so only the chains are compared.
+        // Compare only the chains, because the kernel fills the sets at run time.
         if self.table.verify()
             && self
                 .table
@@ -165,7 +181,8 @@ impl SpeakerWatch {
         self.table.write(filled)
     }
 
-    /// What the old table had, and the sessions that began while no rule watched them.
+    /// Fills the sets of a new table with the old table's elements, and with other programs'
+    /// sessions that were established while no rule was recording them.
     fn with_elements(&mut self, mut table: Table) -> Table {
         let sockets = Vec::from_iter(
             self.peerings

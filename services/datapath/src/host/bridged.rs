@@ -1,6 +1,8 @@
-//! Tells frames that only cross one of the node's bridges from packets that the node routes. Pure.
+//! Distinguishes frames that only cross one of the node's bridges from packets that the node
+//! routes. This module does no I/O.
 //!
-//! With `br_netfilter` both pass the same hooks, under the bridge's name and with the packet type `host`.
+//! With `br_netfilter`, both kinds pass through the same netfilter hooks, with the bridge as their
+//! interface and with the packet type `host`.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,7 @@ use crate::Mac;
 use crate::kernel::Link;
 use crate::kernel::nftables::{Field, Rule, Step};
 
-/// The MAC of each bridge, by its name.
+/// Maps the name of each bridge to its MAC address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bridges(BTreeMap<String, Mac>);
 
@@ -22,7 +24,9 @@ impl Bridges {
         self.0.keys().map(String::as_str)
     }
 
-    /// Rules that end a chain for bridged frames, at the hooks `prerouting` and `forward`.
+    /// Builds nftables rules that accept bridged frames, so that they skip the rest of a chain. A
+    /// frame is bridged if its destination MAC is not the bridge's own. The rules work at the
+    /// `prerouting` and `forward` hooks.
     pub fn skip(&self) -> impl Iterator<Item = Rule> {
         self.0.iter().map(|(name, mac)| {
             Rule::from([

@@ -1,4 +1,5 @@
-//! The one listener to the kernel's notifications. It subscribes only to what somebody has asked for.
+//! Receives the kernel's netlink notifications for the whole agent, and passes them to listeners.
+//! It subscribes to a kind of notification only when a caller first needs it.
 
 use std::fmt;
 use std::io;
@@ -14,7 +15,8 @@ use tracing::warn;
 use super::locked;
 use crate::kernel::monitor::{HostChanges, RuleFilter, Source, drain, is_pods_route};
 
-/// Their places are their keys in the epoll instance. The pods' namespaces follow.
+/// The kinds of kernel notification. The index of each is its key in the epoll instance. Higher
+/// keys belong to the pods' network namespaces.
 const SOURCES: [Source; 4] = [
     Source::Links,
     Source::Routing,
@@ -22,27 +24,31 @@ const SOURCES: [Source; 4] = [
     Source::Nftables,
 ];
 
-/// A kind of change that a listener can wait for.
+/// A kind of change in the kernel that a listener can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
-    /// Links, with their addresses, qdiscs, filters and forwarding settings.
+    /// Changes to interfaces, including their addresses, qdiscs, filters and forwarding settings.
     Links,
-    /// Routes other than the pods', routing rules, and IPsec policies.
+    /// Changes to routing rules, IPsec policies, and routes other than those of pods.
     Routing,
-    /// Other programs' tables and base chains in nftables, and what a watching reader has read.
+    /// Changes to other programs' nftables tables and base chains, and to the chains and sets that
+    /// were read with `Depth::Watched`.
     Rules,
-    /// The same for a reader that watches NAT chains.
+    /// Changes to other programs' nftables tables and base chains, and to the NAT chains and sets
+    /// that were read with `Depth::WatchedNat`.
     Nat,
-    /// Routes and rules inside the watched pods.
+    /// Changes to routes and rules inside the network namespaces of watched pods.
     Namespaces,
 }
 
 type Listener = Box<dyn Fn(&HostChanges) + Send>;
 
-/// Listens in the network namespace of the threads that use it.
+/// Receives the kernel's change notifications for the network namespace in which its calling
+/// threads run.
 pub struct Monitor {
     epoll: OwnedFd,
-    /// None = the kernel has refused the subscription.
+    /// One lazily opened subscription for each kind of notification. It holds `None` if the kernel
+    /// refused the subscription.
     subscriptions: [OnceLock<Option<Subscription>>; 4],
     rule_filter: Mutex<RuleFilter>,
     listeners: Mutex<Vec<(Topic, Listener)>>,
@@ -50,11 +56,11 @@ pub struct Monitor {
 
 struct Subscription {
     socket: Socket,
-    /// A counter that grows with each change that matters.
+    /// A counter that is incremented whenever a relevant change is reported.
     version: Mutex<u64>,
 }
 
-/// The subscription to a pod's namespace, which it keeps alive.
+/// A subscription to changes in a pod's network namespace. Its sockets keep that namespace alive.
 #[derive(Debug)]
 pub struct NamespaceWatch([Socket; 2]);
 
@@ -68,7 +74,8 @@ impl Monitor {
         })
     }
 
-    /// Calls `listener` after each change of this kind. It must not block.
+    /// Registers `listener` to be called after each change of this kind. The listener must not
+    /// block.
     pub fn listen(&self, topic: Topic, listener: impl Fn(&HostChanges) + Send + 'static) {
         locked(&self.listeners).push((topic, Box::new(listener)));
         for source in SOURCES.into_iter().filter(|source| {
@@ -78,7 +85,8 @@ impl Monitor {
         }
     }
 
-    /// Waits for notifications, and tells the listeners. It returns only after an error.
+    /// Waits for kernel notifications in a loop, and calls the listeners. It returns only if an
+    /// error occurs.
     pub fn run(&self) -> io::Result<()> {
         loop {
             let mut events = Vec::<epoll::Event>::with_capacity(64);
@@ -96,10 +104,12 @@ impl Monitor {
         }
     }
 
-    /// Watches the calling thread's namespace. Listeners hear of it by this id.
+    /// Subscribes to changes in the calling thread's network namespace. Listeners receive `id` when
+    /// that namespace changes.
     pub(crate) fn watch_namespace(&self, id: u64) -> io::Result<NamespaceWatch> {
         let key = id.saturating_add(SOURCES.len() as u64);
-        // The watch's owner reads the notifications, so each is announced only once.
+        // Use edge-triggered epoll, so that each notification wakes the monitor only once. The
+        // monitor does not read these sockets. The owner of the watch does.
         let open = |source| self.subscribe(source, key, EventFlags::IN | EventFlags::ET);
         Ok(NamespaceWatch([
             open(Source::Nftables)?,
@@ -107,8 +117,9 @@ impl Monitor {
         ]))
     }
 
-    /// A number that changes with what the source announces; none if it announces nothing. Waiting notifications are read first, so
-    /// a change counts as soon as it was made.
+    /// Returns a counter that increases whenever `source` reports a relevant change, or `None` if
+    /// the subscription failed. It first processes all queued notifications, so the counter
+    /// reflects every change that has been made so far.
     pub(super) fn version(&self, source: Source) -> Option<u64> {
         let subscription =
             self.subscriptions[source as usize].get_or_init(|| self.open_source(source));
@@ -143,7 +154,7 @@ impl Monitor {
 
     fn open_source(&self, source: Source) -> Option<Subscription> {
         let socket = self.subscribe(source, source as u64, EventFlags::IN);
-        // A kernel may well have no IPsec.
+        // Do not warn about IPsec, because many kernels are built without it.
         if let Err(reason) = &socket
             && source != Source::Ipsec
         {
@@ -178,7 +189,8 @@ impl fmt::Debug for Monitor {
 }
 
 impl NamespaceWatch {
-    /// Discards the notifications so far. Returns false if they keep coming.
+    /// Discards all queued notifications. Returns false if more keep arriving, so that the queue
+    /// could not be emptied.
     pub fn clear(&self) -> bool {
         self.0.iter().all(|socket| drain(socket, |_| ()))
     }

@@ -1,4 +1,4 @@
-//! Reads the networks that the node itself is attached to.
+//! Reads the networks to which the node itself is attached.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,35 +10,36 @@ use crate::host::uplink::is_strict;
 use crate::kernel::{IPVS_LINK, Kernel, Link};
 use crate::{Error, Host, Mac};
 
-/// The node's own networks, on all links.
+/// The networks on all of the node's own interfaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeNetworks {
     pub(crate) all: Vec<Network>,
-    /// The gateways of the default routes.
+    /// The gateways of the node's default routes.
     pub(crate) routers: Vec<IpAddr>,
-    /// By which other nodes know this one on its LANs.
+    /// The MAC addresses that this node uses on its LANs. Other nodes recognise it by them.
     pub macs: Vec<Mac>,
-    /// Those that lead to other machines.
+    /// The node's bridges that connect to other machines.
     pub(crate) bridges: Bridges,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// The node's address, with the network's prefix length.
+    /// The node's address in this network, with the network's prefix length.
     pub address: IpNet,
     pub link: String,
     pub kind: LinkKind,
-    /// The link's reverse-path filter is strict.
+    /// True if the interface uses strict reverse-path filtering.
     pub is_strict: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkKind {
-    /// A default route leaves by it.
+    /// An interface that a default route uses.
     Default,
-    /// Another network card, or a bond, VLAN or bridge on one.
+    /// Any other network card, or a bond, VLAN or bridge on top of one.
     Card,
-    /// A bridge of containers or virtual machines, a VPN, or the loopback. Other nodes cannot reach its hosts.
+    /// A bridge for containers or virtual machines, a VPN, or the loopback interface. Other nodes
+    /// cannot reach the hosts behind it.
     Private,
 }
 
@@ -75,7 +76,8 @@ impl NodeNetworks {
         })
     }
 
-    /// The link whose network holds the subnet. A private one with exactly this subnet is the bridge of the node's earlier plugin.
+    /// Returns the name of the interface whose network contains `subnet`. A private interface with
+    /// exactly this subnet is ignored, because it is the bridge of the node's previous CNI plugin.
     pub fn link_of(&self, subnet: IpNet) -> Option<&str> {
         let holders = self.all.iter().filter(|own| {
             own.address.contains(&subnet)
@@ -85,7 +87,8 @@ impl NodeNetworks {
         narrowest.map(|own| own.link.as_str())
     }
 
-    /// The networks that the node shares with other machines. Those of the default routes come first.
+    /// Returns the networks that the node shares with other machines. Those on the interfaces of
+    /// default routes come first.
     pub fn lans(&self) -> Vec<IpNet> {
         let shared = self.all.iter().filter(|own| {
             own.kind != LinkKind::Private && own.address.prefix_len() < own.address.max_prefix_len()
@@ -102,8 +105,9 @@ impl NodeNetworks {
     }
 }
 
-/// Of the cards with an address, and of bonded ones, which may send under their own. Pods' links and ENIs have no address, so their
-/// coming and going changes nothing.
+/// Returns the MAC addresses of the network cards that have an IP address, and of bonded cards,
+/// which may send with their own MAC. Pod interfaces and ENIs have no IP address, so adding or
+/// removing them does not change the result.
 fn macs(networks: &[Network], links: &[Link]) -> Vec<Mac> {
     let is_on_lan = |link: &&Link| {
         let is_its = |own: &Network| own.kind != LinkKind::Private && own.link == link.name;
@@ -114,7 +118,8 @@ fn macs(networks: &[Network], links: &[Link]) -> Vec<Mac> {
     macs.into_iter().collect()
 }
 
-/// A node in a container has veths for cards.
+/// Returns true if `link` is a network card, or is built on one. A veth can count too, because a
+/// node that runs in a container has veths instead of cards.
 fn is_card(link: &Link, all: &[Link]) -> bool {
     let is_port = |port: &Link| port.is_physical && port.controller == Some(link.index);
     !link.is_loopback && (link.is_physical || !link.is_stacked || all.iter().any(is_port))

@@ -1,4 +1,5 @@
-//! Finds the addresses that another network plugin hands out, by its devices and routes on the node.
+//! Detects the address ranges that another CNI plugin uses, from its interfaces and routes on the
+//! node.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,7 +10,8 @@ use crate::kernel::{Kernel, Link, MAIN};
 use crate::model::settings::overlap;
 use crate::{Error, Host};
 
-/// The beginnings of the names that Flannel, Calico, Cilium, kube-router and the plugin `bridge` give their links.
+/// The name prefixes of the interfaces that Flannel, Calico, Cilium, kube-router and the `bridge`
+/// plugin create.
 const LINKS: [&str; 8] = [
     "flannel",
     "cni0",
@@ -20,32 +22,38 @@ const LINKS: [&str; 8] = [
     "cilium_host",
     "kube-bridge",
 ];
-/// Flannel's daemon writes its whole range there, also the part that no node has yet.
+/// The file to which Flannel's daemon writes its whole address range, including the parts that no
+/// node uses yet.
 const FLANNEL_FILE: &str = "/run/flannel/subnet.env";
 const FLANNEL_KEYS: [&str; 2] = ["FLANNEL_NETWORK", "FLANNEL_IPV6_NETWORK"];
-/// The usual prefix lengths of a cluster's range, for IPv4 and for IPv6.
+/// The usual prefix lengths of a cluster's pod range, for IPv4 and for IPv6.
 const USUAL_LENGTHS: [u8; 2] = [16, 48];
-/// A shorter prefix is a default route or a half of one.
+/// The shortest prefix that can be a plugin's range. Anything shorter is taken to be a default
+/// route, or one half of a split default route.
 const LENGTH_MIN: u8 = 8;
 
-/// The other plugin's ranges, each with the place where it shows.
+/// The address ranges of another CNI plugin, each with a description of where it was found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherPlugin(BTreeMap<IpNet, String>);
 
 impl OtherPlugin {
-    /// The links are cheap to list, which spares most nodes the reading of their routes.
+    /// Returns true if the node has an interface of another CNI plugin. This check is cheap, and
+    /// saves most nodes from having to read their routes.
     pub fn has_links(host: &Host) -> Result<bool, Error> {
         Ok(host.links()?.iter().any(is_plugins))
     }
 
-    /// Calico's blackholes and routes without a tunnel look like any other program's, so they count only inside Berth's `subnets`.
+    /// Collects the other plugin's ranges from its interfaces, its routes and Flannel's file.
+    /// Calico's blackhole routes and unencapsulated routes look like those of any other program, so
+    /// they count only if they lie inside Berth's `subnets`.
     pub fn read(host: &Host, subnets: &[IpNet]) -> Result<Self, Error> {
         let links = host.links()?;
         let theirs = links.iter().filter(|link| is_plugins(link));
         let theirs = BTreeMap::from_iter(theirs.map(|link| (link.index, link)));
         let on_link = |index: u32, range: IpNet| {
             let link = theirs.get(&index)?;
-            // A bridge with exactly the subnet is host-local's, whose pods Berth takes over.
+            // Ignore a bridge that has exactly one of Berth's subnets. It belongs to the
+            // `host-local` IPAM plugin, whose pods Berth takes over.
             let is_inherited = link.is_bridge && subnets.contains(&range);
             (!is_inherited).then(|| format!("on {}", link.name))
         };
@@ -80,7 +88,8 @@ impl OtherPlugin {
         }
     }
 
-    /// The file outlives Flannel, so a range counts only while the kernel has a part of it.
+    /// Adds the ranges from Flannel's file. The file remains after Flannel is removed, so a range
+    /// counts only if part of it is still configured in the kernel.
     fn add_flannels(&mut self, file: &str) {
         for (key, value) in file.lines().filter_map(|line| line.split_once('=')) {
             if FLANNEL_KEYS.contains(&key)
@@ -93,13 +102,16 @@ impl OtherPlugin {
         }
     }
 
-    /// Names a range that overlaps the subnet: "10.244.1.0/24 on cni0".
+    /// Describes one of the other plugin's ranges that overlaps `subnet`, for example
+    /// "10.244.1.0/24 on cni0".
     pub fn overlap(&self, subnet: IpNet) -> Option<String> {
         let (range, place) = self.0.iter().find(|(range, _)| overlap(**range, subnet))?;
         Some(format!("{range} {place}"))
     }
 
-    /// Names a range outside `cidrs`. A family that the `subnets` lack has no calls between the networks.
+    /// Describes one of the other plugin's ranges that `cidrs` does not cover. A range is ignored
+    /// if Berth has no subnet of its IP family, because the two networks cannot exchange traffic in
+    /// that family.
     pub fn outside(&self, cidrs: &[IpNet], subnets: &[IpNet]) -> Option<String> {
         let cidrs = IpNet::aggregate(&cidrs.to_vec());
         let (range, place) = self.0.iter().find(|(range, _)| {
@@ -109,7 +121,9 @@ impl OtherPlugin {
         Some(format!("{range} {place}"))
     }
 
-    /// Estimates the plugin's whole ranges, because the kernel shows only the nodes' blocks. The estimate stops short of `services`.
+    /// Estimates the other plugin's cluster-wide ranges, because the kernel shows only the blocks
+    /// of individual nodes. Each block is widened to the usual prefix length, but never so far that
+    /// it overlaps `services`.
     pub fn cidrs(&self, services: &[IpNet]) -> Vec<IpNet> {
         let whole = self.0.iter().map(|(range, place)| {
             if place.ends_with(FLANNEL_FILE) {

@@ -1,25 +1,30 @@
-//! The one formula by which polling yields to its own cost. It matters only beside very many routes, rules or connections.
+//! Limits how often repeated work runs, based on how much CPU time it takes. This has an effect
+//! only on nodes with very many routes, rules or connections.
 
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// Work that a change asks for takes at most a tenth of a core.
+/// Work that a change triggers must wait for this multiple of its own CPU time, so it uses at most
+/// a tenth of a core.
 const REST_FACTOR: u32 = 10;
-/// Polling takes a fiftieth, unless that would make it wait longer than `PAUSE_MAX`.
+/// Periodic polling waits for this multiple of its own CPU time, so it uses a fiftieth of a core.
+/// The wait is capped at `PAUSE_MAX`.
 const PAUSE_FACTOR: u32 = 50;
+/// The longest wait between two polls, unless the work would then use more than a tenth of a core.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The pace of one repeated piece of work.
+/// Tracks the CPU cost of one repeated task, and computes how long to wait before running it again.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// The lower of the last two costs counts, so that one stall or one rare large round delays nothing.
+    /// The CPU times of the last two runs. The lower one is used, so that a single stall or an
+    /// unusually large run does not cause a long wait.
     costs: [Duration; 2],
     ended_at: Option<Instant>,
 }
 
 impl Pace {
-    /// Does the work, and notes the calling thread's processor time.
+    /// Runs `work`, and records how much CPU time the calling thread spent on it.
     pub fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         let begun = now();
@@ -28,18 +33,19 @@ impl Pace {
         outcome
     }
 
-    /// Notes work that has just ended.
+    /// Records the CPU time of a run that has just finished.
     pub fn note(&mut self, cost: Duration) {
         self.costs = [self.costs[1], cost];
         self.ended_at = Some(Instant::now());
     }
 
-    /// How long a change has to wait after the last run.
+    /// Returns the minimum wait after the last run before the task may run again in response to a
+    /// change.
     pub fn rest(&self) -> Duration {
         self.cost() * REST_FACTOR
     }
 
-    /// How long a run without a change has to wait.
+    /// Returns how long to wait after the last run before polling again if nothing has changed.
     pub fn pause(&self) -> Duration {
         PAUSE_MAX.min(self.cost() * PAUSE_FACTOR).max(self.rest())
     }

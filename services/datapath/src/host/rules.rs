@@ -1,5 +1,6 @@
-//! The one reader of other programs' netfilter rules. It gives nftables' and iptables-legacy's in one `model`, and reads a chain only
-//! when it is asked for, because kube-proxy has one for each endpoint.
+//! Reads the netfilter rules of other programs, from both nftables and iptables-legacy, and
+//! converts them to the common types in `model`. A chain is read only on request, because
+//! kube-proxy has a chain for every endpoint.
 
 pub mod evaluate;
 pub mod expressions;
@@ -26,32 +27,34 @@ use model::{BaseChain, Hook, Rule, Table};
 
 pub const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 
-/// What rules refer to.
+/// Resolves the objects that netfilter rules refer to: sets, ipsets and interfaces.
 pub trait Lookups {
     fn set(&mut self, table: &TableId, name: &str) -> Option<Vec<ListedElement>>;
     fn ip_set_name(&mut self, index: u16) -> Option<String>;
     fn ip_set(&mut self, name: &str) -> Option<IpSet>;
     fn link_name(&mut self, index: u32) -> Option<String>;
-    /// False if it is enough to know which field a set is asked for.
+    /// Returns true if the elements of sets should be read. If false, the caller only needs to know
+    /// which packet fields a rule looks up in a set.
     fn reads_sets(&self) -> bool {
         true
     }
 }
 
-/// How much a reader does beside reading chains and verdict maps.
+/// Selects what a rule reader does in addition to reading chains and verdict maps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Nothing, since a set may be a blocklist of any length.
+    /// Do not read sets, because a set may be an arbitrarily long blocklist.
     Chains,
-    /// The reader reads the sets too.
+    /// Also read the elements of sets.
     Sets,
-    /// The reader also has the monitor announce changes of all that it has read.
+    /// Also read sets, and have the monitor report later changes to everything that was read.
     Watched,
-    /// The same under the topic of NAT.
+    /// Like `Watched`, but changes are reported under `Topic::Nat`.
     WatchedNat,
 }
 
-/// One pass over the rules that the packets of one family meet. It reads each chain once.
+/// Reads the netfilter rules that apply to one IP family. Each chain is read from the kernel only
+/// once, and is then cached for the reader's lifetime.
 pub struct RuleReader<'a> {
     host: &'a Host,
     family: Family,
@@ -59,24 +62,26 @@ pub struct RuleReader<'a> {
     nftables: Nftables,
     legacy: BTreeMap<TableId, Arc<Listing>>,
     chains: BTreeMap<(Table, String), ListedChain>,
-    /// A lookup's failure, which voids its chain.
+    /// An error from looking up a set or an interface. It makes the read of the current chain fail.
     error: Option<io::Error>,
 }
 
-/// A chain's rules. One with a verdict map counts as a rule for each verdict.
+/// The rules of one netfilter chain. A rule with a verdict map is expanded into one rule for each
+/// verdict.
 #[derive(Clone, Debug)]
 pub struct ListedChain {
     pub rules: Rc<[Rule]>,
-    /// One for each of `rules`.
+    /// The original netfilter rule for each entry of `rules`, in the same order.
     pub origins: Rc<[Origin]>,
 }
 
-/// How an administrator knows a rule.
+/// Identifies a netfilter rule in the way that an administrator would see it.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// The rule's handle in nftables, or its number in iptables-legacy.
+    /// The rule's handle in nftables, or its position in the chain in iptables-legacy.
     pub id: u64,
-    /// The rule as it was listed.
+    /// The rule's raw form: its netlink attributes for nftables, or its line of text for
+    /// iptables-legacy.
     listed: Rc<[u8]>,
 }
 
@@ -93,24 +98,26 @@ impl Host {
         })
     }
 
-    /// Forgets what readers of [`Depth::Watched`] have read.
+    /// Stops watching the chains and sets that were read with [`Depth::Watched`].
     pub(crate) fn unwatch_rules(&self) {
         self.monitor.rule_filter().watched.clear();
     }
 
-    /// Forgets what readers of [`Depth::WatchedNat`] have read.
+    /// Stops watching the chains and sets that were read with [`Depth::WatchedNat`].
     pub(crate) fn unwatch_nat(&self) {
         self.monitor.rule_filter().watched_nat.clear();
     }
 
-    /// Call it after a change of iptables-legacy, which the kernel does not announce.
+    /// Discards the cached iptables-legacy tables. Call this after changing them, because the
+    /// kernel sends no notification for iptables-legacy.
     pub(crate) fn forget_legacy_tables(&self) {
         self.legacy_tables.forget();
     }
 }
 
 impl RuleReader<'_> {
-    /// The base chains in nftables, also those of iptables-nft. With many Services it takes a second to list them, so the host keeps them.
+    /// Returns other programs' base chains in nftables, including those of iptables-nft. The list
+    /// is cached, because reading it takes a second on a node with many Services.
     pub fn nftables_chains(&mut self) -> io::Result<Vec<BaseChain>> {
         let monitor = &self.host.monitor;
         let version = monitor.version(Source::Nftables);
@@ -120,7 +127,8 @@ impl RuleReader<'_> {
             monitor.rule_filter().bases.clone_from(&chains);
             io::Result::Ok(chains)
         })?;
-        // A table that ends with its owner's process is not announced.
+        // Drop cached chains whose table no longer exists. The kernel sends no notification when it
+        // deletes a table because its owning process has exited.
         let tables = self.nftables.foreign_tables()?;
         let active = chains.iter().filter(|chain| tables.contains(&chain.table));
         Ok(active
@@ -128,7 +136,8 @@ impl RuleReader<'_> {
             .collect())
     }
 
-    /// The base chains in those of these tables that iptables-legacy has.
+    /// Returns the base chains of the given iptables-legacy tables. Tables that do not exist are
+    /// skipped.
     pub fn legacy_chains(&mut self, tables: &[&str]) -> io::Result<Vec<BaseChain>> {
         let mut bases = Vec::new();
         for name in tables {
@@ -141,7 +150,8 @@ impl RuleReader<'_> {
         Ok(bases)
     }
 
-    /// The base chains in one table of iptables-legacy, which counts as empty if the program is missing.
+    /// Returns the base chains of one iptables-legacy table. If the iptables-legacy binary is
+    /// missing, the table is treated as empty.
     pub fn readable_legacy_chains(&mut self, table: &str) -> io::Result<Vec<BaseChain>> {
         match self.legacy_chains(&[table]) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -149,7 +159,7 @@ impl RuleReader<'_> {
         }
     }
 
-    /// A chain's rules, or none if there is no such chain.
+    /// Returns the rules of a chain. A chain that does not exist has no rules.
     pub fn chain(&mut self, table: &Table, name: &str) -> io::Result<ListedChain> {
         let key = (table.clone(), name.to_owned());
         if let Some(known) = self.chains.get(&key) {
@@ -209,12 +219,12 @@ impl RuleReader<'_> {
 }
 
 impl Origin {
-    /// Whether iptables-legacy has listed the rule just so.
+    /// Returns true if iptables-legacy listed the rule as exactly `text`.
     pub fn is(&self, text: &str) -> bool {
         *self.listed == *text.as_bytes()
     }
 
-    /// Whether the rule's comment, or any other part of it, has this text.
+    /// Returns true if `text` occurs in the rule's comment or in any other part of it.
     pub fn mentions(&self, text: &str) -> bool {
         self.listed
             .windows(text.len())
@@ -253,7 +263,8 @@ impl Lookups for RuleReader<'_> {
     }
 }
 
-/// None if the chain sees no packets of this family.
+/// Converts an nftables base chain to the common model. Returns `None` if the chain sees no packets
+/// of this IP family.
 fn base_chain(chain: &ForeignChain, family: Family) -> Option<BaseChain> {
     let hooks: &[Hook] = match chain.table.family {
         Family::Netdev => &[Hook::Ingress, Hook::Egress],

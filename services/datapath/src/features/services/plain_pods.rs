@@ -1,5 +1,6 @@
-//! The pods whose network is still as Berth made it. Beside kube-proxy only they are translated, because a pod's own rules and routes
-//! expect the Service's address.
+//! Tracks the "plain" pods, whose network configuration is still exactly as Berth created it. On a
+//! node with kube-proxy, Services are translated at the socket only for these pods, because a pod's
+//! own rules and routes expect to see the Service's address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -17,10 +18,12 @@ use crate::kernel::{Kernel, bpf};
 use crate::model::error::{During, Error};
 use crate::{Attachment, Host};
 
-/// For what sends no notification: iptables-legacy outside the cgroup, and the end of a namespace.
+/// How often pods are polled for changes that cause no notification: the use of iptables-legacy
+/// from outside the cgroup, and the deletion of a network namespace.
 const SWEEP_EVERY: Duration = Duration::from_secs(3);
 
-/// It has a lock of its own, so that a large update of Services does not delay it.
+/// Maintains the eBPF map of pods that have not changed their own network configuration. It has its
+/// own lock, so that a large Service update does not delay it.
 #[derive(Debug)]
 pub struct PlainPods {
     host: &'static Host,
@@ -30,14 +33,17 @@ pub struct PlainPods {
 #[derive(Debug)]
 struct State {
     map: bpf::Map<Cookie, PodAddresses>,
-    /// None = it was changed. It does not return, so a mesh that rewrites its rules is not bypassed meanwhile.
+    /// The pods that have been examined, keyed by namespace cookie. The value is `None` if the pod
+    /// has changed its network configuration. That state is permanent, so a service mesh is not
+    /// bypassed while it rewrites its rules.
     pods: BTreeMap<Cookie, Option<(Attachment, NamespaceWatch)>>,
     swept_at: Instant,
 }
 
 impl PlainPods {
     pub fn open(host: &'static Host, folder: &Path) -> Result<Self, Error> {
-        // Each pod takes two descriptors, and the soft limit may be 1,024.
+        // Raise the limit on open files. Watching a pod needs two file descriptors, and the soft
+        // limit may be only 1,024.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;
         setrlimit(Resource::Nofile, limit).ok();
@@ -51,7 +57,8 @@ impl PlainPods {
         })
     }
 
-    /// Examines the new ones among these pods, and forgets all others. One pod's failure does not concern the others.
+    /// Sets the pods to watch. New pods are examined, and pods that are not in `pods` are
+    /// forgotten. An error for one pod does not affect the others.
     pub fn set(&self, pods: BTreeMap<Cookie, &Attachment>) -> Result<(), Error> {
         let (state, mut outcome) = (&mut *self.state(), Ok(()));
         state.pods.retain(|cookie, _| pods.contains_key(cookie));
@@ -70,7 +77,8 @@ impl PlainPods {
             return Ok(());
         };
         let (subscription, addition) = namespace.inside(|kernel| {
-            // First, so that no change falls between the two.
+            // Subscribe before examining the pod, so that no change between the two steps is
+            // missed.
             let subscription = self
                 .host
                 .monitor
@@ -91,7 +99,8 @@ impl PlainPods {
         Ok(())
     }
 
-    /// Removes the pods that have changed. The monitor has heard of those in `notified`.
+    /// Removes pods from the eBPF map if they have changed their network configuration. `notified`
+    /// holds the cookies of the namespaces for which the kernel has reported a change.
     pub fn check(&self, notified: &BTreeSet<Cookie>) -> Result<(), Error> {
         let State {
             map,
@@ -118,12 +127,14 @@ impl PlainPods {
         Ok(())
     }
 
-    /// For the agent's own raw socket in a pod, which the programs take for iptables-legacy.
+    /// Runs `open`, which opens a raw socket in a pod, and then restores the pod's entry in the
+    /// eBPF map. The eBPF programs delete that entry when they see a raw socket, because
+    /// iptables-legacy uses one.
     pub fn keeping<T>(&self, cookie: Cookie, open: impl FnOnce() -> T) -> T {
         let map = &mut self.state().map;
         let before = map.get(&cookie);
         let opened = open();
-        // A failure only leaves the pod to kube-proxy.
+        // Ignore errors. The only effect is that kube-proxy handles this pod's Services.
         drop(before.map(|addresses| map.insert(&cookie, &addresses)));
         opened
     }
@@ -133,10 +144,12 @@ impl PlainPods {
     }
 }
 
-/// In words, for the log.
+/// A description, for the log, of what a pod has added to its network configuration. `None` means
+/// that it has added nothing.
 type Addition = Option<&'static str>;
 
-/// In doubt it is not.
+/// Runs `find` in the pod's network namespace, and returns true if it finds no added configuration.
+/// Returns false if the check fails.
 fn is_plain(
     pod: &Attachment,
     find: impl FnOnce(&mut Kernel) -> Result<Addition, Error> + Send,
@@ -157,7 +170,8 @@ fn log(pod: &Attachment, addition: &str) {
     );
 }
 
-/// In the pod's namespace.
+/// Checks whether a pod has added its own netfilter rules, routes or addresses. The calling thread
+/// must be in the pod's network namespace.
 fn find_addition(kernel: &mut Kernel, pod: &Attachment) -> Result<Addition, Error> {
     let is_assigned = |local: &ipnet::IpNet| pod.request.ips().any(|own| own == local.addr());
     let tables = Nftables::open()?
@@ -174,7 +188,8 @@ fn find_addition(kernel: &mut Kernel, pod: &Attachment) -> Result<Addition, Erro
     })
 }
 
-/// The kernel makes a table when it is first used.
+/// Checks whether iptables-legacy has been used in the calling thread's namespace. The kernel
+/// creates a legacy table only when it is first used.
 fn find_legacy_table() -> Addition {
     let has_table = |family| {
         fs::read(format!("/proc/thread-self/net/{family}_tables_names"))

@@ -1,4 +1,5 @@
-//! From one Service's facts to its frontends and their backends. It chooses as kube-proxy does for a caller inside the cluster. Pure.
+//! Computes a Service's frontends and their backends from its Kubernetes data. It selects the same
+//! backends as kube-proxy does for a client inside the cluster. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,16 +9,18 @@ use berth_proto::v1::{
     EndpointSliceFact, IpProtocol, NamedServicePort, ServiceEndpoint, ServiceFact,
 };
 
-/// What a caller dials.
+/// An address, port and protocol at which clients can reach a Service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Frontend {
-    /// Unspecified = a node port, on every node's addresses of this family.
+    /// The address that clients connect to. An unspecified address (`0.0.0.0` or `::`) stands for a
+    /// NodePort on every node address of that IP family.
     pub address: IpAddr,
     pub port: u16,
     pub is_udp: bool,
 }
 
-/// Why a Service has a frontend. If several Services claim one, the first kind wins, so nobody can take over a cluster IP.
+/// The kind of a Service frontend. If several Services use the same frontend, the kind listed first
+/// wins, so no Service can take over another's cluster IP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     ClusterIp,
@@ -25,30 +28,31 @@ pub enum Kind {
     External,
 }
 
-/// Where a frontend leads.
+/// The backends of a Service frontend, and its load-balancing options.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Target {
-    /// For new connections; sorted.
+    /// The backends that receive new connections, in sorted order.
     pub backends: Vec<SocketAddr>,
-    /// Those that a connected UDP socket may keep; sorted. Empty for TCP.
+    /// The backends to which a UDP socket may stay connected, in sorted order. It is empty for TCP.
     pub serving: Vec<SocketAddr>,
     pub affinity_seconds: u32,
-    /// A cluster IP whose endpoints are all in the pod network. kube-proxy may masquerade or filter the calls of other frontends.
+    /// True if the frontend is a cluster IP whose endpoints are all in the pod network. For any
+    /// other frontend, kube-proxy may masquerade or filter connections.
     pub keeps_source: bool,
 }
 
-/// The cluster's nodes, as this one sees them.
+/// This node's name and zone, and the addresses of all nodes in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Topology {
     pub node: String,
     pub zone: String,
-    /// By the node's name.
+    /// Maps each node's name to its addresses.
     pub addresses: BTreeMap<String, Vec<IpAddr>>,
 }
 
 pub type Plan = BTreeMap<(Frontend, Kind), Target>;
 
-/// One endpoint of one port.
+/// An endpoint that could serve one Service port, with the address and port to connect to.
 type Candidate<'a> = (SocketAddr, &'a ServiceEndpoint);
 
 impl fmt::Display for Frontend {
@@ -62,7 +66,8 @@ impl fmt::Display for Frontend {
     }
 }
 
-/// None unless a socket can be connected to it.
+/// Parses an IP address. Returns `None` if it is invalid or unspecified, because a socket cannot
+/// connect to it.
 pub fn parse_address(text: &str) -> Option<IpAddr> {
     let address = text.parse::<IpAddr>().ok()?.to_canonical();
     (!address.is_unspecified()).then_some(address)
@@ -72,7 +77,8 @@ fn parse_port(number: u32) -> Option<u16> {
     u16::try_from(number).ok().filter(|port| *port != 0)
 }
 
-/// SCTP has no socket hooks, and stays kube-proxy's.
+/// Computes the frontends of a Service and their backends. SCTP ports are left to kube-proxy,
+/// because the eBPF socket hooks do not support SCTP.
 pub fn plan(service: &ServiceFact, slices: &[&EndpointSliceFact], topology: &Topology) -> Plan {
     let cluster_ips = service.cluster_ips.iter();
     let mut plan = Plan::new();
@@ -90,7 +96,9 @@ pub fn plan(service: &ServiceFact, slices: &[&EndpointSliceFact], topology: &Top
             }
         }
     }
-    // A cluster's only API server removes its endpoint when it stops. A refusal would keep the operator from ever learning of its return.
+    // If the `kubernetes` Service has no backends, leave it to kube-proxy instead of refusing
+    // connections. A cluster's only API server removes its endpoint when it stops. Refusing
+    // connections would then keep the operator from ever seeing that it is back.
     if (service.namespace.as_str(), service.name.as_str()) == ("default", "kubernetes") {
         plan.retain(|_, target| !target.backends.is_empty());
     }
@@ -117,7 +125,7 @@ fn candidates<'a>(
     all
 }
 
-/// For one port in one family.
+/// Computes the frontends of one Service port in one IP family.
 struct PortPlanner<'a> {
     service: &'a ServiceFact,
     port: &'a NamedServicePort,
@@ -157,7 +165,8 @@ impl PortPlanner<'_> {
         });
         let internal = local.as_ref().unwrap_or(&nearest);
         add(self.cluster_ip, port.port, Kind::ClusterIp, internal);
-        // From inside the cluster these lead to all endpoints, whatever externalTrafficPolicy says.
+        // For a client inside the cluster, external IPs and NodePorts lead to endpoints on any
+        // node, regardless of `externalTrafficPolicy`.
         let external = service.external_ips.iter();
         for address in external.filter_map(|text| parse_address(text)) {
             add(address, port.port, Kind::External, &nearest);
@@ -172,7 +181,8 @@ impl PortPlanner<'_> {
         }
     }
 
-    /// An endpoint outside the cluster names no node, and one in the host's network has its node's address.
+    /// Returns true if all endpoints are in the pod network. An endpoint outside the cluster has no
+    /// node name, and an endpoint with host networking has its node's address.
     fn has_only_pods(&self) -> bool {
         self.candidates.iter().all(|(at, one)| {
             let node = self.topology.addresses.get(&one.node);
@@ -180,7 +190,9 @@ impl PortPlanner<'_> {
         })
     }
 
-    /// With externalTrafficPolicy Local, a caller who picks a node that has endpoints gets those.
+    /// Handles NodePorts with `externalTrafficPolicy: Local`. For each node that has usable
+    /// endpoints, returns the node's addresses and those endpoints. A client that connects to that
+    /// node reaches only them.
     fn local_node_ports(&self) -> impl Iterator<Item = (&[IpAddr], Target)> {
         let mut by_node = BTreeMap::<&str, Vec<Candidate<'_>>>::new();
         if self.service.external_local && self.port.node_port != 0 {
@@ -194,7 +206,9 @@ impl PortPlanner<'_> {
         })
     }
 
-    /// The ready endpoints that are hinted for this node, else for its zone, else all. Hints count only if every ready endpoint has one.
+    /// Applies topology hints. Returns the ready endpoints hinted for this node, or else those
+    /// hinted for its zone, or else all usable endpoints. Hints are used only if every ready
+    /// endpoint has one.
     fn nearest(&self) -> Vec<SocketAddr> {
         let hinted = |hints: fn(&ServiceEndpoint) -> &[String], own: &String| {
             let mut all = self.candidates.iter().filter(|(_, one)| one.ready);
@@ -224,7 +238,8 @@ impl PortPlanner<'_> {
     }
 }
 
-/// The ready ones, or else those that still serve while they terminate.
+/// Returns the ready endpoints. If there are none, returns the terminating endpoints that are still
+/// serving.
 fn usable(candidates: &[Candidate<'_>]) -> Vec<SocketAddr> {
     match select(candidates, |one| one.ready) {
         ready if ready.is_empty() => select(candidates, |one| one.serving && one.terminating),
@@ -232,7 +247,8 @@ fn usable(candidates: &[Candidate<'_>]) -> Vec<SocketAddr> {
     }
 }
 
-/// Each once: an endpoint can be in two slices while it moves.
+/// Returns the addresses of the endpoints that match `is_wanted`, sorted and without duplicates. An
+/// endpoint can appear in two EndpointSlices while it moves between them.
 fn select(
     candidates: &[Candidate<'_>],
     is_wanted: impl Fn(&ServiceEndpoint) -> bool,

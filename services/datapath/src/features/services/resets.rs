@@ -1,5 +1,6 @@
-//! Resets the TCP connections whose backends are gone. With kube-proxy another backend would do that, but a translated socket goes on
-//! sending to the old address.
+//! Resets TCP connections whose Service backend is gone. With kube-proxy, the next packet would
+//! reach another backend, which would send a reset. A socket that was translated by eBPF keeps
+//! sending to the old address instead.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,26 +14,31 @@ use crate::kernel::bpf::Map;
 use crate::kernel::tcp::{Ends, Inspector, Progress};
 use crate::model::error::{During, Error};
 
-/// Also without a change of endpoints, because the ledger releases addresses while no operator runs.
+/// How often to scan for connections to dead backends even if no endpoints have changed. The
+/// servers can release a pod's address while the operator is down and reports no changes.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
-/// The kernel counts a silence in ticks of up to 10 ms.
+/// The tolerance for how long the kernel reports a peer to have been silent. The kernel measures
+/// this in clock ticks of up to 10 ms.
 const CLOCK_TICKS: Duration = Duration::from_millis(20);
-/// A walk of the map begins again when its current entry is deleted.
+/// The maximum number of connections to read in one scan. The kernel restarts a map iteration if
+/// the current entry is deleted, so without a limit it might never end.
 const SCANNED_MAX: usize = 1 << 18;
 
-/// What [`Services::reset_tcp`] keeps between its calls.
+/// The state that [`Services::reset_tcp`] keeps between calls.
 #[derive(Debug, Default)]
 pub struct Resets {
     scanned_at: Option<Instant>,
-    /// By the cookies of namespace and socket.
+    /// The connections whose backend may be gone, keyed by namespace cookie and then by socket
+    /// cookie.
     suspects: BTreeMap<Cookie, BTreeMap<Cookie, Suspect>>,
 }
 
-/// A connection whose backend may be gone.
+/// A TCP connection whose Service backend may be gone.
 #[derive(Debug)]
 struct Suspect {
     evidence: Evidence,
-    /// When its pod was first missed on this node. None once the address has answered again.
+    /// The time at which the backend's pod was found to have left this node. It is reset to `None`
+    /// if the backend's address sends something after that.
     departed_at: Option<Instant>,
     retrying_since: Option<Instant>,
 }
@@ -40,7 +46,9 @@ struct Suspect {
 type Connections = Map<Cookie, TcpConnection>;
 
 impl Services {
-    /// Call it several times a second. `is_released`: no pod anywhere has the address. Returns how many connections it has reset.
+    /// Resets the TCP connections whose Service backend is gone, and returns how many it reset.
+    /// Call this several times a second. `is_released` must return true if no pod in the cluster
+    /// has the given address.
     pub fn reset_tcp(
         &self,
         resets: &mut Resets,
@@ -62,7 +70,8 @@ impl Services {
             let count = namespace.run(|| self.reset_lost(&mut connections, suspects));
             count.flatten().during("reset TCP connections")
         });
-        // All namespaces have their turn before an error counts.
+        // Collect the results first, so that an error in one namespace does not keep the others
+        // from being processed.
         Vec::from_iter(counts).into_iter().sum()
     }
 
@@ -111,7 +120,8 @@ impl Services {
         Ok(())
     }
 
-    /// In the suspects' namespace.
+    /// Resets those of the `suspects` that have really lost their backend, and returns how many.
+    /// The calling thread must be in their network namespace.
     fn reset_lost(
         &self,
         connections: &mut Connections,
@@ -128,7 +138,8 @@ impl Services {
                 peer: connection.backend.to_backend(),
             };
             let Some(progress) = inspector.progress(ends, *socket)? else {
-                // The kernel's own sockets skip the hook that does this.
+                // The socket no longer exists, so remove its entry. An eBPF hook normally does
+                // this, but it does not run for the kernel's own sockets.
                 connections.remove(socket)?;
                 continue;
             };
@@ -150,7 +161,8 @@ impl Services {
 }
 
 impl Suspect {
-    /// Whether it is to be reset now.
+    /// Updates the evidence from the socket's current state, and returns true if the connection
+    /// should be reset now.
     fn judge(&mut self, progress: Progress) -> bool {
         let silent_for = progress.peer_silent_for;
         self.departed_at

@@ -1,7 +1,9 @@
-//! What the kernel's maps hold, and the writes that change a frontend while sockets use it. Pure.
+//! Keeps a copy of the Service maps, and orders the writes that change a frontend while sockets are
+//! using it. This module does no I/O.
 //!
-//! A program reads a frontend's header, and then one of the slots that the header counts. After every single write, each of those slots
-//! has a backend of the old or the new target.
+//! An eBPF program first reads a frontend's header, which holds the number of backends, and then
+//! reads one of that many slots. The writes are ordered so that, after each one, all of those slots
+//! hold a backend from either the old or the new list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,7 +18,8 @@ pub struct Header {
     pub affinity_seconds: u32,
 }
 
-/// One write. None and false delete the entry.
+/// A single write to the eBPF maps for one frontend. A value of `None` or `false` deletes the
+/// entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
     Header(Option<Header>),
@@ -24,7 +27,8 @@ pub enum Write {
     Member(SocketAddr, bool),
 }
 
-/// The entries of one frontend. A crash between two writes may have left any part of them.
+/// The eBPF map entries of one Service frontend. If the agent crashed between two writes, any
+/// subset of them may exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entries {
     pub header: Option<Header>,
@@ -32,7 +36,7 @@ pub struct Entries {
     pub members: BTreeSet<SocketAddr>,
 }
 
-/// [`Entries`] between two changes.
+/// The compact form in which [`Entries`] are stored while they are not being changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PackedEntries {
     header: Option<Header>,
@@ -60,7 +64,9 @@ impl Table {
         };
     }
 
-    /// Makes the frontend lead to the target of this Service. If a write fails it removes the frontend, which leaves it to kube-proxy.
+    /// Updates the eBPF maps so that `frontend` leads to the backends in `wanted`, or removes it if
+    /// `wanted` is `None`. If a write fails, the whole frontend is removed, so that kube-proxy
+    /// handles it.
     pub fn set<E>(
         &mut self,
         frontend: Frontend,
@@ -113,7 +119,9 @@ impl Entries {
         }
     }
 
-    /// In their order: what the new header needs, the header, and then what only the old one needed.
+    /// Returns the writes that change these entries to `wanted`, in a safe order. First come the
+    /// entries that the new header needs, then the header, and then the removal of entries that
+    /// only the old header needed.
     fn writes(&self, frontend: Frontend, wanted: Option<(&str, &Target)>) -> Vec<Write> {
         let backends = wanted.map_or(&[][..], |(_, target)| &target.backends);
         let header = wanted.map(|(service, target)| Header {
@@ -134,7 +142,8 @@ impl Entries {
         writes
     }
 
-    /// Backends keep their slots where they can, so one changed endpoint costs one write.
+    /// Returns the writes that put `backends` into the slots. A backend keeps its current slot
+    /// where possible, so changing one endpoint costs only one write.
     fn fill_slots(&self, backends: &[SocketAddr]) -> impl Iterator<Item = Write> {
         let mut unplaced = BTreeSet::from_iter(backends.iter().copied());
         let free = Vec::from_iter((0..backends.len()).filter(|number| {

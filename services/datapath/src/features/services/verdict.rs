@@ -1,27 +1,35 @@
-//! Whether a translated TCP connection has lost its backend. Pure.
+//! Decides whether a TCP connection to a Service has lost its backend and should be reset. This
+//! module does no I/O.
 
 use std::time::Duration;
 
 use crate::kernel::tcp::Progress;
 
-/// For a backend that has very likely ended.
+/// How long a socket must retransmit without a reply before it is reset, if its backend has very
+/// likely terminated.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
-/// For one that may only have lost its label, on a network with a fault.
+/// How long a socket must retransmit without a reply before it is reset, if the backend may still
+/// be alive. For example, the pod may only have lost its label while the network has a fault.
 const LONG_WAIT: Duration = Duration::from_secs(20);
 
-/// What the node knows about a backend.
+/// The signs that a Service backend is gone.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence {
-    /// Its Service's endpoints lack it. Unready and terminating ones are listed.
+    /// True if the backend is no longer among its Service's endpoints. Endpoints that are unready
+    /// or terminating still count as listed.
     pub is_unlisted: bool,
-    /// Its pod has left this node, or the ledger has released its address. A virtual machine may live on elsewhere.
+    /// True if the backend's pod has left this node, or the servers have released its address. This
+    /// alone is not proof, because a virtual machine may have migrated to another node.
     pub has_left: bool,
 }
 
-/// `retrying_for`: how long the socket has repeated something without an answer.
+/// Returns true if the connection should be reset because its backend is gone. `retrying_for` is
+/// how long the socket has been retransmitting without a reply.
 pub fn is_lost(evidence: Evidence, socket: Progress, retrying_for: Duration) -> bool {
     match (evidence.is_unlisted, evidence.has_left) {
-        // A program that only reads gets its data, and the end of the stream, without an error.
+        // The backend is certainly gone. Unless the socket is retransmitting, do not reset it while
+        // it has unread data or after the peer has closed it. An application that only reads then
+        // gets all its data and a normal end of stream.
         (true, true) => socket.is_retrying || !socket.is_closed_by_peer && !socket.has_unread_data,
         (false, false) => false,
         _ if socket.is_closed_by_peer => retrying_for >= SHORT_WAIT,

@@ -1,4 +1,4 @@
-//! Chooses the address from which a BGP session comes.
+//! Chooses the local source address for a BGP session.
 
 use std::net::{IpAddr, UdpSocket};
 
@@ -7,10 +7,13 @@ use ipnet::IpNet;
 use crate::kernel::Kernel;
 use crate::{Settings, Uplink};
 
-/// The node's address if that is on the link to the router, or else the kernel's choice. None = there is no route.
+/// Returns the source address for a BGP session with `router`. This is the node's own IP if that is
+/// on the interface to the router, and the kernel's choice otherwise. Returns `None` if there is no
+/// route to the router.
 pub fn source_address(settings: &Settings, router: IpAddr) -> Option<IpAddr> {
     let mut kernel = Kernel::open().ok()?;
-    // This sends nothing.
+    // Connect a UDP socket to find out which source address the kernel would choose. This sends no
+    // packet.
     let socket = UdpSocket::bind(if router.is_ipv4() {
         "0.0.0.0:0"
     } else {
@@ -24,13 +27,16 @@ pub fn source_address(settings: &Settings, router: IpAddr) -> Option<IpAddr> {
     Some(choose(router, preferred, &own, &kernel.addresses().ok()?))
 }
 
-/// `preferred`: by the kernel, which takes the newest IPv6 address. `all`: each address of the node, with its link.
+/// Returns the first of the node's `own` addresses that is suitable for reaching `router`, or else
+/// `preferred`. `preferred` is the kernel's choice, which for IPv6 is the newest address. `all`
+/// lists every local address with its interface index.
 fn choose(router: IpAddr, preferred: IpAddr, own: &[IpAddr], all: &[(u32, IpNet)]) -> IpAddr {
     let find = |address: IpAddr| all.iter().filter(move |(_, net)| net.addr() == address);
     let fits = |(link, network): &&(u32, IpNet)| {
         find(preferred).any(|(other_link, other)| {
             if other.contains(&router) {
-                // On a link with two networks, the router knows the node by its address in the router's.
+                // The router is directly connected. If the interface has two networks, require an
+                // address in the router's network, because that is the address the router expects.
                 other_link == link && (other.contains(&network.addr()) || network.contains(&router))
             } else {
                 other_link == link || network.contains(&router)

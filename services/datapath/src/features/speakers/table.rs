@@ -1,4 +1,5 @@
-//! The nftables table that records other programs' connections with Berth's BGP routers. Pure.
+//! Builds the nftables table that records other programs' connections to Berth's BGP routers. This
+//! module does no I/O.
 
 use std::net::SocketAddr;
 
@@ -12,24 +13,27 @@ use crate::kernel::{from_octets, octets};
 const TCP: u8 = 6;
 const SYN: u8 = 0x02;
 const ACK: u8 = 0x10;
-/// In a TCP header.
+/// The offset of the header length field in a TCP header.
 const HEADER_WORDS_OFFSET: u8 = 12;
 const FLAGS_OFFSET: u8 = 13;
-/// Of a BGP message.
+/// The marker that every BGP message starts with.
 const MARKER: [u8; 16] = [0xff; 16];
+/// The offset of the type field in a BGP message.
 const TYPE_OFFSET: u8 = 18;
+/// The type of a BGP NOTIFICATION message.
 const NOTIFICATION: u8 = 3;
-/// Before conntrack, and before a firewall may drop the packet.
+/// The priority of the output chain. It runs before conntrack, and before any firewall can drop the
+/// packet.
 const HOOK_PRIORITY: i32 = -400;
 
-/// The sets, one for each family.
+/// The kinds of BGP activity that the table records. Each kind has one IPv4 and one IPv6 set.
 #[derive(Clone, Copy)]
 pub enum Seen {
-    /// Connections that have carried a BGP message.
+    /// Connections over which another program has sent a BGP message.
     Speaking,
-    /// Peerings for which a program has just sent a SYN.
+    /// Pairs of local address and router for which another program has just sent a SYN.
     Dialing,
-    /// Connections whose first SYN was dropped.
+    /// Connections whose first SYN this table has dropped on purpose, to delay them.
     Delayed,
 }
 
@@ -46,11 +50,12 @@ impl Seen {
             has_port: true,
         };
         let (key, timeout_ms) = match self {
-            // Longer than the usual restart time and ConnectRetry time, which are both 120 s.
+            // The timeout exceeds BGP's usual restart time and ConnectRetry time, which are both
+            // 120 s.
             Self::Speaking => (connection, 130_000),
-            // TCP repeats a SYN after a second.
+            // The timeout covers TCP's first retransmission of a SYN, which comes after one second.
             Self::Dialing => (flow, 3_000),
-            // Longer than TCP repeats it.
+            // The timeout is longer than the total time for which TCP retransmits a SYN.
             Self::Delayed => (connection, 140_000),
         };
         Set {
@@ -111,7 +116,8 @@ fn chain_name(is_ipv6: bool) -> &'static str {
     if is_ipv6 { "others6" } else { "others4" }
 }
 
-/// For connections to the router, and from it.
+/// Builds two rules that send other programs' BGP packets to the recording chain: one for
+/// connections to the router, and one for connections from it.
 fn jumps(peering: &Peering) -> [Rule; 2] {
     let is_ipv6 = peering.local.is_ipv6();
     let ports = [
@@ -134,7 +140,9 @@ fn jumps(peering: &Peering) -> [Rule; 2] {
 fn others(is_ipv6: bool) -> Chain {
     let is_syn = || has_bits(FLAGS_OFFSET, SYN | ACK, SYN);
     let mut rules = vec![
-        // Until TCP repeats the SYN, Berth has left the session. A speaker that was refused would wait for minutes.
+        // Drop the first SYN of another speaker, so that Berth can close its own session before TCP
+        // retransmits it. If the router refused that speaker's connection, the speaker would wait
+        // for minutes before retrying.
         vec![
             is_syn(),
             !Seen::Dialing.has_it(is_ipv6),
@@ -144,24 +152,28 @@ fn others(is_ipv6: bool) -> Chain {
             Step::Drop,
         ],
         vec![is_syn(), Seen::Dialing.record(is_ipv6), Step::Accept],
-        // So the timeout counts from the connection's end.
+        // Refresh the entry with every packet, so that its timeout counts from the end of the
+        // connection.
         vec![
             Seen::Speaking.has_it(is_ipv6),
             Seen::Speaking.record(is_ipv6),
             Step::Accept,
         ],
     ];
-    // Older kernels cannot find TCP's payload, so each length of the header has a rule.
+    // Record connections whose payload starts with a BGP message. Older kernels cannot locate the
+    // TCP payload, so there is one rule for each possible TCP header length.
     rules.extend((5..16).map(|words| {
         vec![
             has_bits(HEADER_WORDS_OFFSET, 0xf0, words << 4),
             has_bytes(words * 4, &MARKER),
-            // With it, a listener may turn a router away.
+            // Ignore NOTIFICATION messages, because a listener may send one just to reject the
+            // router's connection.
             !has_bytes(words * 4 + TYPE_OFFSET, &[NOTIFICATION]),
             Seen::Speaking.record(is_ipv6),
         ]
     }));
-    // Without these, `nft` would list the table in a form that it cannot read back.
+    // Start every rule with matches on the IP family and on TCP. Without them, `nft` would list the
+    // table in a form that it cannot parse again.
     let context = [Step::family(is_ipv6), Field::Protocol.is(&[TCP])];
     let rules = rules
         .iter()
@@ -194,7 +206,8 @@ pub fn key(ends: Ends) -> Vec<u8> {
     .concat()
 }
 
-/// The local port means nothing for [`Seen::Dialing`].
+/// Decodes a set key into the two ends of a connection. The local port is meaningless in keys from
+/// the [`Seen::Dialing`] sets.
 pub fn read_key(key: &[u8]) -> Option<Ends> {
     let (addresses, ports) = key.split_last_chunk::<8>()?;
     let (local, peer) = addresses.split_at(addresses.len() / 2);

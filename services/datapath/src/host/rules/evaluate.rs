@@ -1,6 +1,8 @@
-//! Leads a whole class of packets through a chain, and notes which of them may meet an effect. Pure.
+//! Evaluates a netfilter chain for a whole class of packets at once, and reports which of them a
+//! rule may drop, change or otherwise affect. This module does no I/O.
 //!
-//! Where a condition is unknown, the packets take both ways. So it may note too many packets, but never too few.
+//! If a condition cannot be evaluated, both outcomes are followed. So the result may include too
+//! many packets, but never too few.
 
 use std::io;
 use std::rc::Rc;
@@ -8,33 +10,41 @@ use std::rc::Rc;
 use super::model::{BaseChain, Effect, FIELDS, Field, Hook, INVALID, Rule, Step, Table, Verdict};
 use super::values::Values;
 
-/// Jumps can multiply the work without bounds.
+/// The maximum number of rules to evaluate for one base chain. Without a limit, jumps between
+/// chains could multiply the work indefinitely.
 const RULES_MAX: usize = 200_000;
-/// nftables allows 16, but chains that change while they are read may seem to loop.
+/// The maximum depth of nested jumps. nftables allows only 16, but chains that change while they
+/// are being read can appear to form a loop.
 const DEPTH_MAX: usize = 32;
 
-/// Gives a chain's rules. It is asked only for chains that packets can reach.
+/// A callback that returns the rules of a chain. It is called only for chains that the packets can
+/// reach.
 pub type Chains<'a> = dyn FnMut(&Table, &str) -> io::Result<Rc<[Rule]>> + 'a;
 
-/// How many packets of a class pass the node's stack anyway.
+/// How many packets of a class still pass through netfilter in spite of the fast path: all of them,
+/// periodic samples, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Seen {
     All,
     Samples,
     None,
-    /// They pass the stack, and may have any mark, but skip these chains.
+    /// The packets pass through the network stack and may have any mark, but they skip the chains
+    /// being evaluated.
     Elsewhere,
 }
 
-/// Every combination of the fields' values.
+/// A class of packets, given as a set of possible values for each field. It contains every
+/// combination of those values.
 #[derive(Clone, Debug)]
 pub struct Packets {
     fields: [Values; FIELDS],
     seen: Seen,
-    /// Other packets of the same flow may have taken another way, so a sample says nothing about these.
+    /// True if other packets of the same flow may have taken a different path through the rules. A
+    /// sample packet then does not show what happens to the rest.
     may_differ: bool,
 }
 
+/// An effect that a netfilter chain may have on some packets.
 #[derive(Debug)]
 pub struct Finding {
     pub packets: Packets,
@@ -66,7 +76,9 @@ impl Packets {
         (!both.is_empty()).then(|| self.with(field, both))
     }
 
-    /// The rest can be expressed only if `part` differs in one field. Otherwise all stay.
+    /// Removes `part` from this class, and returns `None` if nothing is left. The remainder can be
+    /// represented only if `part` differs in exactly one field. Otherwise the class is returned
+    /// unchanged.
     fn without(mut self, part: &Self) -> Option<Self> {
         let mut differing = (0..FIELDS).filter(|at| self.fields[*at] != part.fields[*at]);
         let at = differing.next()?;
@@ -76,7 +88,8 @@ impl Packets {
         Some(self)
     }
 
-    /// As this chain sees them.
+    /// Adjusts the class to how the packets appear at the hook of `base`. Returns `None` if none of
+    /// them reach that chain.
     fn entering(mut self, base: &BaseChain) -> Option<Self> {
         if base.is_before_conntrack() {
             self = self.with(Field::State, Values::of([INVALID]));
@@ -89,7 +102,8 @@ impl Packets {
             Hook::Prerouting => Some(self.with(Field::OutLink, no_link)),
             Hook::Input | Hook::Forward | Hook::Output => Some(self),
             Hook::Postrouting | Hook::Egress => {
-                // Whether the input link is still known depends on the hook and the kernel.
+                // Allow both a known and an unknown input interface. Whether it is still available
+                // here depends on the hook and on the kernel version.
                 let either = self.get(Field::InLink).union(&no_link);
                 self = self.with(Field::InLink, either);
                 if base.hook == Hook::Egress {
@@ -100,7 +114,7 @@ impl Packets {
         }
     }
 
-    /// Whether the fast path would deprive them of this effect.
+    /// Returns true if these packets would miss `effect` by bypassing netfilter.
     fn would_miss(&self, effect: &Effect) -> bool {
         match (self.seen, effect) {
             (Seen::None | Seen::Elsewhere, _)
@@ -122,7 +136,8 @@ fn joined(some: Option<Packets>, others: Option<Packets>) -> Option<Packets> {
         })
 }
 
-/// No finding proves that the chain accepts all of these packets unchanged.
+/// Evaluates a base chain for `packets`, and returns the effects that they would miss by bypassing
+/// it. An empty result proves that bypassing the chain is safe.
 pub fn findings(
     base: &BaseChain,
     packets: Packets,
@@ -150,16 +165,16 @@ struct Walk<'a, 'b> {
     rule_count: usize,
 }
 
-/// The packets that may get a rule's verdict.
+/// The packets that may match a rule, and the verdict that the rule gives them.
 struct Match<'a> {
     packets: Packets,
     verdict: &'a Verdict,
-    /// All of them do.
+    /// True if all of these packets definitely match the rule.
     is_certain: bool,
 }
 
 impl Walk<'_, '_> {
-    /// Returns the packets that may come back without a verdict.
+    /// Evaluates one chain, and returns the packets that may leave it without a final verdict.
     fn chain(
         &mut self,
         name: &str,
@@ -179,7 +194,8 @@ impl Walk<'_, '_> {
             let Some(found) = self.rule(name, rule, packets.clone()) else {
                 continue;
             };
-            // A drop that varies is a finding of its own.
+            // If only some packets of a flow match this rule, the remaining packets may differ from
+            // a sample too. A drop is exempt, because it is already reported by itself.
             packets.may_differ |= found.packets.may_differ && *found.verdict != Verdict::Drop;
             let mut rest = if found.is_certain {
                 packets.without(&found.packets)
@@ -211,7 +227,9 @@ impl Walk<'_, '_> {
         for step in rule {
             match step {
                 Step::Is(field, values) => packets = packets.narrowed(*field, values)?,
-                // The other packets have the mark 0, because to set theirs is a finding.
+                // The mark is unknown for packets that pass through the network stack. Packets that
+                // bypass it always have the mark 0, because any rule that sets their mark is
+                // reported as an effect.
                 Step::Mark(_) if packets.seen != Seen::None => is_certain = false,
                 Step::Constant(true) | Step::Mark(true) => {}
                 Step::Constant(false) | Step::Mark(false) => return None,

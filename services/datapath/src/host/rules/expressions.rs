@@ -1,4 +1,5 @@
-//! Translates the expressions of an nftables rule. The numbers are those of linux/netfilter/nf_tables.h. Pure.
+//! Converts the expressions of an nftables rule into the common rule model. The numeric constants
+//! come from `linux/netfilter/nf_tables.h`. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,12 +14,14 @@ use crate::kernel::nftables::{ListedElement, ListedRule, TableId};
 
 const VERDICT_REGISTER: u32 = 0;
 const META_MARK: u32 = 3;
-/// NFT_META_PROTOCOL and NFT_META_NFPROTO
+/// The meta keys that test a packet's IP family: `NFT_META_PROTOCOL` and `NFT_META_NFPROTO`.
 const META_FAMILY: [u32; 2] = [1, 15];
-/// The effect of stateless NAT.
+/// The name of the effect that a rule has if it overwrites the source address directly (stateless
+/// NAT).
 pub const SET_SOURCE: &str = "set the source address";
 
-/// One rule, or with a verdict map one for each verdict.
+/// Converts one nftables rule into the common model. A rule with a verdict map results in an
+/// additional rule for each verdict.
 pub fn translate(
     rule: &ListedRule,
     table: &TableId,
@@ -46,7 +49,8 @@ pub fn translate(
             own.registers.clear();
             own.steps.extend([Step::unknown(name), Step::PerPacket]);
         }
-        // The rest of a rule for the other family would be misread.
+        // Stop if the rule applies only to the other IP family, because its remaining expressions
+        // would be misinterpreted.
         if tests_family && own.steps.last() == Some(&Step::Constant(false)) {
             break;
         }
@@ -59,14 +63,15 @@ struct Translation<'a> {
     table: &'a TableId,
     is_ipv6: bool,
     lookups: &'a mut dyn Lookups,
-    /// By their offsets in bytes. The others are unknown.
+    /// The known contents of the nftables registers, keyed by byte offset. Registers that are not
+    /// listed have unknown contents.
     registers: BTreeMap<usize, Loaded>,
     steps: Rule,
     rules: Vec<Rule>,
 }
 
 impl Translation<'_> {
-    /// None if it is not understood.
+    /// Converts one nftables expression. Returns `None` if the expression is not supported.
     fn read(&mut self, name: &str, data: &[u8]) -> Option<()> {
         let number = |kind| find_number(data, &[kind]);
         let value = |kind| find(data, &[kind, 1]);
@@ -100,7 +105,9 @@ impl Translation<'_> {
             }
             "fib" => self.store(number(1)?, Loaded::fib(number(2)?, number(3)?)),
             "exthdr" if number(1).is_none() => self.steps.push(Step::unknown("tcp option set")),
-            // Packets with IPv6's extension headers pass the stack. The flag only asks whether there is one.
+            // Fast-path packets never have IPv6 extension headers, so a rule that reads one cannot
+            // match. If the "present" flag is set, the expression only tests for the header, and
+            // the next arm yields 0.
             "exthdr" if number(6)? == 0 && number(5)? == 0 => {
                 self.steps.push(Step::Constant(false))
             }
@@ -122,7 +129,7 @@ impl Translation<'_> {
             }
             "cmp" => {
                 let equal = starting_with(value(3)?);
-                // ==, !=, <, <=, >, >=
+                // The comparison operators 0 to 5 are `==`, `!=`, `<`, `<=`, `>` and `>=`.
                 let range = match number(2)? {
                     0 | 1 => equal,
                     2 | 5 => *equal.start()..=u128::MAX,
@@ -140,7 +147,8 @@ impl Translation<'_> {
             "limit" | "quota" => self.steps.push(Step::PerPacket),
             "log" => self.steps.push(Step::Effect(Effect::Log)),
             "reject" => self.steps.push(Step::Verdict(Verdict::Drop)),
-            // A named counter; a named quota or limit.
+            // Object type 1 is a named counter, which has no effect. Types 2 and 4 are a named
+            // quota and a named limit.
             "objref" if number(1) == Some(1) => {}
             "objref" if matches!(number(1), Some(2 | 4)) => self.steps.push(Step::PerPacket),
             "dynset" if !data.windows(9).any(|text| text == b"connlimit") => return None,
@@ -166,7 +174,8 @@ impl Translation<'_> {
             .retain(|at, earlier| at + earlier.bytes <= start);
         match loaded.filter(|loaded| (1..=16).contains(&loaded.bytes)) {
             Some(loaded) => drop(self.registers.insert(start, loaded)),
-            // A load that fails ends the rule.
+            // An unknown load may fail, which ends the rule. So treat it as a condition that varies
+            // from packet to packet.
             None => self.steps.push(Step::PerPacket),
         }
     }
@@ -185,7 +194,8 @@ impl Translation<'_> {
         if !self.lookups.reads_sets() {
             let parts = self.registers.range(offset(key)..);
             let fields = parts.filter_map(|(_, loaded)| loaded.field());
-            // A verdict map by port only chooses the chain whose rules decide.
+            // Do not count a verdict map that is keyed by port as a test of the port. It only
+            // selects the chain whose rules then decide.
             let tested = fields.filter(|field| !is_verdict_map || *field != Field::DestinationPort);
             self.steps
                 .extend(tested.map(Step::tests).chain([Step::PerPacket]));
@@ -211,7 +221,8 @@ impl Translation<'_> {
                 self.rules
                     .push([self.steps.clone(), conditions, vec![Step::Verdict(verdict)]].concat());
             }
-            // Only `continue` leads to the rest of the rule.
+            // A packet reaches the rest of the rule only if its verdict in the map is `continue`,
+            // so make the rest conditional.
             self.steps.push(Step::PerFlow);
             return Some(());
         }
@@ -232,7 +243,9 @@ impl Translation<'_> {
         Some(())
     }
 
-    /// The parts of a concatenation are tested one by one, which leaves open whether they are of one element.
+    /// Builds the conditions for looking up the key in `register` among a set's `elements`. The
+    /// fields of a concatenated key are tested separately. That does not ensure that they belong to
+    /// the same element, so the match is marked as uncertain.
     fn is_among(&mut self, register: u32, elements: &[ListedElement]) -> Rule {
         let Some(key_bytes) = elements.first().map(|one| one.first.len()) else {
             return vec![Step::Constant(false)];
@@ -261,7 +274,8 @@ impl Translation<'_> {
     }
 }
 
-/// The registers 1 to 4 have 16 bytes. Those from 8 on have 4, in the same memory.
+/// Returns the byte offset of an nftables register. Registers 1 to 4 are 16 bytes wide. Registers
+/// from 8 upwards are 4 bytes wide, and overlay the same memory.
 fn offset(register: u32) -> usize {
     match usize::from(register as u8) {
         wide @ ..8 => 16 * wide,
