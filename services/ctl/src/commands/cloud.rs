@@ -1,4 +1,5 @@
-//! `berthctl cloud`: what the cloud itself says, asked with your own credentials, and what the leader asks of it.
+//! Implements `berthctl cloud`. Some subcommands call the cloud API directly with the user's
+//! credentials. The others show or control the leader's use of the cloud.
 
 mod preflight;
 mod release;
@@ -11,14 +12,16 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// The verbs.
+/// The subcommands of `berthctl cloud`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Check a cloud account before Berth uses it: permissions, instance types and zones. Changes nothing
+    /// Check a cloud account before Berth uses it: permissions, instance types and zones. Changes
+    /// nothing
     Preflight(preflight::Preflight),
     /// Return all of Berth's ENIs to the cloud, before an uninstall. Shows its plan first
     Release(release::Release),
-    /// Show the leader's cloud API calls: which are running, which are rate-limited, and why any are paused
+    /// Show the leader's cloud API calls: which are running, which are rate-limited, and why any
+    /// are paused
     Status(status::Status),
     /// Test on a spare instance that the cloud behaves as Berth assumes. Shows its plan first
     Verify(verify::Verify),

@@ -1,4 +1,5 @@
-//! Shell completion. The shell calls berthctl for each Tab, and berthctl asks the cluster for names.
+//! Implements shell completion. The shell runs berthctl each time Tab is pressed, and berthctl
+//! fetches the names of objects from the cluster.
 
 use std::ffi::OsStr;
 
@@ -58,7 +59,7 @@ impl Document for Script {
 }
 
 impl Completion {
-    /// Asks no server.
+    /// Generates the completion script for the chosen shell. This does not contact a server.
     pub fn run(self) -> Result<Box<dyn Document>, Error> {
         let (shells, mut script) = (Shells::builtins(), Vec::new());
         let unknown = || {
@@ -79,14 +80,16 @@ impl Completion {
     }
 }
 
-/// If a shell asks for completions, prints them and ends the process.
+/// If the shell started this process to get completions, prints them and exits. Otherwise does
+/// nothing.
 pub fn answer_shell() {
     CompleteEnv::with_factory(|| with_names(commands::command(), ""))
         .var(VARIABLE)
         .complete();
 }
 
-/// `--node` names a node, and so does the NAME of a verb under `node`.
+/// Recursively adds a completer to each argument that names an object. For example, both the
+/// `--node` option and the NAME argument of the `node` subcommands complete to node names.
 fn with_names(command: Command, parent: &str) -> Command {
     let own = command.get_name().to_owned();
     let command = command.mut_args(|argument| {
@@ -109,7 +112,8 @@ fn with_names(command: Command, parent: &str) -> Command {
     command.mut_subcommands(|verb| with_names(verb, &own))
 }
 
-/// A cluster that does not answer has no names: an error would garble the prompt.
+/// Returns the names of objects of the kind `noun` that start with `typed`. Returns none if the
+/// cluster cannot be reached, because printing an error would garble the prompt.
 fn candidates(noun: &str, typed: &str) -> Vec<CompletionCandidate> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -118,7 +122,7 @@ fn candidates(noun: &str, typed: &str) -> Vec<CompletionCandidate> {
         .ok()
         .and_then(|runtime| runtime.block_on(names(noun, typed)))
         .unwrap_or_default();
-    // People leave out the cluster of a claim.
+    // Also offer claim names without the `default/` cluster prefix, since users usually omit it.
     let short = names
         .iter()
         .filter_map(|name| name.strip_prefix("default/"))
@@ -176,12 +180,13 @@ async fn names(noun: &str, typed: &str) -> Option<Vec<String>> {
     )
 }
 
-/// The options of the unfinished line that choose a cluster.
+/// Returns the options that select a cluster (context, endpoints and TLS files) from the command
+/// line that is being completed.
 fn typed_connection() -> Vec<String> {
     let words: Vec<String> = std::env::args_os()
         .map(|word| word.to_string_lossy().into_owned())
         .collect();
-    // bash makes words of their own out of = and :.
+    // Rejoin the arguments that bash has split at `=` and `:`.
     let line = words.join("\n").replace("\n:\n", ":").replace("\n=\n", "=");
     let line = CONNECTION.iter().fold(line, |line, option| {
         line.replace(&format!("{option}\n"), &format!("{option}="))

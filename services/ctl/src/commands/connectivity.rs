@@ -1,4 +1,5 @@
-//! `berthctl connectivity`: starts pods in a temporary namespace, and tries every path between them.
+//! Implements `berthctl connectivity`, which starts test pods in a temporary namespace and tests
+//! each network path between them.
 
 mod cluster;
 mod networks;
@@ -32,7 +33,8 @@ Examples:
 This needs kubectl, and permission to create a namespace with host-network pods; `berthctl login` is not needed. The test pods run
 the berth-agent image. Each path is retried until it works or --timeout expires. The exit status is 1 if any path fails.";
 
-/// Another Ctrl-C also ends the kubectl that deletes the namespace.
+/// How many times to try deleting the test namespace. Retries are needed because a second Ctrl-C
+/// also kills the kubectl process that performs the deletion.
 const DELETE_ATTEMPTS: usize = 3;
 
 /// Test the cluster's network with temporary pods; runs `kubectl`
@@ -45,7 +47,8 @@ pub struct Connectivity {
     /// Berth's namespace [default: the one with the DaemonSet berth-agent]
     #[arg(short, long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Test on this node; name one or two [default: two ready workers, in different zones if possible]
+    /// Test on this node; name one or two [default: two ready workers, in different zones if
+    /// possible]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
     /// Also open a TCP connection from a pod to this host outside the cluster; may be repeated
@@ -57,17 +60,20 @@ pub struct Connectivity {
 }
 
 impl Connectivity {
-    /// Asks only Kubernetes. `timeout`: for each path.
+    /// Runs the connectivity test, using only kubectl and no Berth server. `timeout` limits how
+    /// long each network path is retried.
     pub async fn run(self, timeout: Duration) -> Result<Box<dyn Document>, Error> {
         let kubectl = Kubectl::new(self.context.clone());
         let cluster = Cluster::read(&kubectl, self.namespace.as_deref(), &self.nodes)?;
-        // From here on a signal must not end the program before it has cleaned up.
+        // Catch signals from here on, so that an interrupt cannot end the program before it has
+        // deleted the test namespace.
         let interrupted = interruption()?;
         let workload = Workload::new(kubectl, cluster.networks);
         let outcome = match workload.create_namespace() {
             Ok(()) => {
                 let (workload, (done, outcome)) = (workload.clone(), oneshot::channel());
-                // Not spawn_blocking: after an interruption the runtime would wait for it.
+                // Use a plain thread rather than `spawn_blocking`, because the runtime would wait
+                // for a blocking task even after an interrupt.
                 thread::spawn(move || done.send(self.test(&cluster, &workload, timeout)).is_ok());
                 tokio::select! {
                     biased;
@@ -75,7 +81,8 @@ impl Connectivity {
                     outcome = outcome => outcome.unwrap_or_else(|_| Err(unfinished())),
                 }
             }
-            // The namespace may be another test's, and must stay.
+            // Skip the cleanup. The namespace with this fixed name may belong to another running
+            // test, and must not be deleted.
             Err(error) if workload.namespace == networks::NAMESPACE => {
                 return Err(Error::with_remedy(
                     error.sentence(),
@@ -119,7 +126,8 @@ impl Connectivity {
     }
 }
 
-/// Catches the signals that end a program from now on, and completes at the first.
+/// Installs handlers for SIGINT, SIGTERM and SIGHUP, so that they no longer end the process.
+/// Returns a future that completes when the first of these signals arrives.
 pub(super) fn interruption() -> Result<impl Future<Output = ()>, Error> {
     let catch = |kind| {
         signal(kind).map_err(|error| {

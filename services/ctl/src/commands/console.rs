@@ -1,4 +1,5 @@
-//! `berthctl console`: the web console with the user's certificate, which never reaches the browser.
+//! Implements `berthctl console`, which serves the web console locally. It calls the servers with
+//! the user's certificate, which is never given to the browser.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -28,9 +29,10 @@ pub struct Console {
 }
 
 impl Console {
-    /// Until it is interrupted.
+    /// Serves the console on localhost until the process is interrupted.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        // A wrong endpoint or certificate is better explained here than in a browser.
+        // Test the connection first, because a wrong endpoint or certificate can be explained
+        // better in the terminal than in the browser.
         session.client().cluster_status(Default::default()).await?;
         let failed = |error| {
             Error::with_remedy(
@@ -62,9 +64,11 @@ impl Console {
     }
 }
 
-/// Other users of this machine reach the port too.
+/// Returns an authenticator that accepts only requests with the bearer `token`. The token is needed
+/// because other users of this machine can also connect to the port.
 fn sign_in(token: &str, client: Client) -> SignIn {
-    // Hashes compare in constant time.
+    // Compare hashes rather than the tokens themselves, because BLAKE3 hashes are compared in
+    // constant time.
     let expected = blake3::hash(format!("Bearer {token}").as_bytes());
     Arc::new(move |request| match request.headers.get(AUTHORIZATION) {
         Some(said) if blake3::hash(said.as_bytes()) == expected => Ok(user(&client)),
@@ -74,12 +78,13 @@ fn sign_in(token: &str, client: Client) -> SignIn {
     })
 }
 
-/// Servers take the role from the certificate's name, and let anybody do anything where they ask for none.
+/// Builds the console session for the user, deriving the permissions as the servers do. The role
+/// comes from the certificate's name, and servers that require no certificate allow everything.
 fn user(client: &Client) -> berth_console::Session {
     let name = client.own_name().unwrap_or_else(|| "local".into());
     berth_console::Session {
         may_change: name == "local" || name.starts_with("admin/"),
-        // The console starts only after a successful read.
+        // The user must have read access, because the console only starts after a successful read.
         may_read: true,
         name,
         backend: Arc::new(client.clone()),

@@ -1,4 +1,5 @@
-//! `berthctl context`: named clusters, in `~/.config/berth/contexts.toml`.
+//! Implements `berthctl context`, which manages the named connection settings that are saved in
+//! `~/.config/berth/contexts.toml`.
 
 use berth_context::Context;
 pub(crate) use berth_context::Contexts;
@@ -20,10 +21,11 @@ Examples:
 
 Order of precedence: command-line options, then --context, then the BERTH_ environment variables, then the current context.";
 
-/// What can be done with contexts.
+/// The subcommands of `berthctl context`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Save this command's --endpoint, --tls-* and --time-zone options as a context, replacing any context of that name. --time-zone alone changes only the zone
+    /// Save this command's --endpoint, --tls-* and --time-zone options as a context, replacing any
+    /// context of that name. --time-zone alone changes only the zone
     #[command(after_help = EXAMPLES)]
     Set {
         /// The context's name
@@ -55,7 +57,8 @@ struct Named {
 }
 
 impl Command {
-    /// Asks no server, and shows the contexts as they are afterwards.
+    /// Runs the subcommand on the local contexts file, and returns the resulting list of contexts.
+    /// This does not contact a server.
     pub fn run(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
         let mut all = Contexts::read()?;
         match &self {
@@ -107,7 +110,9 @@ impl Item for Named {
     }
 }
 
-/// Fills in the connection from the named or the current context. As kubectl's plugin, it follows kubectl's current context.
+/// Fills in `connection` from the context named with `--context`, or else from the current context.
+/// When berthctl runs as a kubectl plugin, its current context is ignored, because kubectl's
+/// context selects the cluster.
 pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Error> {
     let name = connection.context.as_deref();
     if name.is_none() && plugin::is_plugin() {
@@ -119,7 +124,9 @@ pub fn apply(matches: &ArgMatches, connection: &mut Connection) -> Result<(), Er
     Ok(())
 }
 
-/// Where the time zone comes from, in the same order of precedence. clap needs the zone to read times, so this runs before it.
+/// Determines where the time zone comes from: the command line, a context, or the environment, with
+/// the same precedence as for the connection settings. This runs before clap parses the arguments,
+/// because parsing times requires the zone.
 pub fn time_zone() -> Source {
     if let Some(zone) = typed("--time-zone").or_else(|| typed("--timezone")) {
         return Source::Flag(zone);
@@ -131,7 +138,8 @@ pub fn time_zone() -> Source {
         || typed("--endpoints").is_some()
         || plugin::is_plugin();
     let saved = || {
-        // `apply` reports a bad file or name.
+        // Ignore an unreadable file or an unknown context name here. `apply` reports those errors
+        // later.
         let mut all = Contexts::read().ok()?;
         let name = typed("--context").or(all.current.filter(|_| !ignores_current))?;
         all.contexts.remove(&name)?.time_zone
@@ -139,7 +147,7 @@ pub fn time_zone() -> Source {
     saved().map_or(Source::Environment, Source::Context)
 }
 
-/// The last value of an option on the command line.
+/// Returns the last value given for `option` on the raw command line, without using clap.
 fn typed(option: &str) -> Option<String> {
     let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
     let mut words = words.take_while(|word| word != "--");
@@ -159,7 +167,8 @@ fn sets_only_zone(connection: &Connection) -> bool {
     connection.time_zone.is_some() && others.into_iter().all(|option| typed(option).is_none())
 }
 
-/// Refuses endpoints and files that no command could use.
+/// Converts the connection options to a context for saving. Fails if the endpoints or certificate
+/// files are invalid, since no command could use such a context.
 fn checked(connection: &Connection) -> Result<Context, Error> {
     Session::open(connection, Format::Table)?;
     let here = std::env::current_dir().map_err(Error::CurrentDirectory)?;

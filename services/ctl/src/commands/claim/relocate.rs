@@ -1,4 +1,5 @@
-//! `berthctl claim move`
+//! Implements `berthctl claim move`, which moves a claim to another vSwitch and gives it a new
+//! address.
 
 use berth_proto::v1;
 use clap::Args;
@@ -27,7 +28,8 @@ pub struct Move {
     /// The vSwitch that the new address comes from
     #[arg(long, value_name = "NAME")]
     vswitch: String,
-    /// The new address, or a range to choose from; at most one per IP family [default: any free address]
+    /// The new address, or a range to choose from; at most one per IP family [default: any free
+    /// address]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `berthctl claim set`
+//! Implements `berthctl claim set`, which changes a claim's description.
 
 use berth_proto::v1;
 use clap::Args;

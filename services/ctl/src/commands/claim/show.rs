@@ -1,4 +1,5 @@
-//! `berthctl claim show`
+//! Implements `berthctl claim show`, which prints a claim's addresses and the pod that currently
+//! has them.
 
 use berth_proto::v1;
 use clap::Args;

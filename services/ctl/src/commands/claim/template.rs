@@ -1,4 +1,5 @@
-//! Claim templates: static addresses that a Deployment's pods share.
+//! Implements `berthctl claim template`. A claim template defines a set of static addresses that a
+//! workload's pods share.
 
 mod delete;
 mod list;
@@ -11,7 +12,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with claim templates.
+/// The subcommands of `berthctl claim template`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Set(set::Set),

@@ -1,4 +1,5 @@
-//! `berthctl claim transfer`
+//! Implements `berthctl claim transfer`, which gives a claim and its addresses to another pod name
+//! or key.
 
 use berth_proto::v1;
 use clap::Args;
@@ -23,10 +24,12 @@ pub struct Transfer {
     /// The claim's name, [CLUSTER/]NAMESPACE/POD
     #[arg(value_parser = super::name::parse)]
     name: String,
-    /// The new owner, [CLUSTER/]NAMESPACE/POD, or key=KEY in place of POD. It must not have a claim already
+    /// The new owner, [CLUSTER/]NAMESPACE/POD, or key=KEY in place of POD. It must not have a claim
+    /// already
     #[arg(value_parser = super::name::parse)]
     to: String,
-    /// Confirm that the pod that has the address is gone; recorded in the history. If it is still running, two pods will have the same address
+    /// Confirm that the pod that has the address is gone; recorded in the history. If it is still
+    /// running, two pods will have the same address
     #[arg(long)]
     override_holder: bool,
     #[command(flatten)]

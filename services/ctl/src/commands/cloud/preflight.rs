@@ -1,4 +1,5 @@
-//! `berthctl cloud preflight`
+//! Implements `berthctl cloud preflight`, which checks a cloud account with read-only calls before
+//! Berth uses it.
 
 use berth_cloud::alibaba::client::{Client, Settings};
 use berth_cloud::id::{CloudVSwitchId, InstanceId, RegionId, SecurityGroupId};
@@ -20,7 +21,8 @@ ALIBABA_CLOUD_ACCESS_KEY_ID and ALIBABA_CLOUD_ACCESS_KEY_SECRET, the role of the
 If ALIBABA_CLOUD_ROLE_ARN is set, that role is assumed with the key or the machine's role. Write permissions cannot be tested without
 making changes, so `berthctl cloud verify` tests them. The exit status is 1 if something is missing, and 0 if there are only recommendations.";
 
-/// Check a cloud account before Berth uses it: permissions, instance types and zones. Changes nothing
+/// Check a cloud account before Berth uses it: permissions, instance types and zones. Changes
+/// nothing
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Preflight {
@@ -53,7 +55,7 @@ impl Preflight {
     }
 }
 
-/// What no id of the cloud looks like.
+/// The error message for an argument that is not a valid cloud resource ID.
 const NO_ID: &str =
     "an id must be 1 to 128 letters, digits or punctuation characters, without spaces";
 

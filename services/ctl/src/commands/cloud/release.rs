@@ -1,4 +1,4 @@
-//! `berthctl cloud release`
+//! Implements `berthctl cloud release`, which deletes all of Berth's ENIs before an uninstall.
 
 use std::time::{Duration, Instant};
 
@@ -22,6 +22,7 @@ Examples:
 Drain the nodes first. Pools create no ENIs afterwards, even after a restart of the servers, until you run --undo. You can repeat
 the command at any time.";
 const UNDO: &str = "to start pods again, run `berthctl cloud release --undo`";
+/// The interval between checks of whether the ENIs have been deleted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Return all of Berth's ENIs to the cloud, before an uninstall. Shows its plan first
@@ -49,14 +50,14 @@ struct Plan {
     #[serde(flatten)]
     state: v1::ReleaseCloudResponse,
     enis: Vec<v1::Eni>,
-    /// This cluster's ENIs that the ledger does not know.
+    /// The IDs of ENIs that belong to this cluster in the cloud, but are missing from the ledger.
     orphans: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
 struct Done {
     released: bool,
-    /// ENIs that may be another cluster's, and stay.
+    /// The IDs of ENIs that were not deleted, because they may belong to another cluster.
     unowned: Vec<String>,
 }
 

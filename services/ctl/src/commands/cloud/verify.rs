@@ -1,4 +1,5 @@
-//! `berthctl cloud verify`
+//! Implements `berthctl cloud verify`, which tests on a spare instance that the cloud API behaves
+//! as Berth assumes.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -39,7 +40,8 @@ pub struct Verify {
     /// The vSwitch of the test ENIs, best an unused one [default: the instance's]
     #[arg(long, value_name = "ID", value_parser = vswitch)]
     vswitch: Option<CloudVSwitchId>,
-    /// A security group of the test ENIs; give two to test a change of groups [default: the instance's]
+    /// A security group of the test ENIs; give two to test a change of groups [default: the
+    /// instance's]
     #[arg(long = "security-group", value_name = "ID", value_parser = security_group)]
     security_groups: Vec<SecurityGroupId>,
     /// Only show the plan
@@ -87,7 +89,8 @@ impl Verify {
     }
 }
 
-/// The first signal ends the checks, and a second one the cleanup.
+/// Runs the planned tests. The first interrupt signal stops the tests and starts deleting the test
+/// ENIs. A second signal aborts that cleanup.
 async fn carry_out(api: Api<'_>, plan: &Plan) -> Result<Report, Error> {
     let (first, interrupted) = (interruption()?, Cell::new(false));
     let signals = async {

@@ -1,4 +1,5 @@
-//! What the test needs to know of the cluster before it creates anything.
+//! Reads the information about the Kubernetes cluster that the connectivity test needs before it
+//! creates any objects.
 
 use std::net::SocketAddr;
 
@@ -12,26 +13,28 @@ use crate::kubernetes::json::{address, items, text};
 use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
 
-/// Read once, when the connectivity test starts.
+/// The nodes and settings of the Kubernetes cluster that the connectivity test uses. They are read
+/// once, when the test starts.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// The DaemonSet berth-agent.
+    /// The `berth-agent` DaemonSet as JSON. The test pods use its image.
     pub agents: Value,
-    /// Has the client.
+    /// The node that runs the client pod, from which most probes are sent.
     pub first: Node,
     pub second: Option<Node>,
-    /// A third node, which runs the API server.
+    /// A ready control plane node other than `first` and `second`, if there is one.
     pub control_plane: Option<Node>,
-    /// The Service `kubernetes`.
+    /// The address of the API server's Service, `default/kubernetes`.
     pub api_server: Option<SocketAddr>,
     pub has_dns: bool,
     pub networks: Networks,
-    /// The other pod network's ranges.
+    /// The CIDRs of the other pod network, if Berth runs alongside one.
     pub other_cidrs: Vec<IpNet>,
 }
 
 impl Cluster {
-    /// `named`: the nodes that the user chose.
+    /// Reads the cluster's details with kubectl, and chooses the nodes to test. `named` lists the
+    /// nodes that the user selected with `--node`.
     pub fn read(
         kubectl: &Kubectl,
         namespace: Option<&str>,
@@ -70,7 +73,7 @@ impl Cluster {
         })
     }
 
-    /// Those that get pods.
+    /// Returns the nodes on which test pods will run.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         [&self.first]
             .into_iter()
@@ -79,7 +82,8 @@ impl Cluster {
     }
 }
 
-/// The Helm value network.beside, which has no ranges if it is not set.
+/// Reads the Helm value `network.beside`, which describes another pod network that runs alongside
+/// Berth. If the value is not set, the result has no CIDRs.
 fn beside(kubectl: &Kubectl, namespace: &str) -> Result<Beside, Error> {
     let map = kubectl
         .find("configmaps", "berth-node", Some(namespace))?
@@ -106,7 +110,9 @@ fn agents(kubectl: &Kubectl, namespace: Option<&str>) -> Result<Value, Error> {
     }
 }
 
-/// The named nodes, filled up with ready ones: workers first, and the second in another zone if there is one.
+/// Chooses up to two nodes for the test. The nodes in `named` are used first, and any remaining
+/// places are filled with ready nodes. Worker nodes are preferred, and then a second node in a
+/// different zone than the first.
 fn choose(nodes: &[Node], named: &[String]) -> Result<(Node, Option<Node>), Error> {
     if named.len() > 2 || named.len() == 2 && named[0] == named[1] {
         return Err(Error::with_remedy(

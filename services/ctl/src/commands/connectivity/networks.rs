@@ -1,22 +1,27 @@
-//! Decides on which pod networks the test pods can run while Berth is beside another one. Pure.
+//! Determines which pod networks the test pods can use when Berth runs alongside another pod
+//! network. This module does no I/O.
 
 use std::collections::BTreeMap;
 
 use berth_conventions::beside::{Beside, Serve};
 
-/// The namespace that an install can let opt in, since it cannot list a random name.
+/// The fixed name of the test namespace. An installation can list it in `optInNamespaces`, which is
+/// impossible for the random names that are used otherwise.
 pub const NAMESPACE: &str = "berth-connectivity";
 
-/// The pod networks that get test pods.
+/// Describes which pod networks the connectivity test can put its pods on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Networks {
-    /// The cluster has no other pod network.
+    /// Berth is the cluster's only pod network.
     Only,
-    /// All test pods get the same one of the two networks, for this reason.
+    /// The cluster has two pod networks, but all test pods get the same one. Contains the
+    /// explanation for the user.
     OneOfTwo(&'static str),
-    /// An annotation decides, in every namespace.
+    /// Both networks can be tested, because pods in any namespace can choose Berth with an
+    /// annotation.
     Both,
-    /// An annotation decides, but only in [`NAMESPACE`].
+    /// Both networks can be tested, but only in [`NAMESPACE`], where pods can choose Berth with an
+    /// annotation.
     BothInNamespace,
 }
 

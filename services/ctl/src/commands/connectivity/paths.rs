@@ -1,4 +1,5 @@
-//! Which paths there are, and what it means if one fails. Pure.
+//! Defines the network paths that the connectivity test tries, and the advice to give when one
+//! fails. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -10,28 +11,30 @@ use super::networks::Networks;
 use super::probe::{Expect, Probe};
 use crate::kubernetes::node::Node;
 
-/// Of the test pods and their Services.
+/// The TCP port on which the test pods and their Services listen.
 pub(super) const PORT: u16 = 8080;
 const ONE_NODE: &str = "the cluster has only one ready node";
 
-/// The test pods.
+/// Identifies one of the pods that the connectivity test starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Pod {
     Client,
-    /// On the client's node.
+    /// A server pod on the same node as the client pod.
     Near,
-    /// On the second node, with a node port and a host port.
+    /// A server pod on the second node. It is also reachable through a node port and a host port.
     Far,
-    /// These three have the host's network, and stand for their nodes.
+    /// This pod and the next two use the host network, so their probes test connections that start
+    /// on the node itself.
     FirstHost,
     SecondHost,
     ControlPlaneHost,
-    /// These two pods are on the other pod network, on the first and the second node.
+    /// This pod and the next one use the other pod network. They run on the first and the second
+    /// node, respectively.
     OtherNear,
     OtherFar,
 }
 
-/// What Kubernetes has given to the pods and their Services.
+/// The IP addresses and ports of the test pods and their Services.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     pub pods: BTreeMap<Pod, Vec<IpAddr>>,
@@ -40,7 +43,8 @@ pub(super) struct Addresses {
     pub host_port: u16,
 }
 
-/// The part of the network that a path tests.
+/// The part of the network that a test path exercises. It determines the advice that is shown if
+/// the path fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Layer {
     SameNode,
@@ -55,43 +59,43 @@ enum Layer {
     Outside,
 }
 
-/// How a path did.
+/// The result of testing one network path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// The path carried the test's traffic.
+    /// The test traffic got through.
     Ok,
-    /// It does not.
+    /// The test traffic did not get through.
     Failed,
-    /// It cannot be tried in this cluster.
+    /// The path cannot be tested in this cluster.
     Skipped,
 }
 
-/// One line of the table.
+/// One network path to test, with its result. Each path is one row of the output table.
 #[derive(Clone, Debug, Serialize)]
 pub struct Path {
-    /// "pod to a pod of another node"
+    /// A description of the path, such as "pod to a pod of another node".
     pub name: &'static str,
-    /// "IPv4" or "IPv6"; none if it is not known.
+    /// The address family, "IPv4" or "IPv6". `None` if it is unknown.
     pub family: Option<&'static str>,
-    /// The node that it begins on.
+    /// The name of the node from which the test traffic is sent.
     pub node: Option<String>,
-    /// Where it leads.
+    /// The destination of the test traffic, as HOST:PORT or as a name to resolve.
     pub target: Option<String>,
-    /// How it did.
+    /// Whether the path worked, failed or was skipped.
     pub result: Outcome,
-    /// Why it failed or was skipped.
+    /// The reason why the path failed or was skipped.
     pub reason: Option<String>,
     #[serde(skip)]
     layer: Layer,
     #[serde(skip)]
     pub(super) pod: Pod,
-    /// None = it is skipped.
+    /// The probe that tests this path, or `None` if the path is skipped.
     #[serde(skip)]
     pub(super) probe: Option<Probe>,
 }
 
-/// Where a path of one family leads.
+/// The destination of a test path. It is resolved to an address separately for each address family.
 #[derive(Clone, Copy)]
 enum To {
     Pod(Pod),
@@ -166,7 +170,8 @@ impl Pod {
         matches!(self, Self::OtherNear | Self::OtherFar)
     }
 
-    /// None = the cluster has no node for it.
+    /// Returns the node on which this test pod runs, or `None` if the pod is not used in this
+    /// cluster.
     pub fn node(self, cluster: &Cluster) -> Option<&Node> {
         match self {
             _ if self.is_on_other_network() && !cluster.networks.has_both() => None,
@@ -177,7 +182,8 @@ impl Pod {
     }
 }
 
-/// Every path, in each family that the pods have. None is tried yet.
+/// Lists all paths to test, for each address family that the client pod has. The paths are returned
+/// untested.
 pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String]) -> Vec<Path> {
     let path = |name, layer, pod: Pod, family, probe: Result<Probe, String>| Path {
         name,
@@ -269,7 +275,8 @@ pub(super) fn plan(cluster: &Cluster, addresses: &Addresses, outside: &[String])
     paths
 }
 
-/// The reason why the test pods cannot show that two networks reach each other.
+/// Returns the reason why connectivity between the two pod networks cannot be tested. Returns
+/// `None` if it can be tested, or if there is only one network.
 fn untestable(cluster: &Cluster, addresses: &Addresses) -> Option<String> {
     match cluster.networks {
         Networks::Only => return None,
@@ -289,7 +296,8 @@ fn family_of(address: IpAddr) -> &'static str {
     if address.is_ipv6() { "IPv6" } else { "IPv4" }
 }
 
-/// Finds the addresses of one family. An error says why a path is skipped.
+/// Builds the probes for one address family. An error from its methods is the reason why a path has
+/// to be skipped.
 struct Family<'a> {
     cluster: &'a Cluster,
     addresses: &'a Addresses,
@@ -303,7 +311,8 @@ impl Family<'_> {
         } else {
             self.of(from, &self.addresses.pods, "pod")?;
         }
-        // The other network may lack a family that its pod's Service has.
+        // For a Service, also require that its backend pod has an address of this family. The other
+        // pod network may lack a family that the Service has.
         if let To::Service(pod) = to {
             self.of(pod, &self.addresses.pods, "pod")?;
         }
@@ -362,7 +371,8 @@ impl Family<'_> {
     }
 }
 
-/// What to do about the failed paths. If pods do not reach each other, the failures that follow from that get no advice.
+/// Returns advice for fixing the failed paths. If pods cannot reach each other directly, no advice
+/// is given for the failures that follow from that, such as those of Services.
 pub fn advice(paths: &[Path]) -> Vec<&'static str> {
     let failed = paths.iter().filter(|path| path.result == Outcome::Failed);
     let mut layers: Vec<Layer> = failed.map(|path| path.layer).collect();

@@ -1,7 +1,9 @@
-//! The two hidden commands that run in the test pods, so that the image needs no shell or other tool.
+//! The hidden server and client commands that run inside the connectivity test's pods, so that the
+//! image needs no shell or other tools.
 //!
-//! The server greets each connection with its name on a line, and then echoes. A newer berthctl may run an older image's
-//! commands: add options and JSON fields only with defaults.
+//! The server sends its name on one line to each new connection, and then echoes what it receives.
+//! A newer berthctl may run these commands in an older image, so any new option or JSON field must
+//! have a default.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, TcpListener, TcpStream, ToSocketAddrs};
@@ -14,20 +16,24 @@ use serde::{Deserialize, Serialize};
 use crate::error::Error;
 use crate::output::Document;
 
-/// For one connection attempt, read or write.
+/// The timeout for a single connection attempt, read or write.
 const STEP_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause before a failed probe is tried again.
 const RETRY_AFTER: Duration = Duration::from_millis(300);
-/// Fills several packets of any MTU, and fits into a socket's buffer.
+/// The size of each chunk in the transfer test. It spans several packets at any MTU, but still fits
+/// into a socket's buffer.
 const CHUNK_BYTES: usize = 32 * 1024;
+/// The total amount of data that the transfer test sends to the server and reads back.
 const TRANSFER_BYTES: usize = 1024 * 1024;
+/// The maximum length of the line in which the test server sends its name.
 const GREETING_BYTES_MAX: u64 = 64;
 
 /// Answer the probes of `berthctl connectivity`
 #[derive(Debug, Args)]
 pub struct Server {
-    /// The name that it sends to each client
+    /// The name that the server sends to each client
     name: String,
-    /// Without a port it only keeps its pod running
+    /// The TCP port to listen on. Without a port, the command only keeps its pod running
     #[arg(long)]
     port: Option<u16>,
 }
@@ -35,35 +41,36 @@ pub struct Server {
 /// Send the probes of `berthctl connectivity`
 #[derive(Debug, Args)]
 pub struct Client {
-    /// Each as JSON
+    /// The probes to send, each as a JSON object
     #[arg(value_parser = |json: &str| serde_json::from_str::<Probe>(json))]
     probes: Vec<Probe>,
 }
 
-/// One thing to try.
+/// One connectivity check that a test pod performs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Probe {
-    /// HOST:PORT, or a name to resolve.
+    /// The destination as HOST:PORT, or a DNS name to resolve.
     pub target: String,
-    /// What counts as success.
+    /// The condition for the probe to succeed.
     pub expect: Expect,
 }
 
-/// What counts as success.
+/// The condition that a connectivity probe must meet to succeed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Expect {
-    /// The name has an address.
+    /// The target name resolves to an address.
     Address,
-    /// A TCP connection opens.
+    /// A TCP connection to the target can be opened.
     Connection,
-    /// The server with this name answers.
+    /// The target replies with this server name, which proves that the intended pod was reached.
     Greeting(String),
-    /// A megabyte goes to the server and back.
+    /// 1 MiB of data is sent to the target and echoed back unchanged.
     Transfer,
 }
 
-/// Why each probe failed, in their order; null = it worked.
+/// The result of each probe, in the order of the probes: an error message, or `None` if it
+/// succeeded.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Failures(pub Vec<Option<String>>);
 
@@ -79,14 +86,15 @@ impl Document for Failures {
 }
 
 impl Server {
-    /// Returns only if it cannot listen.
+    /// Runs the test server forever. Returns only if it cannot listen on the port.
     pub fn run(self) -> Result<Box<dyn Document>, Error> {
         let Some(port) = self.port else {
             loop {
                 thread::park();
             }
         };
-        // In a new network namespace an IPv6 socket takes IPv4 too. The kernel may have no IPv6.
+        // Listen on IPv6, which also accepts IPv4 connections in a new network namespace. Fall back
+        // to IPv4 in case the kernel has no IPv6 support.
         let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, port))
             .or_else(|_| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)))
             .map_err(|error| {
@@ -103,7 +111,7 @@ fn serve(listener: &TcpListener, name: &str) -> ! {
     loop {
         if let Ok((stream, _)) = listener.accept() {
             let greeting = format!("{name}\n");
-            // The client reports what goes wrong.
+            // Ignore errors on the connection, because the client detects and reports them.
             thread::spawn(move || answer(&stream, &greeting).is_ok());
         }
     }
@@ -122,7 +130,8 @@ fn configure(stream: &TcpStream) -> io::Result<()> {
 }
 
 impl Client {
-    /// Runs all probes at once, and repeats each until it works or the time is over: kube-proxy needs a moment for a new Service.
+    /// Runs all probes in parallel, and retries each until it succeeds or `timeout` has passed.
+    /// Retries are needed because kube-proxy takes a moment to set up a new Service.
     pub fn run(self, timeout: Duration) -> Box<dyn Document> {
         let deadline = Instant::now() + timeout;
         let failures = thread::scope(|scope| {
@@ -185,7 +194,8 @@ impl Probe {
     }
 }
 
-/// The server sends nothing after this line until it is sent something, so the buffer swallows nothing.
+/// Reads the line in which the test server sends its name. The temporary buffer cannot lose any
+/// data, because the server sends nothing more until it receives something.
 fn greeting(stream: &TcpStream) -> io::Result<String> {
     let mut line = String::new();
     BufReader::new(stream.take(GREETING_BYTES_MAX)).read_line(&mut line)?;

@@ -1,4 +1,4 @@
-//! The result of `berthctl connectivity`.
+//! Formats the result of `berthctl connectivity`.
 
 use serde::Serialize;
 
@@ -9,7 +9,8 @@ use crate::output::table;
 
 const HEADER: &[&str] = &["RESULT", "FAMILY", "NAME", "NODE", "TARGET", "REASON"];
 
-/// `{"nodes": ["n1"], "paths": [], "working": 0, "failed": 0, "skipped": 0, "advice": []}`
+/// The result of a connectivity test: the tested nodes, the result of each path, the totals, and
+/// advice for fixing any failures.
 #[derive(Debug, Serialize)]
 pub struct Report {
     nodes: Vec<String>,
@@ -21,7 +22,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// `nodes`: those that had test pods.
+    /// Builds the report from the tested `paths`. `nodes` are the names of the nodes that ran test
+    /// pods.
     pub fn new(nodes: Vec<String>, paths: Vec<Path>) -> Self {
         let count = |result| paths.iter().filter(|path| path.result == result).count();
         Self {

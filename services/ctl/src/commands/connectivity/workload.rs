@@ -1,4 +1,5 @@
-//! The temporary namespace, and the pods and Services in it.
+//! Creates and deletes the connectivity test's temporary namespace, and the pods and Services in
+//! it.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -15,13 +16,16 @@ use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::node::Node;
 
 const NAME: &str = "berth-connectivity";
+/// The interval between checks of whether the test pods have started.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// The host port is one of these: below the node ports and the kernel's ephemeral ports.
+/// The range from which the test's host port is chosen. It lies below both the node port range and
+/// the kernel's ephemeral ports.
 const HOST_PORTS: std::ops::Range<u16> = 20_000..30_000;
-/// If this program is killed, its pods end by themselves.
+/// The time after which Kubernetes stops the test pods, in case berthctl is killed before it can
+/// delete them.
 const POD_LIFETIME_SECONDS: u64 = 3_600;
 
-/// Everything that the connectivity test creates in the cluster.
+/// Manages the Kubernetes objects that the connectivity test creates.
 #[derive(Clone)]
 pub struct Workload {
     kubectl: Kubectl,
@@ -30,7 +34,9 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The name and host port are random, so that several tests can run at once, unless only one name may opt in.
+    /// Chooses a random namespace name and host port, so that several tests can run at once. The
+    /// fixed name [`NAMESPACE`] is used instead if only that namespace can opt in to Berth's
+    /// network.
     pub fn new(kubectl: Kubectl, networks: Networks) -> Self {
         let random = blake3::hash(berth_client::request_id().as_bytes());
         let [high, low, ..] = *random.as_bytes();
@@ -47,7 +53,8 @@ impl Workload {
 
     pub fn create_namespace(&self) -> Result<(), Error> {
         if self.namespace == NAMESPACE {
-            // The last test's namespace may still be ending. If it stays, the creation says so.
+            // Wait for the previous test's namespace to finish terminating. Errors are ignored,
+            // because creating the namespace fails anyway if it still exists.
             drop(self.kubectl.run(&[
                 "wait",
                 "--for=delete",
@@ -61,14 +68,15 @@ impl Workload {
             "kind": "Namespace",
             "metadata": {"name": self.namespace, "labels": {
                 "app.kubernetes.io/name": NAME,
-                // For the host network and the host port.
+                // The test pods need the privileged level to use the host network and a host port.
                 "pod-security.kubernetes.io/enforce": "privileged",
                 "istio-injection": "disabled",
             }},
         }))
     }
 
-    /// Does not wait: on a broken network a namespace can take long to go.
+    /// Starts deleting the test namespace. Does not wait for completion, because that can take a
+    /// long time if the network is broken.
     pub fn delete_namespace(&self) -> Result<(), Error> {
         let delete = [
             "delete",
@@ -80,10 +88,12 @@ impl Workload {
         self.kubectl.run(&delete).map(drop)
     }
 
-    /// Creates everything, and waits until the pods run.
+    /// Creates the test pods and Services, waits until the pods are running, and returns their
+    /// addresses.
     pub fn start(&self, cluster: &Cluster, timeout: Duration) -> Result<Addresses, Error> {
         let agent = &cluster.agents["spec"]["template"]["spec"];
-        // The namespace's default account may not exist yet.
+        // Create a ServiceAccount for the pods, because the new namespace's default account may not
+        // exist yet.
         let mut objects = vec![self.object("ServiceAccount", NAME, json!({}))];
         objects.extend(self.pull_secrets(&cluster.agents)?);
         for pod in Pod::ALL {
@@ -92,7 +102,8 @@ impl Workload {
             };
             let mut object = self.pod(pod, node, agent);
             if cluster.networks.has_both() && !pod.is_on_host() && !pod.is_on_other_network() {
-                // This request chooses the pod without naming a subnet, and its claim ends with the pod.
+                // Opt the pod in to Berth's network. This annotation does so without naming a
+                // subnet, and the claim that it creates is deleted with the pod.
                 object["metadata"]["annotations"] = json!({"berth.io/static-address": "delete"});
             }
             objects.push(object);
@@ -129,7 +140,8 @@ impl Workload {
         Ok(addresses)
     }
 
-    /// Tries these paths, which all begin in one pod.
+    /// Tests `paths` by running the probe client in their source pod, and stores the result in each
+    /// path. All paths must start in the same pod.
     pub fn probe(&self, paths: Vec<&mut Path>, timeout: Duration) -> Result<(), Error> {
         let Some(pod) = paths.first().map(|path| path.pod.name()) else {
             return Ok(());
@@ -165,7 +177,8 @@ impl Workload {
         Ok(())
     }
 
-    /// Copies of the agents'. One that is missing is left out, as the kubelet does.
+    /// Returns copies of the agents' image pull secrets for the test namespace. A missing secret is
+    /// skipped, as the kubelet also does.
     fn pull_secrets(&self, agents: &Value) -> Result<Vec<Value>, Error> {
         let namespace = text(&agents["metadata"]["namespace"]);
         let mut copies = Vec::new();
@@ -191,7 +204,8 @@ impl Workload {
         Ok(copies)
     }
 
-    /// `agent`: the spec of the agents' pods.
+    /// Builds the manifest of a test pod. `agent` is the pod spec of the agent DaemonSet, from
+    /// which the image settings are copied.
     fn pod(&self, pod: Pod, node: &Node, agent: &Value) -> Value {
         let image = items(&agent["containers"])
             .find(|one| one["name"] == "agent")
@@ -221,7 +235,8 @@ impl Workload {
                 "imagePullPolicy": image["imagePullPolicy"],
                 "command": command,
                 "ports": ports,
-                // A ResourceQuota refuses a container without them.
+                // Set requests and limits, because a ResourceQuota would reject a container without
+                // them.
                 "resources": {"requests": {"cpu": "1m", "memory": "8Mi"}, "limits": {"cpu": "500m", "memory": "128Mi"}},
                 "terminationMessagePolicy": "FallbackToLogsOnError",
                 "securityContext": {
@@ -283,7 +298,8 @@ impl Workload {
         }
     }
 
-    /// With the pod's last warning, because its events go with the namespace.
+    /// Builds the error for a test pod that has not started in time. The error includes the pod's
+    /// last warning event, because the events are deleted with the namespace.
     fn not_started(&self, pod: &Value) -> Error {
         let events = self.get("events").unwrap_or_default();
         let is_its_warning = |event: &&Value| {

@@ -1,4 +1,5 @@
-//! `berthctl claim template delete`
+//! Implements `berthctl claim template delete`, which deletes a claim template and frees its static
+//! addresses.
 
 use berth_proto::v1;
 use clap::Args;
@@ -10,7 +11,8 @@ use crate::output::Document;
 use crate::output::view::removal::Done;
 use crate::session::Session;
 
-/// Delete a claim template and its slots; the addresses become free after the cooling period. Refused while a pod has one
+/// Delete a claim template and its slots; the addresses become free after the cooling period.
+/// Refused while a pod has one
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl claim template delete shop/web --reason 'shop closed'"

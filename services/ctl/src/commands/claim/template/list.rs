@@ -1,4 +1,5 @@
-//! `berthctl claim template list`
+//! Implements `berthctl claim template list`, which lists the claim templates (sets of static
+//! addresses for workloads).
 
 use berth_proto::v1;
 use clap::Args;

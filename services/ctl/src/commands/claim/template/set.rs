@@ -1,4 +1,5 @@
-//! `berthctl claim template set`
+//! Implements `berthctl claim template set`, which creates or changes the set of static addresses
+//! that a workload's pods share.
 
 use berth_proto::v1;
 use clap::Args;
@@ -33,28 +34,35 @@ pub struct Set {
     /// The Kubernetes cluster, if this Berth serves several
     #[arg(long, value_name = "NAME", default_value = crate::commands::claim::name::CLUSTER_DEFAULT)]
     cluster: String,
-    /// The workload whose pods get the addresses, such as Deployment/web, cronjob/export or rollout/pay. It can be changed while no pod has a slot
+    /// The workload whose pods get the addresses, such as Deployment/web, cronjob/export or
+    /// rollout/pay. It can be changed while no pod has a slot
     #[arg(long, value_name = "KIND/NAME")]
     workload: Option<String>,
-    /// The labels that the pods must have, such as app=web,tier!=canary. A new template needs this, --workload, or both
+    /// The labels that the pods must have, such as app=web,tier!=canary. A new template needs this,
+    /// --workload, or both
     #[arg(short = 'l', long, visible_alias = "selector", value_name = "SELECTOR")]
     pod_labels: Option<String>,
     /// The vSwitch to take the addresses from. Required for a new template; cannot be changed
     #[arg(long, value_name = "NAME")]
     vswitch: Option<String>,
-    /// The number of addresses. Required for a new template. Lowering it releases the last slots, and is refused while pods have them
+    /// The number of addresses. Required for a new template. Lowering it releases the last slots,
+    /// and is refused while pods have them
     #[arg(long, value_name = "NUMBER")]
     slots: Option<u32>,
     /// What a pod does if no slot is free: wait for one, or take a dynamic address [default: wait]
     #[arg(long, value_parser = ["wait", "dynamic"])]
     overflow: Option<String>,
-    /// When to release a slot's address: "keep" (or "never"), "scale-down" (when the workload is scaled down below the slot's number), or "ttl=10m" (that long after its last pod is gone) [default: never]
+    /// When to release a slot's address: "keep" (or "never"), "scale-down" (when the workload is
+    /// scaled down below the slot's number), or "ttl=10m" (that long after its last pod is gone)
+    /// [default: never]
     #[arg(long)]
     policy: Option<String>,
-    /// An address or a range that the slots stay within; may be repeated. A new list moves free slots, and '' removes the list [default: any free addresses]
+    /// An address or a range that the slots stay within; may be repeated. A new list moves free
+    /// slots, and '' removes the list [default: any free addresses]
     #[arg(long = "address", value_name = "ADDRESS")]
     addresses: Vec<String>,
-    /// A security group for the ENIs that carry the addresses; may be repeated, cannot be changed [default: from the pods' PodNetworking rule or their nodes' pool]
+    /// A security group for the ENIs that carry the addresses; may be repeated, cannot be changed
+    /// [default: from the pods' PodNetworking rule or their nodes' pool]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     #[command(flatten)]

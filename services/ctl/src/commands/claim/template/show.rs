@@ -1,4 +1,5 @@
-//! `berthctl claim template show`
+//! Implements `berthctl claim template show`, which prints a claim template's static addresses and
+//! the pods that have them.
 
 use berth_proto::v1;
 use clap::Args;
