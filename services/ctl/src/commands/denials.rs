@@ -1,4 +1,5 @@
-//! `berthctl denials`
+//! Implements `berthctl denials`, which lists the connections that NetworkPolicies have recently
+//! blocked.
 
 use berth_proto::v1;
 use clap::Args;
@@ -50,7 +51,8 @@ impl Denials {
     }
 }
 
-/// Namespace and pod; empty = any.
+/// Combines the `--namespace` and `--pod` options into a namespace and a pod name. An empty string
+/// in the result matches everything.
 pub(crate) fn subject(
     namespace: Option<String>,
     pod: Option<String>,

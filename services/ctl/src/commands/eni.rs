@@ -1,4 +1,4 @@
-//! Network interfaces that Berth has made.
+//! Implements `berthctl eni`, which manages the cloud network interfaces that Berth has created.
 
 mod adopt;
 mod delete;
@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with ENIs.
+/// The subcommands of `berthctl eni`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),

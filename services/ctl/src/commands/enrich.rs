@@ -1,8 +1,15 @@
-//! `berthctl enrich`
+//! Implements `berthctl enrich`, which annotates each line of a log with the pods that had its IP
+//! addresses at that time.
 //!
-//! `input` hands on batches of the records that `parser` finds. `cache` says what to ask about a batch, and `callers` what to ask
-//! about the nodes' addresses in it. `annotation` inserts the answers. A log is never decoded and encoded again, so all its bytes stay.
-//! Only `input` and `servers` do any I/O.
+//! The log flows through these modules:
+//!
+//! 1. `input` reads the log, and passes on batches of the records that `parser` finds.
+//! 2. `cache` determines which addresses in a batch must be looked up on the servers. `callers`
+//!    does the same for node addresses, which may hide masqueraded pods.
+//! 3. `annotation` inserts the resulting names into the records.
+//!
+//! The log is never decoded and re-encoded, so all of its original bytes are preserved. Only
+//! `input` and `servers` do their own I/O.
 
 pub(super) mod addresses;
 mod annotation;
@@ -50,7 +57,9 @@ use crate::output::{Document, Format};
 use crate::session::Session;
 use crate::time::{self, zone};
 
+/// The memory budget for the cache of which pods had which addresses.
 const CACHE_BYTES: usize = 64 << 20;
+/// The size of the buffer for writing the annotated log.
 const WRITE_BYTES: usize = 64 << 10;
 
 const EXAMPLES: &str = "\
@@ -68,15 +77,19 @@ Assumptions and counts go to stderr.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Enrich {
-    /// Text, syslog, CSV, JSON lines, or a flow log of Alibaba Cloud or AWS; it may be gzipped [default: standard input]
+    /// Text, syslog, CSV, JSON lines, or a flow log of Alibaba Cloud or AWS; it may be gzipped
+    /// [default: standard input]
     file: Option<PathBuf>,
-    /// The column, JSON path or key with the time, or its number from 1. Several are a start and an end, or the parts of one time [default: detected]
+    /// The column, JSON path or key with the time, or its number from 1. Several are a start and an
+    /// end, or the parts of one time [default: detected]
     #[arg(long, alias = "time-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     time_field: Vec<String>,
-    /// The unit of a session's duration that is a plain number: s, ms, us or ns [default: only a known layout's]
+    /// The unit of a session's duration that is a plain number: s, ms, us or ns [default: only a
+    /// known layout's]
     #[arg(long, value_name = "UNIT", value_parser = duration_unit_ns, conflicts_with = "time_field")]
     duration_unit: Option<u64>,
-    /// Look for addresses only in these fields. A table gets a column for each [default: the whole line]
+    /// Look for addresses only in these fields. A table gets a column for each [default: the whole
+    /// line]
     #[arg(long, alias = "address-column", value_name = "FIELD", value_delimiter = ',', value_parser = field)]
     address_field: Vec<String>,
     /// The log's format [default: detected]
@@ -85,13 +98,15 @@ pub struct Enrich {
     /// How far the log's clock may differ from the servers'. Holders within it are named too
     #[arg(long, default_value = "2s", value_name = "TIME", value_parser = time::parse_distance)]
     margin: Duration,
-    /// The address and port that the lines' clients have called, whatever the lines say. It tells a node's masqueraded pods apart
+    /// The address and port that the lines' clients have called, whatever the lines say. It tells a
+    /// node's masqueraded pods apart
     #[arg(long, value_name = "ADDRESS:PORT")]
     peer: Option<Peer>,
     /// The first line's year, for times without one [default: the most recent that fits]
     #[arg(long, value_parser = clap::value_parser!(i16).range(1970..=2099), conflicts_with = "date")]
     year: Option<i16>,
-    /// The first line's date, such as 2026-01-31, for times without one [default: the most recent that fits]
+    /// The first line's date, such as 2026-01-31, for times without one [default: the most recent
+    /// that fits]
     #[arg(long, value_parser = |text: &str| text.trim().parse::<Date>().map_err(|_| "write a date such as 2026-01-31"))]
     date: Option<Date>,
     /// How to read a date such as 01/02/2026
@@ -175,7 +190,8 @@ impl Enrich {
         Ok(Parser::new(layout, calendar))
     }
 
-    /// Asks all that the batch needs.
+    /// Fetches everything that is needed to annotate `batch`. Stores the addresses' holders in
+    /// `cache`, and returns the pods that may be behind node addresses.
     async fn look_up(
         &self,
         batch: &Batch,

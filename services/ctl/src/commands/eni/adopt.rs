@@ -1,4 +1,4 @@
-//! `berthctl eni adopt`
+//! Implements `berthctl eni adopt`, which adds an ENI that exists in the cloud to the ledger.
 
 use berth_proto::v1;
 use clap::Args;
@@ -15,7 +15,8 @@ Example:
 Make sure first that no other cluster uses the ENI, such as the original of a drill. Berth then treats it as its own, and deletes it once
 no pod or claim has an address on it.";
 
-/// Take over an ENI that `check --cloud` lists as orphan or unowned, or the extra addresses of a known one
+/// Take over an ENI that `check --cloud` lists as orphan or unowned, or the extra addresses of a
+/// known one
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Adopt {

@@ -1,4 +1,4 @@
-//! `berthctl eni delete`
+//! Implements `berthctl eni delete`, which deletes a detached ENI that is not in the ledger.
 
 use berth_proto::v1;
 use clap::Args;
@@ -15,7 +15,8 @@ Example:
 
 Make sure first that no other cluster keeps static addresses on the ENI, such as the original of a drill.";
 
-/// Delete a detached ENI that `check --cloud` lists as orphan or unowned. Fails if a claim has one of its addresses
+/// Delete a detached ENI that `check --cloud` lists as orphan or unowned. Fails if a claim has one
+/// of its addresses
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Delete {

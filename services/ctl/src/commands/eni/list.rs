@@ -1,4 +1,4 @@
-//! `berthctl eni list`
+//! Implements `berthctl eni list`, which lists Berth's ENIs and their addresses.
 
 use berth_proto::v1;
 use clap::Args;

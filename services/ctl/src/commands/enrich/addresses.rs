@@ -1,8 +1,9 @@
-//! Finds IP addresses in any bytes.
+//! Finds IP addresses in arbitrary bytes, such as a log line of unknown format.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Calls `found` for each address, in order. A mapped IPv4 address counts as IPv4.
+/// Calls `found` for each IP address in `text`, in order. An IPv4-mapped IPv6 address is reported
+/// as IPv4.
 pub fn scan(text: &[u8], mut found: impl FnMut(IpAddr)) {
     let mut at = 0;
     while at < text.len() {
@@ -39,7 +40,8 @@ pub fn scan(text: &[u8], mut found: impl FnMut(IpAddr)) {
     }
 }
 
-/// The first `limit` different addresses, without `0.0.0.0` and versions such as `Chrome/131.0.0.0`.
+/// Returns the first `limit` distinct host addresses in `text`. Skips unspecified addresses such as
+/// `0.0.0.0`, and version numbers that end in `.0.0.0`, such as `Chrome/131.0.0.0`.
 pub fn hosts(text: &[u8], limit: usize) -> Vec<IpAddr> {
     let mut hosts = Vec::new();
     scan(text, |address| {
@@ -60,7 +62,9 @@ pub fn has_any(text: &[u8]) -> bool {
     has
 }
 
-/// Escapes and colours end in letters or digits, which are no part of the next word.
+/// Returns the length of the separator at the start of `text`. An escape sequence or an ANSI colour
+/// code is skipped as a whole, so that its trailing letters or digits are not taken as part of the
+/// next word.
 pub fn separator_length(text: &[u8]) -> usize {
     match text {
         [b'\\', b'u', _, _, _, _, ..] => 6,
@@ -74,7 +78,9 @@ pub fn separator_length(text: &[u8]) -> usize {
     }
 }
 
-/// tcpdump adds the port or the service as a fifth part. More parts make an OID or a host's name.
+/// Parses `word` as an IPv4 address. A fifth dot-separated part is ignored, because tcpdump appends
+/// the port or service name that way. A word with more parts is rejected, since it is an OID or a
+/// host name.
 fn ipv4(word: &str) -> Option<[u8; 4]> {
     let mut parts = word
         .trim_matches('.')
@@ -91,7 +97,8 @@ fn ipv4(word: &str) -> Option<[u8; 4]> {
     parts.next().is_none().then_some(octets)
 }
 
-/// Also behind a label, as in `inside:fd00::7`, and before a port or punctuation.
+/// Parses `word` as an IPv6 address. The address may be preceded by a label, as in
+/// `inside:fd00::7`, and followed by a port or punctuation.
 fn ipv6(word: &str) -> Option<Ipv6Addr> {
     if !word.contains("::") && !(7..=9).contains(&word.matches(':').count()) {
         return None;

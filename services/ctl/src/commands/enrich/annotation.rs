@@ -1,4 +1,5 @@
-//! Writes a record with its holders' names inserted, in the record's own format.
+//! Writes a log record with the names of its addresses' holders inserted, using the record's own
+//! format (text, table or JSON).
 
 use std::io::{self, Write};
 
@@ -12,30 +13,34 @@ use crate::time::Moment;
 struct Named<'a> {
     mention: &'a Mention,
     candidates: Vec<Candidate<'a>>,
-    /// The further pods behind a node's address, which would make the line too long.
+    /// The number of additional candidate pods behind a node's address. They are only counted,
+    /// because listing them would make the line too long.
     unlisted: usize,
 }
 
-/// How sure the names in a record are.
+/// Describes how certain the names are that were added to a log record.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Nobody,
     Certain,
     Uncertain,
-    /// Several candidates are left behind a node's address.
+    /// The record has a node's address, and several of the node's masqueraded pods may have made
+    /// the connection.
     Masqueraded,
 }
 
 pub struct Writer<'a, W> {
     pub output: W,
-    /// A table gets a column for each, or else one for all addresses.
+    /// The fields named with `--address-field`. A table gets one new column for each of them, or a
+    /// single column for all addresses if the list is empty.
     pub address_fields: &'a [String],
     pub cache: &'a Cache,
     pub callers: &'a Callers,
 }
 
 impl<W: Write> Writer<'_, W> {
-    /// `bytes` begin with the record's.
+    /// Writes `record` to the output with the holders' names inserted. `bytes` must start with the
+    /// record's original bytes.
     pub fn write(&mut self, bytes: &[u8], record: &Record) -> io::Result<Outcome> {
         let Self { cache, callers, .. } = *self;
         let look_up = |(place, mention): (usize, _)| {
@@ -142,14 +147,17 @@ impl<W: Write> Writer<'_, W> {
         }
     }
 
-    /// A list, since addresses as keys would give a search index a field for each.
+    /// Writes the `"berth"` member that is added to a JSON record. Its value is a list rather than
+    /// a map, because using addresses as keys would make a search index create a field for each
+    /// address.
     fn member(&mut self, record: &Record, named: &[Named]) -> io::Result<()> {
         let mut before = ",\"berth\":[";
         for one in named {
             for candidate in &one.candidates {
                 write!(self.output, "{before}")?;
                 self.candidate(one, candidate)?;
-                // An address may come in several of the record's events.
+                // Add the event's own time range if it differs from the record's, because the same
+                // address may appear in several events of one record.
                 if let Some(period) = one
                     .mention
                     .period
@@ -165,7 +173,8 @@ impl<W: Write> Writer<'_, W> {
         self.output.write_all(b"}]")
     }
 
-    /// Writes an object without its closing brace.
+    /// Writes the JSON object for one candidate, but leaves out the closing brace so that the
+    /// caller can add more fields.
     fn candidate(&mut self, named: &Named, candidate: &Candidate) -> io::Result<()> {
         write!(
             self.output,

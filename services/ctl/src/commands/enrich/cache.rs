@@ -1,6 +1,8 @@
-//! Decides what to ask about a batch of records, and keeps the answers within a budget.
+//! Caches who held each address and when, within a memory budget, and determines which lookups a
+//! batch of log records still needs.
 //!
-//! A pod's holding answers for its whole length, so later lines rarely need a question.
+//! One lookup returns the whole period for which a pod held an address, so later log lines rarely
+//! need another one.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -13,43 +15,51 @@ use super::parser::Record;
 use super::session::LAG_MS_MAX;
 use super::stamp::Period;
 
-/// The table's slot and the allocator's overhead, roughly.
+/// The approximate memory overhead of one cache entry, for its hash table slot and the allocator's
+/// bookkeeping.
 const ENTRY_BYTES: usize = 100;
+/// The approximate memory use of one cached holder of an address, not counting its text.
 const HOLDER_BYTES: usize = 72;
 
-/// Somebody who may have had an address at a line's time.
+/// A pod, node, claim or reservation that may have had an address at the time of a log line.
 pub struct Candidate<'a> {
     pub holder: &'a Holder,
-    /// Otherwise it is only within the margin, events of that time were lost, or a server's clock was wrong.
+    /// True if the candidate definitely had the address at that time. False if it only had it at a
+    /// nearby time, if history from that time was lost, or if a server's clock was wrong.
     pub is_certain: bool,
-    /// Whether the candidate is a pod behind its node's address.
+    /// True if the candidate is a pod whose traffic was masqueraded to its node's address.
     pub is_masqueraded: bool,
-    /// Whether the candidate's node has recorded a call that matches the line.
+    /// True if the candidate's node has recorded a connection that matches the log line.
     pub has_called: bool,
 }
 
+/// A pending lookup of who held one address during a period, together with the results received so
+/// far.
 pub struct Question {
     pub address: IpAddr,
     pub period: Period,
-    /// The records' own periods with their margins, sorted and disjoint.
+    /// The periods for which the log records actually need the holders, including the margins. They
+    /// are sorted and disjoint.
     needed: Vec<Period>,
     answer: Vec<Holder>,
-    /// The answer lacks holders between the needed periods.
+    /// True if holders outside the `needed` periods were dropped from `answer` to save memory.
     is_cut: bool,
 }
 
 struct Entry {
-    /// All holders of this period are there, and cannot change any more.
+    /// The period for which `holders` is complete and can no longer change.
     settled: Period,
-    /// By their start, each with the latest end so far, which allows a binary search.
+    /// The address's holders, sorted by start time. Each is paired with the latest end time of all
+    /// holders up to it, which makes a binary search possible.
     holders: Box<[(Holder, u64)]>,
 }
 
 pub struct Cache {
     entries: HashMap<IpAddr, Entry>,
-    /// The addresses that a node has had at some time.
+    /// The addresses that have belonged to a node at some time.
     nodes: HashSet<IpAddr>,
-    /// The addresses that an egress claim has had.
+    /// The addresses that have belonged to an egress claim (a shared source address for outgoing
+    /// traffic) at some time.
     egress: HashSet<IpAddr>,
     gaps: Vec<v1::HistoryGap>,
     margin_ms: u64,
@@ -70,7 +80,8 @@ impl Cache {
         }
     }
 
-    /// Sorted by address. Once all are answered and stored, `candidates` is right for these records.
+    /// Returns the lookups that `records` need and that the cache cannot answer, sorted by address.
+    /// Once their results are stored, `candidates` gives correct results for these records.
     pub fn questions(&mut self, records: &[Record]) -> Vec<Question> {
         if self.used_bytes > self.budget_bytes {
             self.evict();
@@ -117,10 +128,12 @@ impl Cache {
         questions
     }
 
-    /// Keeps a random half. Often used addresses are back after one batch.
+    /// Evicts arbitrary entries until the cache uses at most half of its budget. Frequently used
+    /// addresses are cached again after the next batch.
     fn evict(&mut self) {
         self.used_bytes = 0;
-        // `retain` would leave tombstones, for which the table doubles.
+        // Drain and refill the map instead of calling `retain`, which would leave tombstones that
+        // make the hash table double in size.
         let kept: Vec<_> = self
             .entries
             .drain()
@@ -135,10 +148,12 @@ impl Cache {
         self.entries.extend(kept);
     }
 
-    /// Over the budget it keeps only what this batch needs.
+    /// Adds one page of the server's results to the matching `questions`. Once the cache exceeds
+    /// its memory budget, only the holders that the current batch needs are kept.
     pub fn add_page(&mut self, questions: &mut [Question], page: &v1::ListHoldingsResponse) {
         for gap in &page.gaps {
-            // The gap of retention grows.
+            // Replace any earlier version of the same gap in the history, because the gap caused by
+            // the retention limit keeps growing.
             self.gaps
                 .retain(|known| known.cause != gap.cause || known.from_wall_ms != gap.from_wall_ms);
             self.gaps.push(gap.clone());
@@ -171,7 +186,9 @@ impl Cache {
         }
     }
 
-    /// An address without holders takes no room: a firewall sees millions of them, and they cost the servers little.
+    /// Moves the results of the completed lookups into the cache. Addresses without holders are not
+    /// cached, because a firewall log can contain millions of them and they are cheap for the
+    /// servers to look up.
     pub fn store(&mut self, questions: &mut [Question], asked_ms: u64) {
         for question in questions
             .iter_mut()
@@ -182,7 +199,8 @@ impl Cache {
             let pods = holders
                 .iter()
                 .filter(|holder| holder.is_pod())
-                // Another pod's possible times may reach into those of this one.
+                // Do not treat a pod's period as complete if a server's clock was wrong during it,
+                // because another pod's period might then overlap it.
                 .filter(|pod| !self.gaps.iter().any(|gap| is_in_doubt(gap, pod.period)))
                 .map(|pod| pod.period);
             let mut settled = pods.fold(question.period, Period::hull);
@@ -194,7 +212,8 @@ impl Cache {
                 latest_ms = holder.period.until_ms.max(latest_ms);
                 (holder, latest_ms)
             });
-            // This machine's clock may be ahead of the servers'.
+            // Do not treat the most recent minutes as complete, because this machine's clock may be
+            // ahead of the servers' clocks.
             settled.until_ms = settled.until_ms.min(asked_ms.saturating_sub(AHEAD_MS));
             self.entries.insert(
                 question.address,
@@ -207,7 +226,9 @@ impl Cache {
         }
     }
 
-    /// The period with its margins, and the time before it in which a last holder counts.
+    /// Returns the time range in which to search for holders for a log time. It covers `period`
+    /// with the margin, plus the preceding time in which the address's last pod is used as a
+    /// fallback.
     fn searched(&self, period: Period) -> Period {
         let near = period.widened(self.margin_ms);
         Period {
@@ -224,7 +245,9 @@ impl Cache {
         self.egress.contains(&address)
     }
 
-    /// The earliest first. Without a holder it is the last pod, because the line may have been logged after its session.
+    /// Returns everything that may have held `address` during `period`, earliest first. If nothing
+    /// held it, returns the pod that had it shortly before, because a connection may be logged
+    /// after it has ended.
     pub fn candidates(&self, address: IpAddr, period: Period) -> Vec<Candidate<'_>> {
         let Some(entry) = self.entries.get(&address) else {
             return Vec::new();
@@ -259,7 +282,9 @@ impl Cache {
         candidates
     }
 
-    /// The part of the history that is missing at that time. Before the cluster's creation, nothing happened.
+    /// Returns the gap in the servers' history that overlaps `period`, if any. The time before the
+    /// cluster's creation only counts as a gap if all of `period` lies in it, since no events can
+    /// be missing from that time.
     pub fn gap(&self, period: Period) -> Option<&v1::HistoryGap> {
         self.gaps.iter().find(|gap| {
             let from_ms = if gap.cause == "creation" {

@@ -1,4 +1,5 @@
-//! Supplies the day, the year and the zone that a log leaves out, and records each assumption.
+//! Converts the timestamps in a log to absolute times. It fills in a missing date, year or time
+//! zone, and records each assumption so that the user can be told.
 
 use clap::ValueEnum;
 use jiff::Timestamp;
@@ -7,9 +8,11 @@ use jiff::tz::{Offset, TimeZone};
 
 use super::stamp::{Civil, Day, Period, Stamp, Zone};
 
-/// How far a log's clock may be ahead of this machine's; less than any two zones differ.
+/// The maximum time by which a log's clock may be ahead of this machine's clock. It is less than
+/// the difference between any two time zones, so a wrong zone is still detected.
 pub const AHEAD_MS: u64 = 10 * 60 * 1_000;
-/// Some doubts quote the log, so their number needs a limit.
+/// The maximum number of distinct warnings about a log. A limit is needed because some warnings
+/// quote the log, so their variety is unbounded.
 const DOUBTS_MAX: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -20,7 +23,7 @@ pub enum DateOrder {
     Mdy,
 }
 
-/// What the user should know about how a line was read.
+/// An assumption or a problem in interpreting a log line, about which the user is warned.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Doubt {
     Zone,
@@ -31,31 +34,38 @@ pub enum Doubt {
     ClockChange,
     BareNumber,
     JsonDocument,
-    /// By its place in `--address-field`.
+    /// A field named with `--address-field` is missing from the line. Contains the field's index in
+    /// that option.
     MissingField(usize),
-    /// The key that moved an event's beginning back.
+    /// The value of this key was assumed to give the start or duration of a session, which extended
+    /// the event's period backwards.
     SessionKey(String),
-    /// A start's key that did not count, because the layout is unknown.
+    /// This key looks like a session's start time, but was ignored because the log's format is not
+    /// recognized.
     UnusedStart(String),
-    /// A duration's key that did not count, because the layout is unknown.
+    /// This key looks like a session's duration, but was ignored because the log's format is not
+    /// recognized.
     UnusedDuration(String),
 }
 
+/// Converts a log's timestamps to absolute periods, using the user's options and earlier lines to
+/// fill in missing parts.
 #[derive(Debug)]
 pub struct Calendar {
     pub now: Timestamp,
     pub zone: TimeZone,
-    /// The user has named the zone for this very log.
+    /// True if the user specified the time zone for this log on the command line.
     pub is_zone_given: bool,
-    /// Of the first line.
+    /// The year of the log's first line, from `--year`.
     pub year: Option<i16>,
-    /// Of the first line.
+    /// The date of the log's first line, from `--date`.
     pub date: Option<Date>,
     pub date_order: Option<DateOrder>,
     pub duration_unit_ns: Option<u64>,
-    /// The last time that was completed from `year` or `date`.
+    /// The most recent timestamp that was completed using `year` or `date`. It is used to detect
+    /// when the log moves on to the next day or year.
     pub previous: Option<DateTime>,
-    /// Each one once, in the order in which they arose.
+    /// The distinct warnings about the log, in the order in which they first occurred.
     pub doubts: Vec<Doubt>,
 }
 
@@ -122,7 +132,7 @@ impl Calendar {
             self.previous = Some(in_year(year)?.into());
             return in_year(year);
         }
-        // In a zone further east it may be tomorrow already.
+        // Allow dates up to tomorrow, because the log may come from a time zone further east.
         let latest = self.zone.to_datetime(self.now).date().tomorrow().ok()?;
         let date = (0..=4)
             .filter_map(|back| in_year(latest.year() - back))
@@ -154,7 +164,8 @@ impl Calendar {
         Some(date)
     }
 
-    /// The earliest and the latest meaning; they differ when daylight saving time begins or ends.
+    /// Returns the earliest and the latest instant that a local `time` can denote. They differ only
+    /// when daylight saving time begins or ends.
     fn instants(&mut self, time: DateTime, zone: Option<Zone>) -> Option<[Timestamp; 2]> {
         let at_offset = |minutes: i32| {
             Some(

@@ -1,4 +1,5 @@
-//! Decides what to ask about the nodes' addresses in a batch of records, and keeps the answers until the batch is written.
+//! Determines which lookups are needed to find the masqueraded pods behind the node addresses in a
+//! batch of log records. Keeps the results until the batch has been written.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -14,15 +15,19 @@ use super::parser::{Mention, Record, content};
 use super::stamp::Period;
 use crate::commands::options::peer::Peer;
 
-/// Who may have been behind the nodes' addresses of one batch.
+/// The pods that may have made the connections that one batch of log records attributes to node
+/// addresses or egress addresses.
 #[derive(Default)]
 pub struct Callers {
-    /// The sightings to ask about. They are sorted, so that one request has few nodes and a short period.
+    /// The logged uses of such addresses that must be looked up on the servers. They are sorted, so
+    /// that each request covers few nodes and a short period.
     pub sightings: Vec<v1::Sighting>,
-    /// The place of each mention's sighting, by its record's line and its place in that.
+    /// Maps an address in the log to its index in `sightings`. The key is the record's line number
+    /// and the address's index within the record.
     places: HashMap<(u64, usize), usize>,
     answers: Vec<Answer>,
-    /// The holders by address and beginning. They are shared, because many lines name the same pods.
+    /// The candidate pods, keyed by address and start time. They are shared, because many lines
+    /// refer to the same pods.
     holders: HashMap<(String, u64), Rc<Holder>>,
 }
 
@@ -43,12 +48,15 @@ struct Sighting {
     period: Period,
     is_start: bool,
     other_end: OtherEnd,
-    /// Only an egress claim's port says something, and every other would make each line a question of its own.
+    /// The source port, set only for an egress claim's address. For other addresses, the port does
+    /// not help to identify the pod, and would make every line need its own lookup.
     source_port: Option<u16>,
 }
 
 impl Callers {
-    /// `peer`: what the user says that the clients have called. The cache must have the batch's holders.
+    /// Collects the lookups that `batch` needs for node and egress addresses. `peer` is the
+    /// connections' destination as given with `--peer`. `cache` must already contain the holders of
+    /// the batch's addresses.
     pub fn questions(batch: &Batch, cache: &Cache, peer: Peer) -> Self {
         let mut mentions: BTreeMap<Sighting, Vec<(u64, usize)>> = BTreeMap::new();
         let mut start = 0;
@@ -97,7 +105,8 @@ impl Callers {
         callers
     }
 
-    /// Takes the answer to the next sighting.
+    /// Stores the server's result for the next lookup. Results must be added in the order of
+    /// `sightings`.
     pub fn add(&mut self, answer: v1::Callers) {
         let candidates = answer.candidates.into_iter().filter_map(|candidate| {
             let holding = candidate.holding?;
@@ -117,7 +126,8 @@ impl Callers {
         });
     }
 
-    /// Replaces the nodes among a mention's candidates with what is behind them. Returns how many the servers have left out.
+    /// Replaces the node among an address's `candidates` with the pods that may have used the
+    /// node's address. Returns the number of further candidates that the servers did not list.
     pub fn resolve<'a>(
         &'a self,
         record: &Record,
@@ -131,7 +141,8 @@ impl Callers {
         let Some(answer) = answer.filter(|answer| answer.count > 0) else {
             return 0;
         };
-        // A reservation only keeps the node's address from pods.
+        // Keep only pods. This drops the node, and also any reservation, which merely stops pods
+        // from getting the node's address.
         candidates.retain(|candidate| candidate.holder.is_pod());
         candidates.extend(answer.candidates.iter().map(|caller| Candidate {
             holder: &caller.holder,
@@ -159,7 +170,8 @@ fn sighting(
         address: mention.address,
         period: mention.start.map_or(period, |start| start.period),
         is_start: mention.start.is_some_and(|start| start.is_handshake),
-        // An egress claim's address is never the server.
+        // An egress claim's address is always the client, so look it up even if the line makes it
+        // look like the server.
         other_end: other_end.or_else(|| is_egress.then(OtherEnd::default))?,
         source_port: is_egress
             .then(|| own_port(event, &columns, mention.address))

@@ -1,4 +1,5 @@
-//! Finds the other end of the connection that an event is about. Flows tell the pods behind a node's address apart by it.
+//! Extracts the destination of the connection that a log event describes. The servers compare it
+//! with the recorded flows to determine which pod behind a node's address made the connection.
 
 use std::net::IpAddr;
 
@@ -8,27 +9,33 @@ use super::fields::Field;
 use super::keys::{self, Key};
 use crate::commands::options::peer::Peer;
 
-/// The API's limit.
+/// The maximum number of destination addresses, and of ports, that the API accepts for one
+/// connection.
 const LISTED_MAX: usize = 8;
+/// The ports below this number are well-known ports, which are assumed to belong to a server.
 const WELL_KNOWN_BELOW: u16 = 1_024;
-/// Linux gives clients the ports from here on.
+/// The first port of the ephemeral range, from which Linux assigns ports to clients.
 const EPHEMERAL_FROM: u16 = 32_768;
 
-/// The other end has one of these addresses and one of these ports. Empty = the event does not say.
+/// The possible addresses and ports of a connection's destination. An empty list means that the log
+/// event does not contain that information.
 #[derive(Debug, Default, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OtherEnd {
     pub addresses: Vec<IpAddr>,
     pub ports: Vec<u16>,
 }
 
-/// One end of a connection, as far as the event names it.
+/// One endpoint of a connection. Its address or port is `None` if the log event does not contain
+/// it.
 #[derive(Clone, Copy, Default)]
 struct End {
     address: Option<IpAddr>,
     port: Option<u16>,
 }
 
-/// The end that `own` has called; `peer` wins over the event. None if `own` is the server, and so stands for no pod.
+/// Returns the destination that the address `own` connected to in this log event. The user's
+/// `--peer` option takes precedence over the event's content. Returns `None` if `own` is the server
+/// side, since it then does not represent a masqueraded pod.
 pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Option<OtherEnd> {
     let keyed = by_keys(event, columns, own);
     let destination = keyed[1];
@@ -36,11 +43,14 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Op
     if peer == Peer::default() {
         return guessed;
     }
-    // A server's log names its client first, whose port may look like a server's, as with NFS.
+    // Treat `own` as the client if it is the first address in the event, not counting the peer. A
+    // server's log names its client first, and the client's port may look like a server port, as
+    // with NFS.
     let mut hosts = addresses::hosts(event, 2).into_iter();
     let is_client = destination.address != Some(own)
         && hosts.find(|host| Some(*host) != peer.address) == Some(own);
-    // Only a destination's key completes the peer, because other addresses and ports may be a backend's.
+    // Fill in a missing part of `--peer` only from an explicit destination key. Other addresses and
+    // ports in the event may belong to a backend.
     let is_same_end = destination.address != Some(own)
         && agree(peer.address, destination.address)
         && agree(peer.port, destination.port);
@@ -55,7 +65,8 @@ pub fn other_end(event: &[u8], columns: &[Field], own: IpAddr, peer: Peer) -> Op
     })
 }
 
-/// The port of `own`, if the event gives it exactly one.
+/// Returns the port that the log event shows for the address `own`. Returns `None` if there is no
+/// such port, or there are several different ones.
 pub fn own_port(event: &[u8], columns: &[Field], own: IpAddr) -> Option<u16> {
     let ends = [
         by_keys(event, columns, own),
@@ -111,7 +122,8 @@ fn guess(event: &[u8], keyed: Vec<End>, own: IpAddr) -> Option<OtherEnd> {
     Some(other)
 }
 
-/// The source, the destination, and then the ports that name no end.
+/// Extracts a connection's endpoints from keys such as `src=` and `dport=`. Returns the source,
+/// then the destination, and then any ports whose key does not say which side they belong to.
 fn by_keys(event: &[u8], columns: &[Field], own: IpAddr) -> Vec<End> {
     let mut ends = vec![End::default(); 2];
     keys::scan(event, columns, |key, Field { name, value, .. }| {
@@ -143,14 +155,16 @@ fn by_keys(event: &[u8], columns: &[Field], own: IpAddr) -> Vec<End> {
     ends
 }
 
-/// The address right before a bare `port`, whose port that is: sshd writes `from 10.0.3.7 port 40000`.
+/// Returns the address that directly precedes a plain `port` key, and to which that port therefore
+/// belongs. For example, sshd logs `from 10.0.3.7 port 40000`.
 fn host_before(event: &[u8], value: &[u8]) -> Option<IpAddr> {
     let before = event.get(..place(event, value).start)?;
     let mut words = before.rsplit(|byte| b" \t,;|=\"\\".contains(byte));
     address(words.find(|word| !matches!(*word, b"" | b":" | b"port" | b"port:"))?)
 }
 
-/// A port at its address, or two addresses and two ports side by side, as in flow logs.
+/// Extracts a connection's endpoints by their position in the event. Recognizes a port that is
+/// attached to an address, and two addresses and two ports in adjacent fields, as in flow logs.
 fn by_place(event: &[u8]) -> Vec<End> {
     let words = event.split(|byte| !byte.is_ascii_alphanumeric() && !b".:/(#[]".contains(byte));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
@@ -162,7 +176,8 @@ fn by_place(event: &[u8]) -> Vec<End> {
     ends
 }
 
-/// Palo Alto's rows have no header, and name their type in the fourth cell.
+/// Extracts the source and destination from a Palo Alto firewall log row. These rows have no
+/// header, so the cells are located relative to the log type in the fourth cell.
 fn of_palo_alto(event: &[u8]) -> Vec<End> {
     let cells = event.split(|byte| *byte == b',');
     let cells = Vec::from_iter(cells.skip_while(|cell| !matches!(*cell, b"TRAFFIC" | b"THREAT")));
@@ -170,7 +185,8 @@ fn of_palo_alto(event: &[u8]) -> Vec<End> {
     ends.into_iter().flatten().collect()
 }
 
-/// The words are the source, its port, the destination and its port.
+/// Parses four words as a source address, a source port, a destination address and a destination
+/// port.
 fn pair(words: [&[u8]; 4]) -> Option<[End; 2]> {
     let end = |at: usize| {
         Some(End {
@@ -181,7 +197,8 @@ fn pair(words: [&[u8]; 4]) -> Option<[End; 2]> {
     Some([end(0)?, end(2)?])
 }
 
-/// `10.0.3.7:80`, `[fd00::7]:80`, Cisco's `inside:10.0.3.7/443`, tcpdump's `10.0.3.7.80:` and the like.
+/// Parses an address with an attached port, such as `10.0.3.7:80`, `[fd00::7]:80`, Cisco's
+/// `inside:10.0.3.7/443` or tcpdump's `10.0.3.7.80:`.
 fn with_port(word: &[u8]) -> Option<End> {
     let last_digit = word.iter().rposition(u8::is_ascii_digit)?;
     let separator = word[..last_digit]
@@ -189,7 +206,7 @@ fn with_port(word: &[u8]) -> Option<End> {
         .rposition(|byte| !byte.is_ascii_digit())?;
     let number = port(&word[separator + 1..=last_digit])?;
     let host = address(&word[..separator]).filter(|host| Some(*host) == address(word))?;
-    // A slash may also begin a prefix length.
+    // After a slash, accept the number as a port only if it is too large to be a prefix length.
     (word[separator] != b'/' || number > 32 && (host.is_ipv4() || number > 128)).then_some(End {
         address: Some(host),
         port: Some(number),

@@ -1,15 +1,18 @@
-//! Chooses, among the times in a record, the one at which its addresses were in use.
+//! Chooses which of the timestamps in a log record gives the time at which the record's addresses
+//! were in use.
 
 use super::calendar::{Calendar, Doubt};
 use super::fields::{self, Field};
 use super::stamp::{Civil, Period, Stamp};
 use super::times;
 
-/// The vendors capture for ten minutes at most.
+/// The longest plausible capture window of a flow log record. The cloud vendors' windows are at
+/// most ten minutes long.
 const FLOW_MS_MAX: u64 = 60 * 60 * 1_000;
 const YEAR_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 
-/// What a field's name says about it. Of the first four, an earlier one is the better time.
+/// The meaning of a log field, as inferred from its name. The first four variants are timestamps,
+/// in order of preference.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     EventTime,
@@ -21,7 +24,8 @@ pub enum Role {
     FlowAddress,
 }
 
-/// Only letters count, in any case: `@timestamp`, `__time__`, `Generate Time`.
+/// Infers a log field's meaning from its name. Only letters are compared, ignoring case, so that
+/// names such as `@timestamp`, `__time__` and `Generate Time` match.
 pub fn role(name: &[u8]) -> Option<Role> {
     let mut letters = [0; 24];
     let mut length = 0;
@@ -54,7 +58,8 @@ pub fn role(name: &[u8]) -> Option<Role> {
     })
 }
 
-/// From the fields that the user names: a start and an end, or the parts of one time.
+/// Returns a record's time from the fields that the user named with `--time-field`. They are either
+/// a start and an end, or the parts of a single timestamp.
 pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) -> Option<Period> {
     let values = wanted.iter().map(|name| fields::select(fields, name));
     let values: Vec<&[u8]> = values.collect::<Option<_>>()?;
@@ -66,11 +71,12 @@ pub fn selected(fields: &[Field], wanted: &[String], calendar: &mut Calendar) ->
     calendar.period(times::find(&values.join(&b' '))?)
 }
 
-/// Of a table's row or a JSON object.
+/// Detects the time of a table row or a JSON object from its fields.
 pub fn of_fields(record: &[u8], fields: &[Field], calendar: &mut Calendar) -> Option<Period> {
     let known = Known::of(fields);
     let start = known.field(Role::Start);
-    // Elsewhere, a start and an end may be a query's. Suricata has them under "flow".
+    // Use the start and end fields only in a flow record, because in other logs they may be the
+    // parameters of a query. Suricata nests them under "flow".
     let is_flow = known.field(Role::FlowAddress).is_some()
         || known.0.iter().all(|(role, _)| *role >= Role::Start)
         || start
@@ -114,7 +120,8 @@ pub fn of_text(line: &[u8], calendar: &mut Calendar) -> Option<Period> {
     }
 }
 
-/// The fields that have a role: the outer ones first, and then the better times.
+/// The fields of a record whose names have a recognized meaning. Top-level fields come first, and
+/// within each group the preferred timestamps come first.
 struct Known<'a>(Vec<(Role, Field<'a>)>);
 
 impl<'a> Known<'a> {
@@ -156,13 +163,16 @@ fn between(start: &[u8], end: &[u8], calendar: &mut Calendar) -> Option<Period> 
     Some(calendar.period(start)?.hull(calendar.period(end)?))
 }
 
-/// A flow's own window counts, not the time of the envelope in which it was delivered.
+/// Returns the capture window of a cloud flow log record, which is recognized by its ENI ID. The
+/// window is more accurate than the timestamp of the envelope in which the record was delivered.
 fn flow_of_eni(record: &[u8]) -> Option<Period> {
     let has_eni = record.windows(4).any(|word| matches!(word, b"eni-"));
     has_eni.then(|| flow(record))?
 }
 
-/// The last two Unix times in seconds that are close: a count of bytes, which comes before them, may look like one.
+/// Returns the period between the last two consecutive Unix timestamps in the record that are close
+/// together. The last pair is used because a byte count, which comes earlier, can look like a
+/// timestamp.
 fn flow(record: &[u8]) -> Option<Period> {
     let seconds: Vec<Period> = tokens(record)
         .filter(|token| token.len() == 10)

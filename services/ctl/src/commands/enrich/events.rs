@@ -1,4 +1,5 @@
-//! Splits a record into its events. A JSON object may pack many into lists, as Azure's and CloudWatch's do, and each has its own time.
+//! Splits a log record into events. A JSON record may contain arrays of many events, each with its
+//! own time, as the logs of Azure and CloudWatch do.
 
 use std::ops::Range;
 
@@ -9,14 +10,16 @@ use super::session::Start;
 use super::stamp::Period;
 use super::{addresses, session, times};
 
-/// Deeper lists belong to the event around them.
+/// The maximum nesting depth of JSON arrays that are split into separate events. Deeper arrays are
+/// treated as part of the enclosing event.
 const DEPTH_MAX: usize = 8;
 
-/// Bytes of a record that belong to one event. All places count from the record's text.
+/// A section of a log record that belongs to one event, with that event's time. The ranges are byte
+/// offsets into the record's text.
 #[derive(Debug, Clone)]
 pub struct Part {
     pub bytes: Range<usize>,
-    /// The whole event, with any lists in it.
+    /// The byte range of the whole event that this section belongs to, including any nested arrays.
     pub event: Range<usize>,
     pub period: Option<Period>,
     pub start: Option<Start>,
@@ -24,20 +27,21 @@ pub struct Part {
 
 pub struct Splitter<'a> {
     pub text: &'a [u8],
-    /// What `--time-field` names.
+    /// The fields that the user named with `--time-field`.
     pub time_fields: &'a [String],
     pub calendar: &'a mut Calendar,
     pub parts: Vec<Part>,
 }
 
-/// The place of a slice of the text.
+/// Returns the byte range that `slice` occupies within `text`. `slice` must be a subslice of
+/// `text`.
 pub fn place(text: &[u8], slice: &[u8]) -> Range<usize> {
     let start = slice.as_ptr().addr().saturating_sub(text.as_ptr().addr());
     start..start + slice.len()
 }
 
 impl Splitter<'_> {
-    /// Adds a line of text or a table's row, which is one event. Returns its period.
+    /// Adds a text line or a table row as a single event, and returns the event's period.
     pub fn add_line(
         &mut self,
         line: &[u8],
@@ -50,7 +54,8 @@ impl Splitter<'_> {
         period
     }
 
-    /// Adds an object that is an event, and the events in its lists. Returns its own period.
+    /// Adds a JSON object as an event, along with the events nested in its arrays. Returns the
+    /// period of the object itself.
     pub fn add_event(
         &mut self,
         object: &[u8],
@@ -73,7 +78,9 @@ impl Splitter<'_> {
         outer.period
     }
 
-    /// The part for the whole event at `bytes`. Its session counts unless the user has named the time.
+    /// Builds the `Part` for the whole event at `bytes`. If the event describes a session with a
+    /// start or duration, the period covers that session, unless the user has chosen the time with
+    /// `--time-field`.
     fn part(
         &mut self,
         bytes: Range<usize>,
@@ -92,7 +99,8 @@ impl Splitter<'_> {
         }
     }
 
-    /// What lies outside the lists belongs to `outer`, and so does an item without a time.
+    /// Adds the sections of a JSON object, and the items of its arrays. Everything outside the
+    /// arrays is attributed to the event `outer`, as is any item without a time of its own.
     fn add_object(&mut self, object: &[u8], lists: &[&[u8]], outer: &Part, depth: usize) {
         let inherited = |bytes| Part {
             bytes,
@@ -126,7 +134,9 @@ impl Splitter<'_> {
         }
     }
 
-    /// Only a usual name makes an item an event. Its other dates, such as a certificate's, say nothing about its addresses.
+    /// Returns the time of an array item if the item is an event of its own. Only a field with a
+    /// typical timestamp name counts, because other dates, such as a certificate's, are unrelated
+    /// to when the addresses were used.
     fn time_of(&mut self, item: &[u8], members: &[Field]) -> Option<Period> {
         if !self.time_fields.is_empty() {
             let leaves = self
@@ -150,7 +160,7 @@ impl Splitter<'_> {
             .then(|| event_time::of_fields(item, members, self.calendar))?
     }
 
-    /// The places of the object's bytes before, between and behind its lists.
+    /// Returns the byte ranges of `object` that lie before, between and after its arrays `lists`.
     fn around(&self, object: &[u8], lists: &[&[u8]]) -> Vec<Range<usize>> {
         let mut rest = place(self.text, object);
         let mut places = Vec::new();
@@ -164,7 +174,7 @@ impl Splitter<'_> {
     }
 }
 
-/// The object's outermost lists that have an address.
+/// Returns the outermost arrays in a JSON object that contain an IP address.
 fn lists<'a>(members: &[Field<'a>], depth: usize) -> Vec<&'a [u8]> {
     let is_wanted = |member: &&Field| {
         depth < DEPTH_MAX

@@ -1,14 +1,16 @@
-//! Splits a record into fields: a table's cells, JSON's members, or words and `key=value` pairs.
+//! Splits a log record into fields: the cells of a table row, the members of a JSON object, or
+//! words and `key=value` pairs.
 //!
-//! Values are the log's own bytes. The libraries for CSV and JSON would copy and unescape them, and JSON's refuses bad UTF-8.
+//! The values are slices of the original log. CSV and JSON libraries are not used, because they
+//! would copy and unescape the values, and the JSON library rejects invalid UTF-8.
 
 #[derive(Debug, Clone, Copy)]
 pub struct Field<'a> {
     pub name: &'a [u8],
     pub value: &'a [u8],
-    /// The index of the JSON member that contains it.
+    /// The index of the JSON member that contains this field, or `None` for a top-level field.
     pub parent: Option<usize>,
-    /// The value is a JSON array.
+    /// True if the value is a JSON array.
     pub is_list: bool,
 }
 
@@ -23,12 +25,14 @@ impl<'a> Field<'a> {
     }
 }
 
-/// The value that the user means: by its name, its path in JSON, or its number from 1.
+/// Returns the value of the field `wanted`, which may be a field name, a dotted JSON path, or a
+/// 1-based field number.
 pub fn select<'a>(fields: &[Field<'a>], wanted: &str) -> Option<&'a [u8]> {
     select_all(fields, wanted).first().copied()
 }
 
-/// A path into a list has a value in each of its items.
+/// Returns all values of the field `wanted`. There can be several if a JSON path leads into an
+/// array, with one value per item.
 pub fn select_all<'a>(fields: &[Field<'a>], wanted: &str) -> Vec<&'a [u8]> {
     let mut named = fields
         .iter()
@@ -54,7 +58,8 @@ fn has_path(fields: &[Field], field: &Field, path: &[u8]) -> bool {
         }
 }
 
-/// Without their quotes and padding. None: a quote is still open at the end.
+/// Splits a table row into cells, and strips their quotes and padding. Returns `None` if a quote is
+/// still open at the end of the row.
 pub fn cells(row: &[u8], delimiter: u8) -> Option<Vec<&[u8]>> {
     let mut cells = Vec::with_capacity(16);
     let mut rest = if delimiter == b' ' {
@@ -87,7 +92,7 @@ fn unquoted(value: &[u8]) -> &[u8] {
     }
 }
 
-/// The position behind the string that begins at `start`.
+/// Returns the position just after the closing quote of the string that begins at `start`.
 fn string_end(text: &[u8], start: usize) -> Option<usize> {
     let mut at = start + 1;
     loop {
@@ -99,7 +104,8 @@ fn string_end(text: &[u8], start: usize) -> Option<usize> {
     }
 }
 
-/// Only those of the form `key=value` have a name.
+/// Splits a line into whitespace-separated fields. A word of the form `key=value` gets its key as
+/// the name, and other words have no name.
 pub fn words(line: &[u8]) -> Vec<Field<'_>> {
     let mut fields = Vec::with_capacity(32);
     let mut at = 0;
@@ -108,7 +114,8 @@ pub fn words(line: &[u8]) -> Vec<Field<'_>> {
         let mut name: &[u8] = &[];
         while at < line.len() && !line[at].is_ascii_whitespace() {
             if line[at] == b'=' && name.is_empty() {
-                // Syslog's priority and CEF's header touch the first key.
+                // Strip anything up to a `>` or `|` from the key, because a syslog priority or a
+                // CEF header is directly attached to the first key.
                 name = line[start..at]
                     .rsplit(|byte| matches!(byte, b'>' | b'|'))
                     .next()
@@ -128,7 +135,8 @@ pub fn words(line: &[u8]) -> Vec<Field<'_>> {
     fields
 }
 
-/// The strings and objects of a JSON array, also those of arrays in it. A string comes without its quotes.
+/// Iterates over the strings and objects in a JSON array, including those in nested arrays. Strings
+/// are returned without their quotes.
 pub fn items(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -154,7 +162,8 @@ pub fn items(list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The members at every depth. None: the text is not one whole object.
+/// Returns all members of a JSON object, at every nesting depth. Returns `None` if `object` is not
+/// exactly one complete object.
 pub fn members(object: &[u8]) -> Option<Vec<Field<'_>>> {
     struct Open {
         start: usize,

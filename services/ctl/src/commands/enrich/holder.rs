@@ -1,10 +1,13 @@
-//! A holding, cut down to what goes into a log.
+//! A compact record of who held an address during a period. It keeps only the details that are
+//! written into the enriched log.
 
 use berth_proto::v1;
 
 use super::stamp::Period;
 
-/// As in a holding's JSON. Only the last one is free text.
+/// The names of the details that are stored for the holder of an address. They match the JSON field
+/// names of `v1::Holding`. Only the last one is free text, so only it can contain the tab
+/// separator.
 pub const FACTS: [&str; 9] = [
     "kind",
     "cluster",
@@ -17,13 +20,17 @@ pub const FACTS: [&str; 9] = [
     "owner",
 ];
 
+/// A pod, node, claim or reservation that held an address during a period.
 #[derive(Debug, Clone)]
 pub struct Holder {
-    /// Every moment at which it may have had the address.
+    /// The whole period in which this holder may have had the address, allowing for errors in the
+    /// servers' clocks.
     pub period: Period,
-    /// The same, unless a server's clock was wrong.
+    /// The recorded period in which this holder had the address. It equals `period` unless a
+    /// server's clock was wrong.
     pub likely: Period,
-    /// Separated by tabs: one allocation takes a third of the memory of nine.
+    /// The values of the nine details in [`FACTS`], joined by tabs. A single allocation needs about
+    /// a third of the memory of nine separate strings.
     facts: Box<str>,
 }
 
@@ -58,7 +65,7 @@ impl Holder {
         }
     }
 
-    /// In the order of [`FACTS`].
+    /// Returns the holder's details, in the order of their names in [`FACTS`].
     pub fn facts(&self) -> [&str; FACTS.len()] {
         let mut facts = self.facts.splitn(FACTS.len(), '\t');
         std::array::from_fn(|_| facts.next().unwrap_or_default())
@@ -80,12 +87,14 @@ impl Holder {
         self.facts.starts_with("claim\t") && self.facts().into_iter().any(v1::is_egress_claim)
     }
 
-    /// A claim or a reservation only keeps an address from others.
+    /// Returns true if this holder actually uses the address. A claim or a reservation only
+    /// prevents others from getting it.
     pub fn uses_address(&self) -> bool {
         !self.facts.starts_with("claim\t") && !self.facts.starts_with("reservation\t")
     }
 
-    /// One word, without any character that means something in a log's format.
+    /// Returns the holder's name for the enriched log, such as `shop/web-0` or `node:worker-1`.
+    /// Spaces and other characters that could break a log's format are replaced with underscores.
     pub fn name(&self) -> String {
         let [kind, cluster, namespace, pod, _, _, node, claim, owner] = self.facts();
         let parts: &[&str] = match kind {

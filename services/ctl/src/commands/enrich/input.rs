@@ -1,4 +1,5 @@
-//! Reads and parses the log on a thread of its own, while the servers answer about earlier lines.
+//! Reads and parses the log on a separate thread, so that reading continues while the servers are
+//! queried about earlier lines.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -14,18 +15,29 @@ use super::calendar::Doubt;
 use super::parser::{Parser, Record};
 use crate::error::Error;
 
+/// The size of the buffer for reading the log.
 const READ_BYTES: usize = 64 << 10;
+/// The maximum number of records in one chunk that the reader thread sends to the main task.
 const CHUNK_RECORDS_MAX: usize = 512;
+/// The maximum number of chunks that the reader thread may read ahead.
 const QUEUED_CHUNKS_MAX: usize = 128;
+/// The amount of log data at which a batch stops accepting more records.
 const BATCH_BYTES_MAX: usize = 15 << 20;
-/// Records and their addresses together.
+/// The size at which a batch stops accepting more records, counting each record and each address in
+/// it as one item.
 const BATCH_ITEMS_MAX: usize = 240_000;
-/// A batch waits longer for more with each record that it has. So a followed log comes back at once, and a fast one fills it.
+/// The base time for which a batch waits for more records. Each record in the batch extends the
+/// wait by `WAIT_PER_RECORD`. So a slow live log is printed almost immediately, while a fast one
+/// fills whole batches.
 const WAIT: Duration = Duration::from_millis(50);
+/// The additional time for which a batch waits for more input, per record that it already contains.
 const WAIT_PER_RECORD: Duration = Duration::from_micros(200);
+/// The longest pause in the input after which a batch is processed, however many records it
+/// contains.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// How files begin that have no lines to read, and what to do with them.
+/// The magic bytes of file formats that cannot be read as lines of text. Each has a message that
+/// names the format and explains how to convert it.
 #[rustfmt::skip]
 const OTHER_FORMATS: &[(&[u8], &str)] = &[
     (b"\xff\xfe", "UTF-16; pipe it through `iconv -f UTF-16 -t UTF-8`"),
@@ -40,24 +52,26 @@ const OTHER_FORMATS: &[(&[u8], &str)] = &[
     (b"LPKSHHRH", "a journal; print it with `journalctl -o short-iso-precise --file FILE`"),
 ];
 
-/// Whole records, one after the other.
+/// A series of complete, consecutive log records, with their original bytes.
 #[derive(Default)]
 pub struct Batch {
     pub bytes: Vec<u8>,
     pub records: Vec<Record>,
-    /// The new ones, each with its line.
+    /// The warnings that first occurred in this batch, each with its line number.
     pub doubts: Vec<(u64, Doubt)>,
 }
 
 pub struct Input {
-    /// Its buffers are used again: growing new ones fragments the heap.
+    /// The current batch. Its buffers are reused, because repeatedly growing new ones fragments the
+    /// heap.
     batch: Batch,
     chunks: Receiver<Batch>,
     reader: std::thread::JoinHandle<Result<(), Error>>,
 }
 
 impl Input {
-    /// Standard input, if there is no path.
+    /// Starts a thread that reads and parses the log at `path`, or standard input if `path` is
+    /// `None`.
     pub fn start(path: Option<PathBuf>, parser: Parser) -> Self {
         let (sender, chunks) = channel(QUEUED_CHUNKS_MAX);
         let reader = std::thread::spawn(move || read(path.as_deref(), parser, &sender));
@@ -68,7 +82,8 @@ impl Input {
         }
     }
 
-    /// As many records as come without a pause. None: the input has ended, and `finish` says how.
+    /// Returns the next batch, which collects records until the input pauses or the batch is full.
+    /// Returns `None` at the end of the input. Call `finish` then to learn whether reading failed.
     pub async fn batch(&mut self) -> Option<&Batch> {
         let first = self.chunks.recv().await?;
         let batch = &mut self.batch;
@@ -153,7 +168,8 @@ fn read(path: Option<&Path>, mut parser: Parser, chunks: &Sender<Batch>) -> Resu
     }
 }
 
-/// Leaves an unfinished record in `pending`.
+/// Removes up to `CHUNK_RECORDS_MAX` complete records from the start of `pending`, and returns them
+/// parsed. An incomplete record stays in `pending`.
 pub fn take_chunk(
     parser: &mut Parser,
     pending: &mut Vec<u8>,

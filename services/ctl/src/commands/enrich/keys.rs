@@ -1,31 +1,37 @@
-//! Finds the keys that describe a connection, whatever the log's syntax: columns, `key=value`, JSON, or JSON inside a string.
+//! Finds the keys that describe a network connection in a log record. It works for any syntax:
+//! table columns, `key=value` pairs, JSON, or JSON inside a string.
 
 use super::fields::Field;
 
+/// The maximum number of letters in a key's name. A longer name cannot be one of the recognized
+/// keys.
 const NAME_LETTERS_MAX: usize = 32;
 
-/// What a key says about a connection.
+/// The meaning of a log key that describes a network connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Key {
     Start,
     End,
-    /// A duration, with its unit in nanoseconds if the key's name has one.
+    /// The connection's duration. Contains the unit in nanoseconds if the key's name implies one.
     Duration(Option<u64>),
     Source,
     Destination,
     SourcePort,
     DestinationPort,
-    /// The port of either end.
+    /// A port that could belong to either side of the connection.
     Port,
-    /// The Elastic Common Schema's, which has durations in nanoseconds.
+    /// The `event` object of the Elastic Common Schema, in which durations are given in
+    /// nanoseconds.
     Event,
-    /// Zeek's source. Zeek dates a connection by its start.
+    /// Zeek's key for the source address. It also identifies the log as Zeek's, whose timestamp is
+    /// the start of the connection.
     Originator,
-    /// A key that firewalls write beside a session's ends, such as its action.
+    /// A key that is typical of firewall logs, such as `action`.
     Firewall,
 }
 
-/// Calls `found` for each known key, in order. Outside a table, the value runs on to the end of the text.
+/// Calls `found` for each recognized key in `columns` and `text`, in order. For a key found in
+/// `text`, the end of the value is not determined, so the value extends to the end of the text.
 pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key, Field<'a>)) {
     for column in columns {
         if let Some(key) = key(column.name) {
@@ -47,7 +53,8 @@ pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key
         {
             found(key, Field::new(&text[start..at], value));
         }
-        // A URL's parameters are the client's words, and say nothing about its connection.
+        // Skip a URL's query parameters. The client chooses them freely, so they do not describe
+        // the connection.
         if matches!(text.get(at), Some(b'?' | b'&')) {
             let is_in_url = |byte: &&u8| !b" \t\",|".contains(byte);
             at += text[at..].iter().take_while(is_in_url).count();
@@ -56,7 +63,9 @@ pub fn scan<'a>(text: &'a [u8], columns: &[Field<'a>], mut found: impl FnMut(Key
     }
 }
 
-/// What follows a name and its separator. Cisco writes `duration 0:02:14`, and sshd `port 22`.
+/// Returns the text that follows a key's `name` and its separator, or `None` if there is no
+/// separator. A space counts as the separator only for Cisco's `duration 0:02:14` and sshd's
+/// `port 22`.
 fn value<'a>(name: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
     let skip = |mut bytes: &'a [u8], skipped: &[u8]| {
         while let [first, more @ ..] = bytes
@@ -75,7 +84,8 @@ fn value<'a>(name: &[u8], rest: &'a [u8]) -> Option<&'a [u8]> {
     }
 }
 
-/// A dotted name such as `netflow.first_switched` also counts by its last part.
+/// Looks up the meaning of a key by its name. If a dotted name such as `netflow.first_switched` is
+/// not recognized, its last component is tried.
 fn key(name: &[u8]) -> Option<Key> {
     let last_part = || {
         name.rsplit(|byte| *byte == b'.')
@@ -178,7 +188,7 @@ fn by_letters(name: &[u8]) -> Option<Key> {
     })
 }
 
-/// The number with which a value begins, and the rest.
+/// Parses the decimal number at the start of `value`, and returns it with the remaining bytes.
 pub fn number(value: &[u8]) -> Option<(f64, &[u8])> {
     let length = value
         .iter()
