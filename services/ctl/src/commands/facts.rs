@@ -1,4 +1,5 @@
-//! Facts about nodes and pods, for a cluster without an operator.
+//! Implements `berthctl facts`, which reports Kubernetes nodes, pods and workloads to the servers
+//! for a cluster that has no operator.
 
 pub mod line;
 mod lines;
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with facts.
+/// The subcommands of `berthctl facts`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Report(report::Report),

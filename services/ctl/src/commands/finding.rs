@@ -1,4 +1,5 @@
-//! `berthctl finding`: what is wrong, and what an administrator accepts for a while.
+//! Implements `berthctl finding`, which lists the problems that the servers have detected, and lets
+//! an administrator acknowledge a problem for a limited time.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ Until the end, the finding fails neither `check` nor `status`, also if it goes a
 
 const OLD_SERVERS: &str = "servers before 0.5.0 list only some findings, without IDs and severities; run `berthctl check`, or upgrade them";
 
-/// What can be done with findings.
+/// The subcommands of `berthctl finding`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// List the findings with their IDs, errors first
@@ -36,7 +37,7 @@ pub enum Command {
         after_help = "Example:\n  berthctl finding unacknowledge AgentSilent/Node/worker-3"
     )]
     Unacknowledge {
-        /// Its ID in `berthctl finding list`
+        /// The finding's ID, as shown by `berthctl finding list`
         finding: String,
         #[command(flatten)]
         change: Change,
@@ -46,15 +47,15 @@ pub enum Command {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("end").required(true)))]
 pub struct Acknowledge {
-    /// Its ID in `berthctl finding list`
+    /// The finding's ID, as shown by `berthctl finding list`
     finding: String,
-    /// Why it is acceptable, up to 256 bytes; recorded in the history
+    /// Why the finding is acceptable, up to 256 bytes; recorded in the history
     #[arg(long, value_name = "TEXT")]
     reason: String,
     /// When the acknowledgement ends, within a year
     #[arg(long, value_name = "TIME", value_parser = end, group = "end")]
     until: Option<Moment>,
-    /// How long it lasts from now, such as 2d
+    /// How long the acknowledgement lasts from now, such as 2d
     #[arg(long = "for", value_name = "TIME", value_parser = time::parse_distance, group = "end")]
     lasts: Option<Duration>,
 }

@@ -1,4 +1,4 @@
-//! `berthctl flows`
+//! Implements `berthctl flows`, which lists the network connections that the nodes have recorded.
 
 mod watch;
 
@@ -54,7 +54,7 @@ pub struct Flows {
     /// Only calls that NetworkPolicies denied, or would deny in an audit
     #[arg(long)]
     denied: bool,
-    /// What one line sums up
+    /// Whether each line sums up the calls of a pod or of a whole workload
     #[arg(long, value_enum, ignore_case = true, default_value_t = Grouping::Pod)]
     by: Grouping,
     /// The start of the period [default: an hour before its end]
@@ -103,7 +103,8 @@ impl Flows {
         }
         let until_wall_ms = answer.until_wall_ms;
         let mut flows = flow::Flows::from(answer);
-        // The document repeats the end that was asked for, not the millisecond before it.
+        // Show the end time that the user asked for. The request used the millisecond before it,
+        // because the API's end is inclusive.
         if let Some(until) = until.filter(|_| until_wall_ms == request.until_wall_ms) {
             flows.until = until.rfc3339();
         }
@@ -141,7 +142,8 @@ impl Flows {
         place_subject(self.subject, &mut self.pod, &mut self.ip)?;
         Ok(v1::ListFlowsRequest {
             from_wall_ms: period.since_wall_ms(),
-            // The API includes the end, which here belongs to the next period.
+            // Subtract one millisecond, because `--until` is exclusive but the API's end time is
+            // inclusive.
             until_wall_ms: self.until.map_or(0, |until| {
                 until.0.saturating_sub(1).max(period.since_wall_ms())
             }),
@@ -151,7 +153,8 @@ impl Flows {
             workload: self.workload.unwrap_or_default(),
             node: self.node.unwrap_or_default(),
             port: self.port.unwrap_or(0).into(),
-            // Denials are the shortest answer that has the retention.
+            // For `--retention`, request only denied connections. Every response includes the
+            // retention times, and this one is the smallest.
             denied: self.denied || self.retention,
             by_workload: self.by == Grouping::Workload,
         })

@@ -1,4 +1,5 @@
-//! `berthctl forecast`
+//! Implements `berthctl forecast`, which shows how full the subnets are and predicts when they will
+//! run out.
 
 use berth_proto::v1;
 use clap::Args;
@@ -39,7 +40,8 @@ pub struct Forecast {
 }
 
 impl Forecast {
-    /// Asks until the server has indexed its history.
+    /// Fetches the forecasts, and repeats the request until the server has finished indexing its
+    /// history.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let zone = zone::here().map_err(|why| {
             Error::with_remedy(why, "also check that the zone is spelled correctly")

@@ -1,4 +1,5 @@
-//! Cuts a log into records, and finds each one's addresses, its time and the place for the names.
+//! Splits a log into records. For each record, it finds the IP addresses, the time, and the
+//! position at which to insert the pod names.
 
 mod lines;
 
@@ -18,11 +19,14 @@ use super::{addresses, event_time};
 pub use lines::content;
 use lines::{line_length, row_length, without_line_end};
 
-/// A longer one passes unread, so that memory is bounded.
+/// The maximum size of a log record. A longer record is copied to the output without being parsed,
+/// which keeps memory use bounded.
 pub const RECORD_BYTES_MAX: usize = 1 << 20;
-/// A table begins within so many lines, and not after the first address.
+/// The number of lines at the start of a log in which a table can be detected. Detection also stops
+/// at the first line that contains an address.
 const TITLE_LINES_MAX: u64 = 20;
-/// Keeps the search for repeated addresses in one record from taking quadratic time.
+/// The maximum number of a record's addresses that each new address is compared with to remove
+/// duplicates. The limit avoids quadratic running time.
 const COMPARED_MENTIONS_MAX: usize = 256;
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
@@ -39,7 +43,7 @@ pub enum InputFormat {
     Text,
 }
 
-/// What the user says about the log.
+/// The log's format and its time and address fields, as specified by the user's options.
 #[derive(Debug, Clone, Default)]
 pub struct Layout {
     pub format: Option<InputFormat>,
@@ -49,12 +53,13 @@ pub struct Layout {
 
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// A blank line, a table's comment, or the rest of a line that is too long.
+    /// A record that is copied unchanged: a blank line, a comment in a table, or the remainder of a
+    /// line that is too long.
     Other,
     Text,
     Json,
     Header(Dialect),
-    /// Zeek's `#types`.
+    /// The `#types` line of a Zeek log, which declares the type of each column.
     Types(Dialect),
     Row {
         dialect: Dialect,
@@ -62,31 +67,36 @@ pub enum Kind {
     },
 }
 
+/// One occurrence of an IP address in a log record, with the time of the event that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mention {
     pub address: IpAddr,
-    /// Its place among the layout's address fields; 0 without any.
+    /// The index of the `--address-field` in which the address was found, or 0 if that option was
+    /// not given.
     pub field: usize,
-    /// The period of the event that mentions the address.
+    /// The time period of the event in which the address appears.
     pub period: Option<Period>,
     pub start: Option<Start>,
-    /// The place of that event in the record's [`content`].
+    /// The byte range of the address's event within the record's [`content`].
     pub event: Range<usize>,
 }
 
+/// One parsed record of a log. A record is usually one line, but a CSV row can span several lines.
 #[derive(Debug)]
 pub struct Record {
     pub kind: Kind,
-    /// From 1.
+    /// The 1-based number of the record's first line.
     pub line: u64,
-    /// In bytes, with the line's end.
+    /// The record's length in bytes, including the line ending.
     pub length: usize,
     pub insert_at: usize,
     pub period: Option<Period>,
-    /// In place of the period. Such a time was probably read in the wrong zone, and today's holder would be a guess.
+    /// The record's timestamp if it lies in the future, in which case `period` is `None`. Such a
+    /// time was probably read in the wrong time zone, so naming the address's current holder would
+    /// only be a guess.
     pub future_ms: Option<u64>,
     pub mentions: Vec<Mention>,
-    /// The table whose row it is.
+    /// The table that this record is a row of, if any.
     pub table: Option<Arc<Table>>,
 }
 
@@ -113,7 +123,8 @@ impl Parser {
         }
     }
 
-    /// The record with which the bytes begin. None: more are needed, or none are left.
+    /// Parses the record at the start of `bytes`. Returns `None` if more input is needed to
+    /// complete the record, or if `bytes` is empty.
     pub fn record(&mut self, bytes: &[u8], is_last: bool) -> Result<Option<Record>, String> {
         let cannot_wait = is_last || bytes.len() > RECORD_BYTES_MAX;
         let Some(length) = line_length(bytes, cannot_wait) else {
@@ -187,7 +198,8 @@ impl Parser {
         may && self.table.is_none() && !line.trim_ascii().is_empty()
     }
 
-    /// False: that takes the next line, which has not come yet.
+    /// Checks whether a table starts at `line`, and switches to table parsing if so. Returns false
+    /// if the decision needs the next line, which has not been read yet.
     fn detect_table(
         &mut self,
         line: &[u8],
@@ -271,7 +283,8 @@ impl Parser {
         let logged = if !layout.time_fields.is_empty() {
             event_time::selected(&fields, &layout.time_fields, calendar)
         } else if matches!(record.kind, Kind::Text) {
-            // `tcpdump -v` and stack traces go on in indented lines.
+            // An indented line without a time inherits the previous line's time, because
+            // `tcpdump -v` output and stack traces continue on indented lines.
             let continued = self.previous.filter(|_| matches!(text, [b' ' | b'\t', ..]));
             event_time::of_text(text, calendar).or(continued)
         } else {
@@ -283,7 +296,8 @@ impl Parser {
         record.table = table;
     }
 
-    /// Gives each address the period of its event.
+    /// Splits the record into events, finds its addresses, and assigns each address the period of
+    /// its event.
     fn split(
         &mut self,
         text: &[u8],
@@ -303,7 +317,8 @@ impl Parser {
             Kind::Row { .. } => splitter.add_line(text, fields, logged),
             _ => splitter.add_line(text, &[], logged),
         };
-        // A time in the wrong zone stays wrong when a duration is taken from it.
+        // Check the logged time rather than the session's period. Subtracting a session's duration
+        // could move a time in the wrong zone into the past and hide the error.
         record.future_ms = logged
             .map(|logged| logged.from_ms)
             .filter(|from_ms| *from_ms > latest_ms);
@@ -316,7 +331,8 @@ impl Parser {
     }
 }
 
-/// Also a line of an indented document, which a suffix would break.
+/// Returns true if the line looks like JSON. This includes a single line of a pretty-printed
+/// document, which must not be treated as text because appending names would corrupt it.
 fn looks_like_json(text: &[u8]) -> bool {
     match text.trim_ascii() {
         [b'{', rest @ ..] => matches!(rest.trim_ascii_start(), [] | [b'"', ..]),
@@ -329,7 +345,9 @@ fn looks_like_json(text: &[u8]) -> bool {
     }
 }
 
-/// `parts` are in the text's order.
+/// Finds the addresses in the `wanted` fields, or in the whole text if `wanted` is empty. Each
+/// address gets the time of the part that contains it. `parts` must be sorted by their position in
+/// `text`.
 fn mentions(text: &[u8], parts: &[Part], fields: &[Field], wanted: &[String]) -> Vec<Mention> {
     let mut mentions: Vec<Mention> = Vec::with_capacity(2);
     let mut scan = |value: &[u8], field| {

@@ -1,4 +1,6 @@
-//! Puts the cache's questions to the servers. They read a block of the history once per listing, so large listings are much cheaper.
+//! Queries the servers for who held the addresses that are missing from the cache. The queries are
+//! batched, because a server reads each block of its history once per query, which makes large
+//! queries much cheaper per address.
 
 use std::cell::RefCell;
 use std::net::Ipv4Addr;
@@ -13,15 +15,20 @@ use crate::commands::holdings::pages::is_unknown_call;
 use crate::error::Error;
 use crate::time::Moment;
 
-/// The API's limit. A listing runs on one thread of the server.
+/// The maximum number of addresses in one query, which is the API's limit. Each query runs on a
+/// single server thread.
 const ADDRESSES_PER_LISTING: usize = 10_000;
+/// The number of results to request per page when querying who held a set of addresses.
 const HOLDINGS_PER_PAGE: u32 = 10_000;
-/// The API's limit.
+/// The maximum number of logged connections that the API accepts in one `ListCallers` request.
 const SIGHTINGS_PER_CALL: usize = 1_000;
-/// A line names no more candidates behind a node's address, and counts the others.
+/// The maximum number of candidate pods that one line lists for a node's address. Further
+/// candidates are only counted.
 const CANDIDATES_MAX: u32 = 10;
-/// A pipe cannot be read again, so a run that has begun waits for the servers.
+/// How long to keep retrying while the servers are unavailable. The time is long because a log that
+/// comes from a pipe cannot be read again after a failure.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
+/// The pause between retries while the servers are unavailable.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 pub struct Servers<'a> {
@@ -31,7 +38,8 @@ pub struct Servers<'a> {
 }
 
 impl Servers<'_> {
-    /// A cached holding may reach into a gap that no later question touches.
+    /// Loads all gaps in the servers' history into the cache before the first lookup. A cached
+    /// result may cover a time in which there is a gap, and no later query would report that gap.
     pub async fn read_gaps(&self, cache: &mut Cache) -> Result<(), Error> {
         let request = v1::ListHoldingsRequest {
             address: Ipv4Addr::LOCALHOST.to_string(),
@@ -48,7 +56,8 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// Two listings at a time: the server works on one while the other's page is read here.
+    /// Looks up all `questions` and stores the results in `cache`. Two queries run concurrently, so
+    /// that the server works on one while this process handles the other's page.
     pub async fn ask(&self, mut questions: Vec<Question>, cache: &mut Cache) -> Result<(), Error> {
         let listings = RefCell::new(questions.chunks_mut(ADDRESSES_PER_LISTING));
         let next = || listings.borrow_mut().next();
@@ -62,7 +71,8 @@ impl Servers<'_> {
         tokio::try_join!(work(), work()).map(drop)
     }
 
-    /// Asks who was behind the nodes' addresses. Returns why flows could not tell.
+    /// Asks the servers which pods were behind the node addresses in `callers`, and stores the
+    /// results there. Returns the gaps in the recorded flows that made the results incomplete.
     pub async fn ask_callers(&self, callers: &mut Callers) -> Result<Vec<v1::FlowGap>, Error> {
         let mut gaps = Vec::new();
         for sightings in std::mem::take(&mut callers.sightings).chunks(SIGHTINGS_PER_CALL) {
@@ -129,7 +139,7 @@ impl Servers<'_> {
     }
 }
 
-/// Repeats a call while the servers are away.
+/// Runs `call`, and retries it for up to `OUTAGE_MAX` while the servers are unavailable.
 async fn patiently<T>(call: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
     let began = Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! Firewalls and proxies log a session after its end. This finds when it began, because its pod may have gone by then.
+//! Determines when a logged session began. Firewalls and proxies log a session after it ends, and
+//! by then the pod that opened it may no longer have the address.
 
 use super::calendar::{Calendar, Doubt};
 use super::fields::Field;
@@ -7,43 +8,51 @@ use super::stamp::{Period, Stamp};
 use super::{addresses, times};
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// A start or a duration that reaches further back is something else.
+/// The longest plausible session. A start time or duration that implies a longer session is assumed
+/// to mean something else, and is ignored.
 const SESSION_MS_MAX: u64 = 31 * 24 * 3_600_000;
-/// Firewalls and clouds write a record at most this long after the session's end.
+/// The longest expected delay between the end of a session and the time at which a firewall or
+/// cloud logs it.
 pub const LAG_MS_MAX: u64 = 10 * 60_000;
-/// A line with so many commas is a table's row, also behind syslog's header.
+/// A line with at least this many commas is treated as a table row, even if it starts with a syslog
+/// header.
 const ROW_COMMAS_MIN: usize = 8;
 
-/// Cisco's and Juniper's tags. Their lines count durations in seconds, and may have no key for either end.
+/// The message tags of Cisco and Juniper firewalls. Their lines give durations in seconds, and may
+/// have no keys for the source and destination.
 const FIREWALL_TAGS: [&str; 3] = ["%ASA-", "%FTD-", "RT_FLOW"];
-/// The marks of Cisco's, Juniper's and FortiGate's sessions, whose duration ends at the line's time. Others' may end earlier.
+/// Strings that identify the session logs of Cisco, Juniper and FortiGate firewalls. In these logs,
+/// the session ends exactly at the line's timestamp. In other logs it may have ended earlier.
 const TEARDOWN_MARKS: [&str; 3] = ["Teardown ", "RT_FLOW_SESSION_CLOSE", "srcip="];
 const PALO_ALTO_MARKS: [&str; 1] = [",TRAFFIC,"];
 const TCP_MARKS: [&str; 4] = ["Teardown TCP", "protocol-id=\"6\"", "proto=6 ", ",tcp,"];
 
-/// The time in which a session's addresses were in use.
+/// The period during which a logged session used its addresses, and the session's start time if
+/// that is known.
 #[derive(Clone, Copy)]
 pub struct Span {
     pub period: Period,
     pub start: Option<Start>,
 }
 
-/// A session's beginning, in a known layout. Its caller had a connection then, so later callers are ruled out.
+/// The start time of a logged session, set only for recognized log formats. The pod that opened the
+/// session had a connection at that time, which rules out pods that connected later.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Start {
     pub period: Period,
-    /// The connection began then. A request, or a firewall's UDP session, may begin on an older one.
+    /// True if the network connection itself was opened at that time. An HTTP request or a
+    /// firewall's UDP session may start on an existing connection.
     pub is_handshake: bool,
 }
 
-/// The keys of one event.
+/// The information about a session that was found in the keys of one log event.
 #[derive(Default)]
 struct Session<'a> {
     event: &'a [u8],
     start: Option<Field<'a>>,
     end: Option<Stamp>,
     duration: Option<Field<'a>>,
-    /// The unit that the duration's key or the schema gives it.
+    /// The unit of `duration` in nanoseconds, if the key's name or the log's schema implies one.
     unit_ns: Option<u64>,
     has_source: bool,
     has_destination: bool,
@@ -52,7 +61,9 @@ struct Session<'a> {
     is_dated_by_start: bool,
 }
 
-/// The span of an event that was logged at `logged`, if it tells one. `columns`: its cells, if it is a table's row.
+/// Returns the period of the session that a log event describes, or `None` if the event contains no
+/// usable start time or duration. `logged` is the event's timestamp. `columns` holds the event's
+/// cells if it is a table row.
 pub fn span(
     event: &[u8],
     columns: &[Field],
@@ -122,7 +133,8 @@ impl<'a> Session<'a> {
 
     fn by_start(&self, logged: Period, calendar: &mut Calendar) -> Option<Span> {
         let key = self.start?;
-        // In an application's log, a start may be a query's or an object's.
+        // Require a source and a destination, or at least two addresses. In an application's log, a
+        // start time may belong to a query or some other object.
         if !self.is_connection() && addresses::hosts(self.event, 2).len() < 2 {
             return None;
         }
@@ -131,7 +143,8 @@ impl<'a> Session<'a> {
         if start.from_ms > logged.until_ms {
             return None;
         }
-        // A flow log's start is only that of its window, so the call may have come later.
+        // Return only the period, without a session start. In a flow log the start time is that of
+        // the capture window, and the connection may have begun later.
         if let Some(end) = end.filter(|_| self.is_connection()) {
             return Span::before(start.hull(end), 0);
         }
@@ -161,7 +174,8 @@ impl<'a> Session<'a> {
         let is_firewall = self.is_firewall();
         let unit_ns = calendar.duration_unit_ns.or(self.unit_ns);
         let unit_ns = unit_ns.or(is_firewall.then_some(SECOND_NS));
-        // In an unknown layout, whole minutes are a setting, such as a ban's or a lease's.
+        // If the duration's unit is not known from the log format, ignore a whole number of
+        // minutes. Such a value is usually a setting, like the length of a ban or a lease.
         let is_measured = |ms: &u64| unit_ns.is_some() || *ms == 0 || !ms.is_multiple_of(60_000);
         let Some(lasted_ms) = duration_ms(key.value, unit_ns).filter(is_measured) else {
             calendar.doubt(Doubt::UnusedDuration(name(key)));
@@ -188,12 +202,14 @@ impl Span {
         })
     }
 
-    /// A computed start is as vague as the `end` that it was computed from, and a second more for rounding.
+    /// Sets the session's start time to the beginning of this span. The start was computed from
+    /// `end`, so it gets the same uncertainty as `end`, plus one second for rounding.
     fn with_start(mut self, end: Period, is_handshake: bool) -> Self {
         let from_ms = self.period.from_ms;
         let until_ms = from_ms + (end.until_ms - end.from_ms);
         let period = Period { from_ms, until_ms }.widened(1_000);
-        // A session without a length may be one dropped packet of an old connection.
+        // Record no start for a session of zero length, because it may be a single dropped packet
+        // of an older connection.
         self.start = (from_ms < end.from_ms).then_some(Start {
             period,
             is_handshake,
@@ -201,7 +217,8 @@ impl Span {
         self
     }
 
-    /// Adds the start if the event has one of a firewall's `marks`.
+    /// Sets the session's start time if `event` contains one of `marks`, the strings that identify
+    /// a known firewall format.
     fn with_marked_start(self, end: Period, event: &[u8], marks: &[&str]) -> Self {
         if !has_mark(event, marks) {
             return self;
@@ -219,7 +236,7 @@ fn name(key: Field) -> String {
     format!("{:.64}", String::from_utf8_lossy(key.name))
 }
 
-/// The nanoseconds in a unit such as `ms`.
+/// Returns the number of nanoseconds in a time unit such as `ms`.
 pub fn unit_ns(unit: &[u8]) -> Option<u64> {
     Some(match unit {
         b"ns" => 1,
@@ -233,7 +250,8 @@ pub fn unit_ns(unit: &[u8]) -> Option<u64> {
     })
 }
 
-/// `0:02:14`, `0h:02m:14s`, `2m14.5s` or `250ms`. A plain number needs `plain_unit_ns`.
+/// Parses a duration such as `0:02:14`, `0h:02m:14s`, `2m14.5s` or `250ms` into milliseconds. A
+/// number without a unit is accepted only if `plain_unit_ns` supplies the unit.
 fn duration_ms(mut text: &[u8], plain_unit_ns: Option<u64>) -> Option<u64> {
     let mut total_ns = 0.0;
     let mut is_clock = false;
@@ -260,14 +278,17 @@ fn duration_ms(mut text: &[u8], plain_unit_ns: Option<u64>) -> Option<u64> {
     Some((total_ns / 1e6) as u64)
 }
 
-/// HAProxy and web servers put the request's start into brackets, behind syslog's time.
+/// Returns the request's start time from a timestamp in square brackets. HAProxy and web servers
+/// log it that way, after the syslog timestamp.
 fn bracketed_start(event: &[u8], calendar: &mut Calendar) -> Option<Period> {
     let mut rests = event.split(|byte| *byte == b'[').skip(1);
     let bracketed = rests.find(|rest| matches!(rest, [b'0'..=b'3', _, b'/', b'A'..=b'Z', ..]))?;
     calendar.period(times::leading(bracketed)?)
 }
 
-/// A row without a header, such as Palo Alto's, has the session's start in a later cell. Two cells' difference needs no zone.
+/// Returns how long before its first timestamp the session in a headerless CSV row began. Such
+/// rows, like Palo Alto's, have the session's start in a later cell. Using the difference between
+/// two cells avoids the need for a time zone.
 fn row_lag_ms(event: &[u8], columns: &[Field]) -> Option<u64> {
     let has_header = columns.iter().any(|column| !column.name.is_empty());
     if has_header || !event.contains(&b',') || event.starts_with(b"{") {
@@ -288,7 +309,8 @@ fn row_lag_ms(event: &[u8], columns: &[Field]) -> Option<u64> {
     u64::try_from(first.duration_since(moments.min()?).as_millis()).ok()
 }
 
-/// Squid's line begins with the time, the milliseconds that the request took, the client and a word such as `TCP_TUNNEL`.
+/// Returns the request's duration if `event` is a line of a Squid access log. Such a line starts
+/// with a Unix time, the duration in milliseconds, the client, and a result such as `TCP_TUNNEL`.
 fn squid_ms(event: &[u8]) -> Option<u64> {
     times::unix(event)?;
     let mut words = event

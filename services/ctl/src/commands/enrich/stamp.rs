@@ -1,8 +1,10 @@
-//! A time as a log has it, perhaps without a day, a year or a zone, and the period that it stands for.
+//! Types for a timestamp as it appears in a log, possibly without a date, year or time zone, and
+//! for the period that such a timestamp denotes.
 
 use jiff::civil::{Date, DateTime, Time};
 
-/// Milliseconds since 1970; both ends belong to it. A time in whole seconds is a period of one second.
+/// An inclusive time range, in milliseconds since 1970. For example, a timestamp with whole seconds
+/// denotes a period of one second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Period {
     pub from_ms: u64,
@@ -10,7 +12,7 @@ pub struct Period {
 }
 
 impl Period {
-    /// The shortest period that contains both.
+    /// Returns the shortest period that contains both `self` and `other`.
     pub fn hull(self, other: Self) -> Self {
         Self {
             from_ms: self.from_ms.min(other.from_ms),
@@ -49,7 +51,7 @@ pub struct Day {
     pub year: Option<i16>,
     pub month: i8,
     pub day: i8,
-    /// As in 01/02/2026.
+    /// True if the order of day and month is ambiguous, as in 01/02/2026.
     pub may_be_swapped: bool,
 }
 
@@ -78,7 +80,8 @@ impl Stamp {
 }
 
 impl Civil {
-    /// The date and time as written, whatever the zone. None if the year is missing, or the day is in doubt.
+    /// Returns the date and time as written, ignoring the time zone. Returns `None` if the date or
+    /// year is missing, or the order of day and month is ambiguous.
     pub fn date_time(&self) -> Option<DateTime> {
         let day = self.day.filter(|day| !day.may_be_swapped)?;
         Some(

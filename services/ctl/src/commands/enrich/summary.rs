@@ -1,4 +1,5 @@
-//! What the user is told beside the log: assumptions as soon as they are made, and the counts at the end.
+//! Produces the messages that `berthctl enrich` prints to stderr: a note for each assumption as
+//! soon as it is made, and the totals at the end.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +41,8 @@ impl Summary {
         }
     }
 
-    /// Gives a note about the first line of its kind, because a followed log never ends.
+    /// Adds a record to the totals. Returns a note for the user if this is the first record with a
+    /// particular problem. Notes cannot wait for the final summary, because a live log never ends.
     pub fn count(
         &mut self,
         record: &Record,
@@ -98,7 +100,8 @@ impl Summary {
         ))
     }
 
-    /// Gives a note about the first gap of each node and cause.
+    /// Returns a note about a gap in the recorded flows, unless a gap with the same nodes and cause
+    /// has already been reported.
     pub fn flow_gap(&mut self, gap: v1::FlowGap) -> Option<String> {
         let known = self.noted_flow_gaps.len();
         let nodes = gap.nodes.into_iter().chain([String::new()]);

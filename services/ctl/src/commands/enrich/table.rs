@@ -1,4 +1,5 @@
-//! Recognises a table by its first rows: CSV and its relatives, AWS's flow logs, Zeek's and W3C's logs.
+//! Detects from its first rows whether a log is a table. Supports CSV and similar formats, AWS flow
+//! logs, Zeek logs and W3C logs.
 
 use super::event_time::{Role, role};
 use super::fields::{self, Field};
@@ -9,12 +10,14 @@ const DELIMITERS: [u8; 4] = *b"|;,\t";
 #[derive(Debug, Clone, Copy)]
 pub struct Dialect {
     pub delimiter: u8,
-    /// Otherwise nothing is quoted, and `-` is an empty cell.
+    /// True for CSV-style tables. In the other formats, cells are not quoted and an empty cell is
+    /// written as `-`.
     pub is_csv: bool,
 }
 
 impl Dialect {
-    /// With the delimiter that gives the most cells.
+    /// Detects the CSV dialect of `row`, by choosing the delimiter that splits it into the most
+    /// cells.
     pub fn of_csv(row: &[u8]) -> Self {
         let count = |delimiter: &u8| fields::cells(row, *delimiter).map_or(0, |cells| cells.len());
         let best = DELIMITERS
@@ -27,7 +30,8 @@ impl Dialect {
         }
     }
 
-    /// A quote that never closes is an ordinary character.
+    /// Splits `row` into cells. If a quote is never closed, quotes are treated as ordinary
+    /// characters.
     pub fn cells(self, row: &[u8]) -> Vec<&[u8]> {
         let plain = || row.split(|byte| *byte == self.delimiter).collect();
         fields::cells(row, self.delimiter).unwrap_or_else(plain)
@@ -37,9 +41,10 @@ impl Dialect {
 #[derive(Debug)]
 pub struct Table {
     pub dialect: Dialect,
-    /// One for each column; empty ones if there is no header.
+    /// The name of each column. The names are empty if the table has no header.
     pub names: Vec<Vec<u8>>,
-    /// It comes again where files were concatenated.
+    /// The header line, if there is one. It is kept so that repeated headers in concatenated files
+    /// can be recognized.
     pub header: Option<Vec<u8>>,
 }
 
@@ -57,7 +62,8 @@ impl Table {
         }
     }
 
-    /// Takes any row for the first one of a table.
+    /// Creates a CSV table from its first row. The row is used as the header unless it contains an
+    /// address or a time.
     pub fn csv(row: &[u8]) -> Self {
         let dialect = Dialect::of_csv(row);
         if !has_data(row) {
@@ -70,7 +76,8 @@ impl Table {
         }
     }
 
-    /// From a `#fields` line.
+    /// Creates a table from the `#fields` line of a Zeek or W3C log. Returns `None` for any other
+    /// line.
     pub fn declared(line: &[u8]) -> Option<Self> {
         let rest = line
             .strip_prefix(b"#fields")
@@ -87,7 +94,8 @@ impl Table {
         ))
     }
 
-    /// From a header with spaces between its names, which are a flow log's or those that the user wants.
+    /// Creates a table from a space-separated header line. Returns `None` unless the header
+    /// contains a flow log's address column or one of the `wanted` fields.
     pub fn spaced(line: &[u8], wanted: &[String]) -> Option<Self> {
         let table = Self::with_header(
             line,
@@ -108,7 +116,8 @@ impl Table {
         is_header.then_some(table)
     }
 
-    /// A title, which spreadsheets pad with empty cells, is no header.
+    /// Returns true if more than one column has a name. This distinguishes a header from a title
+    /// row, which spreadsheets pad with empty cells.
     pub fn has_names(&self) -> bool {
         self.names.iter().filter(|name| !name.is_empty()).count() > 1
     }
@@ -117,7 +126,8 @@ impl Table {
         self.names.iter().any(|name| role(name).is_some())
     }
 
-    /// Whether the row is one of this table, and not prose or syslog with commas in it. It may lack its last cells.
+    /// Returns true if `row` looks like a data row of this table, rather than prose or a syslog
+    /// line that contains commas. The row may lack its last few cells.
     pub fn fits(&self, row: &[u8]) -> bool {
         let cells = self.dialect.cells(row);
         let is_word = |cell: &[u8]| !cell.contains(&b' ') && !cell.contains(&b'=');
@@ -151,7 +161,7 @@ impl Table {
             .collect()
     }
 
-    /// Refuses a column that is not there.
+    /// Returns an error message if the table has no column `wanted`.
     pub fn check(&self, wanted: &str) -> Result<(), String> {
         let columns: Vec<Field> = self
             .names

@@ -1,4 +1,4 @@
-//! Finds times in any bytes.
+//! Finds and parses timestamps in arbitrary bytes, in the formats that common logs use.
 
 use jiff::civil::Time;
 
@@ -20,7 +20,8 @@ const MONTHS: [&str; 12] = [
     "december",
 ];
 
-/// With their minutes east of UTC. Those without are in wide use for several zones.
+/// Time zone abbreviations and their offsets in minutes east of UTC. The offset is `None` if the
+/// abbreviation is commonly used for several zones.
 #[rustfmt::skip]
 const ABBREVIATIONS: &[(&str, Option<i32>)] = &[
     ("WET", Some(0)), ("WEST", Some(60)), ("CET", Some(60)), ("CEST", Some(120)), ("EET", Some(120)), ("EEST", Some(180)),
@@ -30,7 +31,8 @@ const ABBREVIATIONS: &[(&str, Option<i32>)] = &[
     ("PDT", Some(-420)), ("AST", None), ("BST", None), ("CST", None), ("IST", None),
 ];
 
-/// The first time in the text. A bare number or clock time counts only at the start: elsewhere it may be a size or a duration.
+/// Returns the first timestamp in `text`. A Unix time or a time without a date is recognized only
+/// at the start of the text, because elsewhere it could be a size or a duration.
 pub fn find(text: &[u8]) -> Option<Stamp> {
     let padding = text.iter().take_while(|byte| b" \t[\"'".contains(byte));
     let text = &text[padding.count()..];
@@ -42,7 +44,8 @@ pub fn find(text: &[u8]) -> Option<Stamp> {
         .filter(|civil| civil.precision_ms <= 1_000);
     let mut rest = Cursor(text);
     let first = leading_clock.or_else(|| rest.next_dated())?;
-    // Behind syslog's header, a program often repeats the time with its year and zone.
+    // Prefer a second timestamp for the same moment if the first has no year or zone. After a
+    // syslog header, a program often repeats the time in full.
     if !Stamp::Civil(first).has_year()
         && first.zone.is_none()
         && let Some(second) = rest.next_dated()
@@ -57,21 +60,22 @@ pub fn find(text: &[u8]) -> Option<Stamp> {
     Some(Stamp::Civil(first))
 }
 
-/// The time with which the text begins, if it has a day.
+/// Parses a timestamp at the very start of `text`. It must be a Unix time or include a date.
 pub fn leading(text: &[u8]) -> Option<Stamp> {
     unix(text)
         .map(Stamp::Unix)
         .or_else(|| Cursor(text).dated().map(Stamp::Civil))
 }
 
-/// Whether the text is a time that nothing follows.
+/// Returns true if `text` holds a timestamp with no other text after it.
 pub fn is_whole(text: &[u8]) -> bool {
     let mut rest = Cursor(text);
     (rest.next_dated().is_some() && rest.0.is_empty())
         || (unix(text).is_some() && !text.contains(&b' '))
 }
 
-/// Seconds, ms, µs or ns at the start of the text, from 2014 to 2065. An AWS account has 12 digits, and is none.
+/// Parses a Unix time in seconds, ms, µs or ns at the start of `text`. Only times from 2014 to 2065
+/// are accepted. A 12-digit number, such as an AWS account ID, is never a time.
 pub fn unix(text: &[u8]) -> Option<Period> {
     let mut cursor = Cursor(text);
     let digits = cursor.run(u8::is_ascii_digit);
@@ -80,7 +84,8 @@ pub fn unix(text: &[u8]) -> Option<Period> {
             let (fraction_ms, precision_ms) = cursor.fraction();
             (value(digits) * 1_000 + fraction_ms, precision_ms)
         }
-        // zap writes 1.769868131e+09. A spreadsheet's 1.77E+09 has lost the time.
+        // Accept scientific notation such as `1.769868131e+09`, which the zap logger writes.
+        // Require enough digits, since a spreadsheet's `1.77E+09` has lost its precision.
         1 if cursor.one_of(b".").is_some() && cursor.run(u8::is_ascii_digit).len() >= 7 => {
             cursor.0 = cursor.0.strip_prefix(b"e+09")?;
             let number = str::from_utf8(&text[..text.len() - cursor.0.len()]).ok()?;
@@ -103,12 +108,12 @@ fn value(digits: &[u8]) -> u64 {
         .fold(0, |sum, digit| sum * 10 + u64::from(digit - b'0'))
 }
 
-/// What is still to be read.
+/// A parser for timestamps, which holds the input that remains to be read.
 #[derive(Clone, Copy)]
 struct Cursor<'a>(&'a [u8]);
 
 impl<'a> Cursor<'a> {
-    /// Moves on only if `read` succeeds.
+    /// Runs the parser `read`, and consumes its input only if it succeeds.
     fn attempt<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let mut ahead = *self;
         let found = read(&mut ahead)?;
@@ -124,7 +129,7 @@ impl<'a> Cursor<'a> {
     }
 
     fn one_of(&mut self, bytes: &[u8]) -> Option<u8> {
-        // JSON may escape a slash.
+        // Skip a leading backslash, because JSON may escape a slash as `\/`.
         let (first, rest) = self.0.strip_prefix(b"\\").unwrap_or(self.0).split_first()?;
         bytes.contains(first).then(|| {
             self.0 = rest;
@@ -134,7 +139,7 @@ impl<'a> Cursor<'a> {
 
     fn skip_spaces(&mut self) {
         self.run(|byte| *byte == b' ');
-        // Browsers and spreadsheets put these before AM and PM.
+        // Also skip the non-breaking spaces that browsers and spreadsheets put before AM and PM.
         for space in ["\u{a0}", "\u{202f}"] {
             self.0 = self.0.strip_prefix(space.as_bytes()).unwrap_or(self.0);
         }
@@ -144,7 +149,7 @@ impl<'a> Cursor<'a> {
         !self.0.first().is_some_and(u8::is_ascii_alphanumeric)
     }
 
-    /// One or two digits.
+    /// Parses a number with one or two digits.
     fn small(&mut self) -> Option<i8> {
         let digits = self.run(u8::is_ascii_digit);
         matches!(digits.len(), 1 | 2).then(|| value(digits) as i8)
@@ -183,7 +188,7 @@ impl<'a> Cursor<'a> {
         None
     }
 
-    /// A day and a clock time, right here.
+    /// Parses a date followed by a time of day at the current position.
     fn dated(&mut self) -> Option<Civil> {
         let forms: &[fn(&mut Self) -> Option<Day>] = match self.0.first()? {
             b'0'..=b'9' => &[Self::year_first, Self::day_first, Self::numbers],
@@ -200,7 +205,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// `2026-01-31`, `2026/1/31`, `2026 Jan 31`
+    /// Parses a date that starts with the year, such as `2026-01-31`, `2026/1/31` or `2026 Jan 31`.
     fn year_first(&mut self) -> Option<Day> {
         let year = self.year()?;
         let separator = self.one_of(b"-/. ")?;
@@ -210,7 +215,8 @@ impl<'a> Cursor<'a> {
         Some(Day::new(Some(year), month, self.small()?))
     }
 
-    /// `31/Jan/2026`, `31 January 2026`, `31-Jan-26`
+    /// Parses a date that starts with the day and has a month name, such as `31/Jan/2026`,
+    /// `31 January 2026` or `31-Jan-26`.
     fn day_first(&mut self) -> Option<Day> {
         let day = self.small()?;
         let separator = self.one_of(b"-/ ")?;
@@ -229,13 +235,15 @@ impl<'a> Cursor<'a> {
             .or_else(|| Some(2000 + i16::from(self.small().filter(|year| *year >= 10)?)))
     }
 
-    /// `31.01.2026`, `1/31/2026`. Suricata and Snort put the month first, and a hyphen before the time.
+    /// Parses an all-numeric date such as `31.01.2026` or `1/31/2026`. A hyphen after the date
+    /// identifies the format of Suricata and Snort, in which the month comes first.
     fn numbers(&mut self) -> Option<Day> {
         let first = self.small()?;
         let separator = self.one_of(b"/.-")?;
         let second = self.small()?;
         let year = match self.one_of(&[separator]) {
-            // With a short year, this could be the end of an address.
+            // After a dot or hyphen, require a four-digit year. With a two-digit year, the text
+            // could be the end of an address.
             Some(b'.' | b'-') => Some(self.year()?),
             Some(_) => Some(self.short_or_full_year()?),
             None => None,
@@ -253,7 +261,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// `Jan 31`, `Jan 31, 2026`
+    /// Parses a date that starts with a month name, such as `Jan 31` or `Jan 31, 2026`.
     fn month_first(&mut self) -> Option<Day> {
         let month = self.month_name()?;
         self.skip_spaces();
@@ -261,7 +269,8 @@ impl<'a> Cursor<'a> {
         Some(Day::new(self.attempt(Self::spaced_year), month, day))
     }
 
-    /// `I0131`, as Kubernetes' programs write it.
+    /// Parses the klog prefix that Kubernetes components write, such as `I0131`: a severity letter,
+    /// the month and the day.
     fn klog(&mut self) -> Option<Day> {
         self.one_of(b"IWEF")?;
         let digits = self.run(u8::is_ascii_digit);
@@ -269,7 +278,7 @@ impl<'a> Cursor<'a> {
             .then(|| Day::new(None, value(&digits[..2]) as i8, value(&digits[2..]) as i8))
     }
 
-    /// The clock time, and the zone and the year that may follow it.
+    /// Parses a time of day, and the time zone and year that may follow it.
     fn clock(&mut self, mut day: Option<Day>) -> Option<Civil> {
         let mut hour = self.small()?;
         self.one_of(b":")?;
@@ -277,7 +286,7 @@ impl<'a> Cursor<'a> {
         let second = self.attempt(|ahead| ahead.one_of(b":").and_then(|_| ahead.small()));
         let (fraction_ms, precision_ms) = second.map_or((0, 60_000), |_| self.fraction());
         if day.is_none() && self.0.starts_with(b":") && !self.0.starts_with(b": ") {
-            // A MAC address.
+            // More colon-separated parts follow, so this is a MAC address rather than a time.
             return None;
         }
         if hour <= 12
@@ -290,7 +299,8 @@ impl<'a> Cursor<'a> {
             year: year @ None, ..
         }) = &mut day
         {
-            // One space only: klog's padded process id is no year.
+            // Allow only one space before the year, so that klog's space-padded process ID is not
+            // mistaken for a year.
             *year = self.attempt(|ahead| {
                 ahead.one_of(b" ")?;
                 ahead
@@ -299,7 +309,7 @@ impl<'a> Cursor<'a> {
             });
             zone = zone.or_else(|| self.attempt(Self::zone));
         }
-        // 60 is a leap second.
+        // Treat a leap second (60) as second 59.
         let second = second.map_or(0, |second| second - i8::from(second == 60));
         let time = Time::new(hour, minute, second, fraction_ms as i32 * 1_000_000).ok()?;
         Some(Civil {
@@ -310,7 +320,9 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// The milliseconds and their precision. A comma may also begin the next column.
+    /// Parses the fractional part of a second, and returns its value and its precision in
+    /// milliseconds. A comma is not taken as a decimal mark if it looks like the start of the next
+    /// column.
     fn fraction(&mut self) -> (u64, u64) {
         let fraction = self.attempt(|ahead| {
             let mark = ahead.one_of(b".,")?;
@@ -324,7 +336,8 @@ impl<'a> Cursor<'a> {
         fraction.unwrap_or((0, 1_000))
     }
 
-    /// Stops nowhere inside a host's name, so that `pm-1` and `WEST-FW` mean nothing.
+    /// Reads a word, including any hyphens, underscores and dots. This keeps host names such as
+    /// `pm-1` and `WEST-FW` from being mistaken for "PM" or a time zone.
     fn word(&mut self) -> &'a [u8] {
         self.run(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
     }
@@ -353,7 +366,7 @@ impl<'a> Cursor<'a> {
         Some(Zone::Abbreviation { name, minutes })
     }
 
-    /// `+08:00`, `+0800`, `+08`, `GMT+8`
+    /// Parses a UTC offset such as `+08:00`, `+0800`, `+08` or `GMT+8`, and returns it in minutes.
     fn offset(&mut self) -> Option<i32> {
         let is_named = match self.run(u8::is_ascii_uppercase) {
             b"" => false,

@@ -1,4 +1,5 @@
-//! One fact as a line of JSON.
+//! Defines the input format of `berthctl facts report`, in which each line is a JSON object that
+//! describes one Kubernetes object.
 
 use std::collections::HashMap;
 
@@ -8,91 +9,94 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 use serde_json::Number;
 
-/// A line of `facts report`'s input; `kind` says which.
+/// One line of input to `berthctl facts report`. The JSON field `kind` selects the variant.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Line {
-    /// `{"kind":"node","name":"worker-1","uid":"..","labels":{}}`
+    /// Describes a node, for example `{"kind":"node","name":"worker-1","uid":"..","labels":{}}`.
     Node {
         /// The node's name.
         name: String,
-        /// Kubernetes' uid.
+        /// The UID of the Node object.
         #[serde(default)]
         uid: String,
-        /// Kubernetes' labels.
+        /// The node's labels.
         #[serde(default)]
         labels: HashMap<String, String>,
-        /// True: an administrator says that its pods are gone.
+        /// True if an administrator has marked the node as out of service, which confirms that its
+        /// pods have stopped.
         #[serde(default)]
         out_of_service: bool,
-        /// False: Kubernetes does not hear of its kubelet.
+        /// False if Kubernetes has lost contact with the node's kubelet.
         #[serde(default = "yes")]
         ready: bool,
-        /// The kernel's boot id, by its kubelet.
+        /// The kernel's boot ID, as reported by the kubelet.
         #[serde(default)]
         boot_id: String,
-        /// Its machine, as its cloud names it: `cn-hangzhou.i-bp1`.
+        /// The cloud provider's ID for the node's machine, such as `cn-hangzhou.i-bp1`.
         #[serde(default)]
         provider_id: String,
-        /// True: it does not exist any more.
+        /// True if the node has been deleted.
         #[serde(default)]
         gone: bool,
     },
-    /// `{"kind":"pod","namespace":"shop","name":"db-0","uid":"..","node":"worker-1","owner":"StatefulSet/db"}`
+    /// Describes a pod, for example
+    /// `{"kind":"pod","namespace":"shop","name":"db-0","uid":"..","node":"worker-1","owner":"StatefulSet/db"}`.
     Pod {
         /// The pod's namespace.
         namespace: String,
         /// The pod's name.
         name: String,
-        /// Kubernetes' uid.
+        /// The pod's UID.
         uid: String,
-        /// The node it was scheduled to.
+        /// The node to which the pod is scheduled.
         #[serde(default)]
         node: String,
-        /// Kubernetes' labels.
+        /// The pod's labels.
         #[serde(default)]
         labels: HashMap<String, String>,
-        /// `berth.io/static-address`, `berth.io/vswitch`.
+        /// The pod's annotations, such as `berth.io/static-address` and `berth.io/vswitch`.
         #[serde(default)]
         annotations: HashMap<String, String>,
-        /// "StatefulSet/db"; empty for a bare pod.
+        /// The pod's owner, such as "StatefulSet/db". Empty if the pod has no owner.
         #[serde(default)]
         owner: String,
-        /// True: it is on its host's network or has ended, and needs no address.
+        /// True if the pod needs no address, because it uses the host network or has finished.
         #[serde(default)]
         no_address: bool,
-        /// True: it does not exist any more.
+        /// True if the pod has been deleted.
         #[serde(default)]
         gone: bool,
     },
-    /// `{"kind":"namespace","name":"shop"}`
+    /// Describes a namespace, for example `{"kind":"namespace","name":"shop"}`.
     Namespace {
         /// The namespace's name.
         name: String,
-        /// Kubernetes' labels.
+        /// The namespace's labels.
         #[serde(default)]
         labels: HashMap<String, String>,
-        /// True: it does not exist any more.
+        /// True if the namespace has been deleted.
         #[serde(default)]
         gone: bool,
     },
-    /// `{"kind":"workload","namespace":"shop","name":"StatefulSet/db","replicas":3}`
+    /// Describes a workload, for example
+    /// `{"kind":"workload","namespace":"shop","name":"StatefulSet/db","replicas":3}`.
     Workload {
         /// The workload's namespace.
         namespace: String,
-        /// "StatefulSet/db"
+        /// The workload's kind and name, such as "StatefulSet/db".
         name: String,
-        /// How many pods it should have.
+        /// The workload's desired number of pods.
         #[serde(default, deserialize_with = "count")]
         replicas: u32,
-        /// Of a StatefulSet: its pods are numbered from here (`spec.ordinals.start`).
+        /// For a StatefulSet, the ordinal of its first pod (`spec.ordinals.start`).
         #[serde(default)]
         first_ordinal: u32,
-        /// True: it does not exist any more.
+        /// True if the workload has been deleted.
         #[serde(default)]
         gone: bool,
     },
-    /// `{"kind":"synced"}`: all that exists has been named.
+    /// The line `{"kind":"synced"}`, which marks that all existing objects have been listed.
     Synced,
 }
 
@@ -100,7 +104,8 @@ fn yes() -> bool {
     true
 }
 
-/// Programs whose numbers all have a fraction write 3 as 3.0.
+/// Deserializes a count. A whole number with a fractional part such as `3.0` is accepted too,
+/// because some programs write all numbers that way.
 fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
     let number = Number::deserialize(deserializer)?;
     let whole =
@@ -116,7 +121,7 @@ fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
 // === impl Line ===
 
 impl Line {
-    /// Reads one line; the error says what is wrong with it.
+    /// Parses one line of input as JSON.
     pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
         if text.starts_with('[') {
             let why = "expected one JSON object per line, but found an array; convert it with `jq -c '.[]'`";
@@ -125,7 +130,7 @@ impl Line {
         serde_json::from_str(text)
     }
 
-    /// As the wire wants it.
+    /// Converts the line to the API's report message.
     pub fn to_wire(&self) -> Report {
         match self.clone() {
             Self::Node {

@@ -1,12 +1,15 @@
-//! Lines as they come, also of what Windows writes: PowerShell's `>` makes UTF-16 of everything.
+//! Reads input line by line as it arrives. Besides UTF-8, this supports UTF-16, which PowerShell's
+//! `>` operator writes.
 
 use std::io::{BufRead, Error, ErrorKind, Read, Result};
 use std::iter::from_fn;
 
-/// The servers take facts of 2 MiB, and JSON is longer.
+/// The maximum length of an input line. The servers accept reports of up to 2 MiB, and a report's
+/// JSON form is longer than that.
 const LINE_BYTES_MAX: usize = 8 << 20;
 
-/// Returns the lines with their ends, and with the byte order mark if there is one.
+/// Returns an iterator over the lines of `input`. The lines keep their line endings, and the first
+/// line keeps any byte order mark.
 pub fn lines<'a>(mut input: impl BufRead + 'a) -> Box<dyn Iterator<Item = Result<String>> + 'a> {
     let unit: fn([u8; 2]) -> u16 = match input.fill_buf() {
         Ok([0xff, 0xfe, ..]) => u16::from_le_bytes,
@@ -24,7 +27,8 @@ pub fn lines<'a>(mut input: impl BufRead + 'a) -> Box<dyn Iterator<Item = Result
                 (Some(Ok(first)), Some(Ok(second))) => line.push(unit([first, second])),
                 (Some(Err(error)), _) | (_, Some(Err(error))) => return Some(Err(error)),
                 (None, _) if line.is_empty() => return None,
-                // Half a letter is none.
+                // The input ended in the middle of a UTF-16 code unit. Add an unpaired surrogate,
+                // so that decoding fails below.
                 (Some(Ok(_)), None) => line.push(0xdc00),
                 (None, _) => break,
             }

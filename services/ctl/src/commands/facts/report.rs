@@ -1,4 +1,5 @@
-//! `berthctl facts report`
+//! Implements `berthctl facts report`, which streams descriptions of Kubernetes objects from
+//! standard input to the leader.
 
 use std::io;
 use std::pin::pin;
@@ -33,19 +34,22 @@ are not counted).
 Example:
   berthctl facts report --hold < facts.jsonl"#;
 
-/// A cluster that takes no facts for so long needs somebody to look at it.
+/// How long to wait for the servers to acknowledge a report before failing. A longer delay
+/// indicates a problem that an administrator must investigate.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
-/// Lines read ahead of the stream.
+/// The maximum number of input lines that are buffered before they are sent.
 const LINES_AHEAD: usize = 256;
 
-/// Report nodes, pods and workloads from standard input, one JSON object per line; they are sent again if the leader changes
+/// Report nodes, pods and workloads from standard input, one JSON object per line; they are sent
+/// again if the leader changes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Report {
     /// The Kubernetes cluster that the objects belong to
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
-    /// A name that identifies the sender of this report; a newer report for the same cluster replaces an older one
+    /// A name that identifies the sender of this report; a newer report for the same cluster
+    /// replaces an older one
     #[arg(long, value_name = "NAME", default_value = "berthctl")]
     source: String,
     /// When the input ends, stay connected until interrupted, so that the report remains in effect
@@ -53,20 +57,21 @@ pub struct Report {
     hold: bool,
 }
 
-/// Standard input, line by line.
+/// Reads reports from standard input, one line at a time.
 struct Input {
     lines: mpsc::Receiver<io::Result<String>>,
     ended: bool,
-    /// Facts, which are the lines that are not empty.
+    /// The number of non-empty lines read so far. Each of them is one report.
     read: u64,
-    /// All lines, as an editor counts them.
+    /// The current line number, counting empty lines too. It is used in error messages.
     line: u64,
 }
 
 // === impl Report ===
 
 impl Report {
-    /// Streams until the input has ended and all of it is acknowledged.
+    /// Streams the input to the leader, and returns once the input has ended and every report has
+    /// been acknowledged. With `--hold`, it keeps running after that.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let mut input = Input::open();
         let full_list = input.until_synced().await?;
@@ -74,14 +79,15 @@ impl Report {
         let standing = source.start(session.client().clone(), full_list);
         let is_read = self.follow(&standing, &mut input, session.format()).await?;
         if self.hold && is_read {
-            // Until somebody ends the process: the session goes on by itself.
+            // Wait until the process is killed. The stream to the leader is kept alive in the
+            // background.
             std::future::pending::<()>().await;
         }
         Ok(Box::new(Reported { lines: input.read }))
     }
 
-    /// Reports what comes, and says what is taken, until the input has ended and all of it is taken. False: nobody reads that
-    /// any more.
+    /// Sends each input line as it arrives and prints acknowledgements, until the input has ended
+    /// and all lines are acknowledged. Returns false if it stopped early because stdout was closed.
     async fn follow(
         &self,
         standing: &FactsSession,
@@ -90,7 +96,8 @@ impl Report {
     ) -> Result<bool, Error> {
         let mut taken = 0;
         while !(input.ended && taken == input.read) {
-            // One wait for all lines read so far; lines that come meanwhile have the next.
+            // Wait once for all lines read so far. Lines that arrive in the meantime are covered by
+            // the next wait.
             let waited_for = input.read;
             let mut settled = pin!(standing.settled(GIVE_UP_AFTER));
             loop {
@@ -119,7 +126,8 @@ impl Report {
     }
 }
 
-/// False: nobody reads it any more.
+/// With JSON output, prints that the first `line` reports have been acknowledged. Returns false if
+/// stdout is closed.
 fn acknowledge(format: Format, line: u64) -> Result<bool, Error> {
     match format {
         Format::Json => print(&format!("{{\"acknowledged_line\":{line}}}")).map_err(Error::Output),
@@ -130,7 +138,8 @@ fn acknowledge(format: Format, line: u64) -> Result<bool, Error> {
 // === impl Input ===
 
 impl Input {
-    /// Reads in a thread of its own, because standard input cannot be waited for otherwise.
+    /// Starts reading standard input on a separate thread, because it can only be read with
+    /// blocking calls.
     fn open() -> Self {
         let (sender, lines) = mpsc::channel(LINES_AHEAD);
         std::thread::spawn(move || {
@@ -148,7 +157,7 @@ impl Input {
         }
     }
 
-    /// The full list: every fact up to `synced`.
+    /// Reads the initial list of objects, which consists of all lines before the `synced` line.
     async fn until_synced(&mut self) -> Result<Vec<Fact>, Error> {
         let mut facts = Vec::new();
         while !self.ended {
@@ -165,7 +174,8 @@ impl Input {
         })
     }
 
-    /// The next fact; None at the end, and for an empty line.
+    /// Reads and parses the next line. Returns `None` for an empty line, and at the end of the
+    /// input.
     async fn next(&mut self) -> Result<Option<Line>, Error> {
         let Some(text) = self.lines.recv().await else {
             self.ended = true;
@@ -173,7 +183,7 @@ impl Input {
         };
         let text = text.map_err(Error::Input)?;
         self.line += 1;
-        // Some editors begin a file with a byte order mark.
+        // Remove the byte order mark that some editors put at the start of a file.
         let text = text.trim_start_matches('\u{feff}').trim();
         if text.is_empty() {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! `berthctl flows --watch` asks for one adjacent period after the other.
+//! Implements `berthctl flows --watch`, which repeatedly queries the recorded connections for
+//! consecutive time periods.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -10,18 +11,22 @@ use crate::output::view::flow::Flows;
 use crate::output::{Document, Format, note_left_out};
 use crate::session::Session;
 
+/// The pause between two queries for new connections.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The agents have saved a period this long after its end. An earlier question would make them write more records.
+/// The time within which the agents save a period's connections after the period ends. Queries lag
+/// by this much, because an earlier query would make the agents write additional records.
 const SAVED_WITHIN: Duration = Duration::from_secs(7);
 
-/// The flows and gaps of the previous period, without their counts and times.
+/// The connections and the gaps in recording that the previous period contained, without their
+/// counts and times. They are used to avoid printing the same thing again.
 #[derive(Default)]
 struct Shown {
     flows: HashSet<v1::Flow>,
     gaps: HashSet<(String, Vec<String>)>,
 }
 
-/// Prints the first answer, and then what is new after its end. Returns at the request's end, or when the reader has gone away.
+/// Prints the response `first`, and then keeps printing the new connections after `first_until_ms`.
+/// Returns when the request's end time is reached or stdout is closed.
 pub(super) async fn follow(
     session: &Session,
     mut request: v1::ListFlowsRequest,
@@ -43,7 +48,8 @@ pub(super) async fn follow(
     request.from_wall_ms = first_until_ms + 1;
     while is_read && request.from_wall_ms <= last_ms {
         tokio::time::sleep(PAUSE).await;
-        // The periods follow the leader's clock, which this machine's may differ from.
+        // Compute the period's end from the leader's first response plus the elapsed time, because
+        // this machine's clock may differ from the leader's.
         request.until_wall_ms = last_ms.min(first_until_ms + saved_at.elapsed().as_millis() as u64);
         if request.until_wall_ms < request.from_wall_ms {
             continue;
@@ -72,7 +78,8 @@ pub(super) async fn follow(
 }
 
 impl Shown {
-    /// Drops the connections that merely stay open, and the gaps that merely last.
+    /// Removes the entries from `answer` that the previous period already showed: connections that
+    /// are merely still open, and gaps in recording that merely continue.
     fn keep_new(&mut self, answer: &mut Flows) {
         let before = std::mem::take(self);
         answer.items.retain(|flow| {

@@ -1,13 +1,15 @@
-//! Finds where a line or a table's row ends.
+//! Finds the end of a log line, or of a table row that may span several lines.
 
 use super::BYTE_ORDER_MARK;
 use crate::commands::enrich::fields;
 use crate::commands::enrich::table::Table;
 
-/// A quote that stays open for longer is a stray one.
+/// The maximum number of lines in a CSV row. A quote that stays open for longer is assumed to be a
+/// stray character.
 const ROW_LINES_MAX: usize = 200;
 
-/// A line ends in LF, in CRLF, or in CR alone.
+/// Returns the length of the first line in `bytes`, including its line ending (LF, CRLF or a lone
+/// CR). Returns `None` if the line is incomplete, unless `cannot_wait` is true.
 pub(super) fn line_length(bytes: &[u8], cannot_wait: bool) -> Option<usize> {
     let complete = bytes
         .iter()
@@ -19,7 +21,9 @@ pub(super) fn line_length(bytes: &[u8], cannot_wait: bool) -> Option<usize> {
     complete.or((cannot_wait && !bytes.is_empty()).then_some(bytes.len()))
 }
 
-/// A quoted cell may have several lines. After a stray quote, the next rows stay rows.
+/// Returns the length of the first table row in `bytes`. A row spans several lines if a quoted cell
+/// contains newlines. If the quote turns out to be a stray one, only the first line is used, so
+/// that the following rows are still parsed.
 pub(super) fn row_length(table: &Table, bytes: &[u8], cannot_wait: bool) -> Option<usize> {
     let first = line_length(bytes, cannot_wait)?;
     if !table.dialect.is_csv || !bytes[..first].contains(&b'"') {
