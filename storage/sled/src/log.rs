@@ -1,8 +1,10 @@
-//! The raft log on sled: one value per flushed batch, keyed by its first index.
+//! The raft log, stored in sled. The entries of each written batch form a chunk, keyed by their
+//! first index. The entries' content is not interpreted.
 //!
-//! Knows nothing of what entries mean. A chunk that only appends carries its head: one value, one atomic write.
-//! Everything is in one tree (S7), so that for all else one sled batch is one atomic write:
-//! the head record (hard state, membership, snapshot pointer, floor, last index), log chunks and snapshot chunks.
+//! The database holds log chunks, snapshot chunks, and a head record with the hard state, the
+//! membership, the snapshot's metadata and the log's bounds. A plain append is one atomic value,
+//! which also carries the head fields that changed. Any other write is a sled batch. Everything is
+//! in one tree, because batches are only atomic within a tree.
 
 mod chunk;
 mod head;
@@ -24,39 +26,48 @@ use std::sync::Arc;
 use tail::Tail;
 use uuid::Uuid;
 
-/// Removals per write, at most. A long prefix goes away a little at a time: ten thousand keys at once stalled the log by 150 ms.
+/// The most obsolete keys that one write removes. They are removed gradually, because removing ten
+/// thousand keys at once stalled the log for 150 ms.
 const REMOVALS_PER_WRITE: usize = 16;
-/// A synced write removes this many keys, and one more per KiB. That clears what one snapshot leaves before the next is taken.
+/// The minimum number of obsolete keys that a synced write removes. It removes one more per KiB of
+/// entries written. At that rate, the keys made obsolete by one snapshot are gone before the next
+/// snapshot.
 const REMOVALS_MIN: usize = 2;
 
-/// With more new entries than this between two calls of [`LogStore::tidy`], the log is under load: about 50 commands.
+/// The log counts as under load if more than this many bytes of entries were appended between two
+/// calls of [`LogStore::tidy`]. That is about 50 commands.
 const QUIET_BYTES: usize = 16 * 1024;
 
-/// After so many quiet calls a load is over. A rewrite must not begin between two bursts, because it slows the second.
+/// How many consecutive calls of [`LogStore::tidy`] must find the log idle before its file may be
+/// rewritten. A rewrite that started between two bursts of load would slow the second burst.
 const QUIET_CALLS: u32 = 30;
 
-/// A replica's log on sled. See [`LogStore`] for the promises; every error is final.
+/// A replica's raft log, stored in sled. [`LogStore`] describes its guarantees. After a failed
+/// write, all later calls fail.
 #[derive(Debug)]
 pub struct SledLog {
     database: Database,
     head: Head,
     tail: Tail,
     staging: Staging,
-    /// Keys that the head no longer refers to; each group goes at once.
+    /// Obsolete keys that wait to be removed from the database. The keys in each inner `Vec` are
+    /// removed atomically.
     garbage: VecDeque<Vec<IVec>>,
-    /// Some of it was there before the installed snapshot.
+    /// True if many obsolete keys were still waiting when the current snapshot was installed. They
+    /// are then removed at the maximum rate.
     is_garbage_old: bool,
-    /// The size of the installed snapshot.
+    /// The size of the installed snapshot in bytes.
     snapshot_bytes: usize,
-    /// The size of the entries since [`LogStore::tidy`] was last called.
+    /// The bytes of entries appended since the last call of [`LogStore::tidy`].
     appended_bytes: usize,
-    /// Calls of it in a row that found neither load nor garbage.
+    /// The number of consecutive calls of [`LogStore::tidy`] that found the log idle, with no
+    /// obsolete keys to remove.
     quiet_calls: u32,
     loaded: bool,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-/// Makes an empty log, durable on return.
+/// Creates an empty raft log at `path`. It is durable on return.
 pub(crate) fn create(path: &Path) -> Result<(), Error> {
     Database::create(path, &Head::default().encode())
 }
@@ -64,12 +75,13 @@ pub(crate) fn create(path: &Path) -> Result<(), Error> {
 // === impl SledLog ===
 
 impl SledLog {
-    /// Opens a log that a data directory's creation made; a missing one is an error.
+    /// Opens an existing raft log. A missing log is an error, and is never created here.
     ///
     /// # Errors
-    /// `Damaged`, or sled's own.
+    /// Returns `Damaged` if the log is corrupt, or an error from sled or the file system.
     pub fn open(path: &Path, options: DatabaseOptions) -> Result<Self, Error> {
-        // First, because sled needs room to open.
+        // Remove any leftover copy of the database first, because sled needs free disk space to
+        // open.
         Database::remove_leftover(path)?;
         let database = Database::open(path, options)?;
         Ok(Self {
@@ -87,21 +99,22 @@ impl SledLog {
         })
     }
 
-    /// Makes an empty log outside a data directory, for tests and measurements.
+    /// Creates an empty raft log outside a data directory, for tests and benchmarks.
     ///
     /// # Errors
-    /// sled's own.
+    /// Returns an error from sled or the file system.
     pub fn create(path: &Path) -> Result<(), Error> {
         create(path)
     }
 
-    /// Refuses the log of another store.
+    /// Checks that the log belongs to the data directory with the id `store`, and fails if it was
+    /// copied from another one.
     pub(crate) fn belonging_to(self, store: Uuid) -> Result<Self, Error> {
         self.database.belong_to(store)?;
         Ok(self)
     }
 
-    /// Holds something as long as the log is open.
+    /// Keeps `lock` alive for as long as the log is open, so that the data directory stays locked.
     pub(crate) fn keeping(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
         self._lock = Some(lock);
         self
@@ -130,7 +143,9 @@ impl SledLog {
         Ok(())
     }
 
-    /// A chunk behind the last one, or a new hard state, is one value: no batch is needed. False if there is more to do.
+    /// Writes the batch as a single sled value, which is cheaper than a sled batch. This works if
+    /// it only appends one chunk of entries, or only changes the hard state. Otherwise returns
+    /// false without writing.
     fn write_alone(&mut self, head: &Head, batch: &Batch) -> Result<bool, Error> {
         let is_more =
             batch.snapshot.is_some() || batch.membership.is_some() || batch.compact_to.is_some();
@@ -157,7 +172,7 @@ impl SledLog {
         Ok(true)
     }
 
-    /// Everything that a write can be, with the head, all or nothing.
+    /// Writes any kind of batch, together with the head record, as one atomic sled batch.
     fn write_together(&mut self, mut head: Head, batch: &Batch) -> Result<(), Error> {
         let mut tail = tail::Change::of(&self.tail);
         let mut changes = sled::Batch::default();
@@ -183,8 +198,9 @@ impl SledLog {
         Ok(())
     }
 
-    /// Removes about so many keys. A commit must follow: removals move acknowledged neighbours, and sled may reuse their old
-    /// place before the new one is synced.
+    /// Removes about `count` obsolete keys. The caller must commit afterwards. A removal makes sled
+    /// move neighbouring records that were already acknowledged, and sled may reuse their old
+    /// location before the new one is synced.
     fn remove_garbage(&mut self, count: usize) -> Result<(), Error> {
         let mut removed = 0;
         while removed < count
@@ -197,7 +213,8 @@ impl SledLog {
         Ok(())
     }
 
-    /// What an installation leaves behind becomes garbage.
+    /// Queues the chunks that a newly installed snapshot has made obsolete for removal: those of
+    /// the previous snapshot, and of older snapshots that were never installed.
     fn settle_snapshot(&mut self, before: &Head) {
         let Some(installed) = &self.head.snapshot else {
             return;
@@ -211,7 +228,8 @@ impl SledLog {
         self.garbage.extend(keys.into_iter().map(|key| vec![key]));
     }
 
-    /// Once a load is over: removes the garbage, then gives the file's spare room back.
+    /// Does one step of maintenance while the log is idle: first removes obsolete keys, and then
+    /// shrinks the file. Returns true if there is more to do.
     fn tidy_step(&mut self) -> Result<bool, Error> {
         let appended_bytes = std::mem::take(&mut self.appended_bytes);
         if self.database.is_shrinking() {
@@ -232,10 +250,11 @@ impl SledLog {
             && self.begin_shrinking()?)
     }
 
-    /// Begins to rewrite the file, whatever its size; [`LogStore::tidy`] goes on with it. False if no copy can be made.
+    /// Starts rewriting the database into a smaller file, regardless of its current size.
+    /// [`LogStore::tidy`] continues the work. Returns false if the copy could not be created.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Returns an IO error if the file cannot be inspected.
     pub fn begin_shrinking(&mut self) -> Result<bool, Error> {
         self.database.begin_shrinking(self.record_bytes())
     }
@@ -245,7 +264,8 @@ impl SledLog {
         (log_bytes + self.snapshot_bytes) as u64
     }
 
-    /// Remembers the first failure and says what was being done.
+    /// Converts an error to the log store's error type, labelled with the operation `doing`. Also
+    /// marks the database as failed, so that all later calls fail.
     fn finish<R>(
         &self,
         doing: &'static str,

@@ -1,40 +1,46 @@
-//! Numbered forms of everything that is stored, and the steps from one to the next.
+//! The format versions of all stored data, and the steps that upgrade each version to the next.
 //!
-//! A step stays for as long as a store of its form may be met, which is at least two minor releases. A form that is newer
-//! than this program's, or older than the oldest step, is refused with the numbers; it is never guessed at.
-//! Rules for whoever adds a step: a release reads the new form before any release writes it, so that an upgrade can be
-//! taken back until the cluster version has risen; a step is repeatable, because a crash may cut it short.
+//! A step is kept for as long as data in its format may exist, which is at least two minor
+//! releases. A format that is newer than this program's, or older than the oldest step, is refused
+//! with an error that gives the version numbers.
+//!
+//! When you add a step:
+//! - A release must be able to read the new format before any release writes it, so that an upgrade
+//!   can be rolled back until the cluster version rises.
+//! - The step must be safe to repeat, because a crash may interrupt it.
 
 use crate::Error;
 use std::path::Path;
 
-/// From one form to the next.
+/// An upgrade step from one format version to the next.
 #[derive(Debug)]
 pub(crate) struct Step<F> {
-    /// The form that it reads; it makes the next one.
+    /// The format version that this step reads. It produces the next version.
     pub(crate) from: u32,
-    /// What is different, in one sentence.
+    /// A one-sentence description of the change, for the log.
     pub(crate) what: &'static str,
-    /// Does it.
+    /// The function that performs the upgrade, if the format has one.
     pub(crate) run: F,
 }
 
-/// All forms of one thing that is stored.
+/// The supported format versions of one kind of stored data, and the upgrade steps between them.
 #[derive(Debug)]
 pub(crate) struct Forms<F: 'static> {
-    /// What it is: "data directory".
+    /// The name of this kind of data in messages, for example "data directory".
     pub(crate) schema: &'static str,
-    /// What this program writes.
+    /// The format version that this program writes.
     pub(crate) newest: u32,
-    /// Every step that it knows, in order, without a gap up to the newest.
+    /// The upgrade steps in order, one for each supported version before `newest`.
     pub(crate) steps: &'static [Step<F>],
 }
 
-/// A record's bytes behind the byte that says its form; none = they are damaged.
+/// A function that upgrades a record by one format version. It takes and returns the bytes after
+/// the version byte, and returns `None` if they are damaged.
 pub(crate) type OfRecord = fn(&[u8]) -> Option<Vec<u8>>;
 
-/// The files of a data directory; the form stands in the identity file.
-/// The directory takes its step only when the cluster version has risen.
+/// The format versions of a data directory's layout. The version is stored in the identity file. A
+/// directory is only upgraded after the cluster version has risen, so that a rollback is possible
+/// until then.
 pub(crate) const DIRECTORY: Forms<()> = Forms {
     schema: "data directory",
     newest: 2,
@@ -45,13 +51,14 @@ pub(crate) const DIRECTORY: Forms<()> = Forms {
     }],
 };
 
-/// The log's head record; the form is its first byte.
+/// The format versions of the raft log's head record. The version is the record's first byte.
 pub(crate) const LOG_HEAD: Forms<OfRecord> = Forms {
     schema: "log",
     newest: 1,
     steps: &[],
 };
-/// The head record of a history in sled; the form is its first byte.
+/// The format versions of the head record of the old history in sled. The version is the record's
+/// first byte.
 pub(crate) const HISTORY_HEAD: Forms<OfRecord> = Forms {
     schema: "history",
     newest: 2,
@@ -69,10 +76,11 @@ impl<F> Forms<F> {
         self.steps.first().map_or(self.newest, |step| step.from)
     }
 
-    /// The steps that lead from a form to the newest; `path` is for the error.
+    /// Returns the steps that upgrade format version `found` to the newest one. `path` is only used
+    /// in the error.
     ///
     /// # Errors
-    /// `Format` if there is no way.
+    /// Returns `Format` if the version is too old or too new.
     pub(crate) fn after(&self, found: u32, path: &Path) -> Result<&'static [Step<F>], Error> {
         let (oldest, newest) = (self.oldest(), self.newest);
         if !(oldest..=newest).contains(&found) {
@@ -89,10 +97,12 @@ impl<F> Forms<F> {
 }
 
 impl Forms<OfRecord> {
-    /// A record in the newest form, its first byte included.
+    /// Upgrades a record to the newest format version. The input and the result both start with the
+    /// version byte.
     ///
     /// # Errors
-    /// `Format`, or `Damaged` if a step cannot read it.
+    /// Returns `Format` if the version is not supported, or `Damaged` if a step cannot decode the
+    /// record.
     pub(crate) fn brought_up(&self, bytes: Vec<u8>, path: &Path) -> Result<Vec<u8>, Error> {
         let damaged = |what: &str| Error::damaged(path, format!("its header record {what}"));
         let (form, body) = bytes.split_first().ok_or_else(|| damaged("is empty"))?;
@@ -111,7 +121,7 @@ impl Forms<OfRecord> {
             })?;
             tracing::debug!(schema = self.schema, from = step.from, what = step.what, path = %path.display(), "brought up to date");
         }
-        // A form is one byte as long as there are fewer than 256 of them.
+        // The version is stored in one byte, which suffices for up to 255 formats.
         body.insert(0, self.newest as u8);
         Ok(body)
     }

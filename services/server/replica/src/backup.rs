@@ -1,6 +1,8 @@
-//! The backup file. A running replica writes its ledger and history into it; the reader verifies everything.
+//! The backup file format. A running replica writes its ledger and history into a backup, and the
+//! reader verifies all of it.
 //!
-//! Knows nothing of where the file lies on its maker's side, and of what is done with one that was read.
+//! This module does not decide where a backup is stored, or what is done with one after it has been
+//! read.
 
 mod contents;
 pub mod copy;

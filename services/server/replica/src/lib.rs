@@ -1,9 +1,10 @@
-//! One replica of the ledger: commands go through the [`journal`] into raft, the [`machine`] applies them, and the [`history`]
-//! keeps their events. It also has the requests and failures that all of the server shares.
+//! One replica of the ledger. Commands go through the [`journal`] into raft, the [`machine`]
+//! applies them, and the [`history`] stores the resulting events. The crate also defines the
+//! request and failure types that the whole server shares.
 //!
-//! Knows nothing of how addresses are chosen, or of Kubernetes.
+//! It knows nothing of how addresses are chosen, or of Kubernetes.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output is closed. Use `berth_conventions::output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod backup;

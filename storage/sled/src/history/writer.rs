@@ -1,4 +1,4 @@
-//! The one writer of a history.
+//! Appends and commits records to the history. Each history has exactly one writer.
 
 use super::head::Head;
 use super::index::Index;
@@ -12,20 +12,23 @@ use rustix::io::Errno;
 use std::any::Any;
 use std::sync::Arc;
 
-/// A start reads the newest volume whole. Commits without records fill it too.
+/// The file size at which a new volume is started, even if the current one has few blocks. A limit
+/// is needed because startup reads the whole newest volume, and commits without records make it
+/// grow too.
 const VOLUME_BYTES_MAX: u64 = 32 << 20;
 
-/// Appends records. One per history; every error is final. Whatever is durable on return also commits what was appended.
+/// Appends records to a history. There is one writer per history, and after any error all later
+/// calls fail. Methods that are durable on return also commit the records appended before.
 #[derive(Debug)]
 pub struct HistoryWriter {
     pub(super) shared: Arc<Shared>,
-    /// As the next commit will write it.
+    /// The history's metadata as the next commit will write it.
     pub(super) head: Head,
     pub(super) volume: Volume,
     pub(super) legacy: Option<Legacy>,
     witness: Witness,
     options: DatabaseOptions,
-    /// Index and chain of the records that wait for the commit.
+    /// The raft index and chain hash of each record that was appended but is not committed yet.
     buffer: Vec<(u64, [u8; 32])>,
     _lock: Option<Arc<dyn Any + Send + Sync>>,
 }
@@ -50,27 +53,29 @@ impl HistoryWriter {
         }
     }
 
-    /// Holds something as long as the history is open.
+    /// Keeps `lock` alive for as long as this writer exists, so that the data directory stays
+    /// locked.
     pub(crate) fn keeping(mut self, lock: Arc<dyn Any + Send + Sync>) -> Self {
         self._lock = Some(lock);
         self
     }
 
-    /// How far the durable history reaches.
+    /// Returns the position up to which the history is durable.
     pub fn through(&self) -> Through {
         self.shared.state().head.through
     }
 
-    /// How many appended records wait for [`HistoryWriter::commit`].
+    /// Returns the number of appended records that wait for [`HistoryWriter::commit`].
     pub fn buffered(&self) -> usize {
         self.buffer.len()
     }
 
-    /// Takes records in revision order. After a restart the replay makes old ones again: those up to
-    /// [`HistoryWriter::through`] are compared with what is stored, the rest is appended.
+    /// Appends records, which must be in revision order. After a restart, replaying the raft log
+    /// produces records that are already stored. Those are only compared with the stored ones.
     ///
     /// # Errors
-    /// `Damaged` if a repeated record has another chain value; `Misuse` for a gap, a key that is too long or an index that falls.
+    /// Returns `Damaged` if a repeated record has a different chain hash. Returns `Misuse` if a
+    /// revision is skipped, a key is too long, or the raft index decreases.
     pub fn append(&mut self, records: Vec<Record>) -> Result<(), Error> {
         self.guarded(|writer| {
             records
@@ -79,16 +84,18 @@ impl HistoryWriter {
         })
     }
 
-    /// Says that every record of the raft indexes up to `index` was appended, also of those that made none.
-    /// Without it [`Through::index`] stops one short of the last record's index, of which more might come.
+    /// Declares that all records of the raft entries up to `index` have been appended, including
+    /// entries that produced none. Without this call, [`Through::index`] stays one below the last
+    /// record's index, because that entry might produce more records.
     pub fn reach(&mut self, index: u64) {
         self.head.through.index = self.head.through.index.max(index);
     }
 
-    /// Makes everything appended durable and visible to readers, in one atomic write.
+    /// Makes all appended records durable and visible to readers, in one atomic write. Returns the
+    /// new durable position.
     ///
     /// # Errors
-    /// The disk's own.
+    /// Returns an IO error if the write fails.
     pub fn commit(&mut self) -> Result<Through, Error> {
         self.guarded(|writer| {
             if writer.head.through != writer.through() {
@@ -127,7 +134,8 @@ impl HistoryWriter {
         Ok(())
     }
 
-    /// A record that is there already must be the same again.
+    /// Checks that a replayed record has the same chain hash as the record already stored for its
+    /// revision.
     fn compare(&self, record: &Record) -> Result<(), Error> {
         let revision = record.revision;
         match self.chain_at(revision)? {
@@ -138,7 +146,9 @@ impl HistoryWriter {
         }
     }
 
-    /// None below the floor, and in a gap: importing will check that.
+    /// Returns the stored chain hash of a revision. Returns `None` if retention has deleted the
+    /// revision or it lies in a gap. The hash at the end of a gap is checked when the gap is
+    /// filled.
     fn chain_at(&self, revision: u64) -> Result<Option<[u8; 32]>, Error> {
         let behind = (self.head.through.revision - revision) as usize;
         if let Some((_, chain)) = self.buffer.iter().nth_back(behind) {
@@ -153,7 +163,8 @@ impl HistoryWriter {
             .map(|record| record.chain))
     }
 
-    /// Makes records and head durable, then shows them to readers.
+    /// Writes the pending records and the metadata durably, and then makes them visible to readers.
+    /// Starts a new volume if the current one is full.
     pub(super) fn store(&mut self) -> Result<(), Error> {
         self.head.sequence += 1;
         self.volume.commit(&self.head, self.options)?;
@@ -173,7 +184,8 @@ impl HistoryWriter {
         }
     }
 
-    /// The index is durable before the next volume exists; a crash in between only repeats this.
+    /// Writes the index of the current volume, and starts the next volume. The index is durable
+    /// before the next volume exists, so after a crash in between, this step is simply repeated.
     fn begin_volume(&mut self) -> Result<(), Error> {
         let (files, number) = (&self.shared.files, self.volume.end.volume);
         let postings = self.shared.state().postings.clone();
@@ -186,7 +198,8 @@ impl HistoryWriter {
         Ok(())
     }
 
-    /// After one error every later call fails.
+    /// Runs `step` unless an earlier operation has failed. If `step` fails, records the error, so
+    /// that all later operations fail too.
     pub(super) fn guarded<R>(
         &mut self,
         step: impl FnOnce(&mut Self) -> Result<R, Error>,
@@ -196,7 +209,8 @@ impl HistoryWriter {
     }
 }
 
-/// A commit needs no new descriptor. What follows it does, and can wait for the next commit if there is none.
+/// Turns a "too many open files" error into a warning. A commit itself opens no file. The follow-up
+/// work does, but it can be retried after the next commit.
 fn or_later(done: Result<(), Error>) -> Result<(), Error> {
     match done {
         Err(Error::Io { source, .. })
@@ -212,7 +226,8 @@ fn or_later(done: Result<(), Error>) -> Result<(), Error> {
     }
 }
 
-/// Keys are a set, and none is longer than it may be.
+/// Sorts a record's index keys and removes duplicates. Fails if a key is longer than
+/// `KEY_BYTES_MAX`.
 pub(super) fn settle_keys(record: &mut Record) -> Result<(), Error> {
     if let Some(key) = record.keys.iter().find(|key| key.len() > KEY_BYTES_MAX) {
         let (bytes, revision) = (key.len(), record.revision);

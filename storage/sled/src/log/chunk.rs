@@ -1,7 +1,8 @@
-//! One stored chunk of the log: the entries of one flushed batch, or as many as fit, and the small head that goes with them.
+//! The stored format of a log chunk. A chunk holds the entries of one written batch, or as many of
+//! them as fit, together with the write's sequence number and hard state.
 //!
-//! With its head in it, a chunk that is only appended is a write of its own: one value, and no batch of sled's, which
-//! costs a second write of the disk.
+//! Because the chunk carries those fields, a plain append writes just one value. It needs no sled
+//! batch, which would cost a second disk write.
 
 use super::head::Head;
 use crate::encoding::{Input, put_sized, put_varint};
@@ -11,35 +12,37 @@ use lz4_flex::block::{compress_prepend_size, decompress_size_prepended};
 
 pub(super) const KIND: u8 = b'l';
 
-/// Bytes around an entry's data, at most: three varints of ten bytes and the kind, rounded up.
+/// An upper bound on the bytes that encoding adds to each entry: three varints of up to ten bytes
+/// and the kind, rounded up.
 const ENTRY_OVERHEAD_BYTES: usize = 40;
 
-/// Bytes before the entries, at most.
+/// An upper bound on the bytes that precede the entries in a chunk.
 const HEAD_BYTES: usize = 80;
 
-/// Entries of one chunk before they are compressed. Commands repeat each other: compressed, this seldom needs a second
-/// value.
+/// The most bytes of entries in one chunk, before compression. Commands are repetitive, so a chunk
+/// of this size usually compresses into a single sled value.
 const RAW_BYTES_MAX: usize = 240 * 1024;
 
-/// Less is not worth compressing.
+/// Chunks smaller than this are stored uncompressed, because compressing them would save little.
 const COMPRESSED_BYTES_MIN: usize = 1024;
 
 const PLAIN: u8 = 0;
 const COMPRESSED: u8 = 1;
 
-/// A chunk as it was stored.
+/// A chunk of the raft log, decoded from its stored form.
 #[derive(Debug)]
 pub(super) struct Stored {
-    /// The predecessor's link, which ties the chunks into one chain.
+    /// The checksum of the previous chunk, which links all chunks into one chain.
     pub(super) previous_link: u32,
-    /// The write that stored it.
+    /// The sequence number of the write that stored this chunk.
     pub(super) sequence: u64,
-    /// What held from that write on.
+    /// Raft's term, vote and commit index as of the write that stored this chunk.
     pub(super) hard_state: HardState,
     pub(super) entries: Vec<Entry>,
 }
 
-/// How many entries go into one chunk, from the first on. A larger entry is alone.
+/// Returns how many entries from the start of the slice fit into one chunk. An entry that exceeds
+/// the limit gets a chunk of its own.
 pub(super) fn fitting(entries: &[Entry]) -> usize {
     let mut bytes = HEAD_BYTES;
     for (position, entry) in entries.iter().enumerate() {
@@ -51,7 +54,8 @@ pub(super) fn fitting(entries: &[Entry]) -> usize {
     entries.len()
 }
 
-/// The entries behind `head`, with what of it changes with every write.
+/// Encodes entries as a chunk, together with the fields of `head` that change with every write: the
+/// sequence number, the hard state and the previous chunk's checksum.
 pub(super) fn encode(head: &Head, entries: &[Entry]) -> Vec<u8> {
     let body = encode_body(head, entries);
     let mut out = head.link.to_le_bytes().to_vec();
@@ -86,7 +90,7 @@ fn encode_body(head: &Head, entries: &[Entry]) -> Vec<u8> {
     out
 }
 
-/// What [`encode`] made.
+/// Decodes a chunk that [`encode`] produced. Returns `None` if it is invalid.
 pub(super) fn decode(payload: &Bytes) -> Option<Stored> {
     let mut input = Input::new(payload);
     let previous_link = input.u32()?;
@@ -132,19 +136,20 @@ fn decode_body(previous_link: u32, body: &Bytes) -> Option<Stored> {
     })
 }
 
-/// What the next chunk stores of this one.
+/// Returns a chunk's checksum, which the next chunk stores to link the two.
 pub(super) fn link(payload: &[u8]) -> u32 {
     crc32c::crc32c(payload)
 }
 
-/// `l`, then the first index; a part's number follows.
+/// Returns the database key of a chunk: the byte `l`, followed by the index of its first entry. The
+/// caller appends the part number.
 pub(super) fn key(first: u64) -> Vec<u8> {
     let mut key = vec![KIND];
     key.extend_from_slice(&first.to_be_bytes());
     key
 }
 
-/// The first index and the part's number of a stored key.
+/// Parses a chunk's database key into the index of its first entry and the part number.
 pub(super) fn parse_key(key: &[u8]) -> Option<(u64, u16)> {
     let rest = key.strip_prefix(&[KIND])?;
     let (first, part) = rest.split_at_checked(8)?;

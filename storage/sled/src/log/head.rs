@@ -1,36 +1,43 @@
-//! The record of all that is small. It cannot disagree with itself.
+//! The log's head record. It holds all of the log's small metadata in one value, so that the fields
+//! are always consistent with each other.
 //!
-//! A write replaces it, or carries in its chunk what changed of it: the larger sequence is what holds.
+//! A write either replaces this record, or stores the changed fields in the chunk that it appends.
+//! On loading, the copy with the higher sequence number wins.
 
 use crate::Error;
 use crate::encoding::{Input, put_u64s, put_varint};
 use crate::upgrade::LOG_HEAD;
 use berth_raft::log_store::{Batch, HardState, Membership, SnapshotMeta};
 
-/// The newest layout of the record. A form is one byte as long as there are fewer than 256 of them.
+/// The current format number of the head record, stored as its first byte. One byte suffices for up
+/// to 255 formats.
 const LAYOUT: u8 = LOG_HEAD.newest as u8;
 
+/// The raft log's metadata: the hard state, the membership, the installed snapshot and the bounds
+/// of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Counts writes.
+    /// The sequence number of the last write. It increases by one with each write.
     pub(super) sequence: u64,
     pub(super) hard_state: HardState,
     pub(super) membership: Membership,
     pub(super) snapshot: Option<SnapshotMeta>,
-    /// Under which generation the snapshot's chunks are stored.
+    /// The generation number in the database keys of the installed snapshot's chunks.
     pub(super) snapshot_generation: u64,
     pub(super) truncated_index: u64,
     pub(super) truncated_term: u64,
-    /// The last entry's index; the floor's if there is none.
+    /// The index of the last log entry, or `truncated_index` if the log is empty.
     pub(super) last_index: u64,
-    /// The last chunk's link, so that no old chunk can stand in for a newer one.
+    /// The checksum of the last chunk. It ensures that an outdated chunk cannot pass for the newest
+    /// one.
     pub(super) link: u32,
 }
 
 // === impl Head ===
 
 impl Head {
-    /// The head of the next write.
+    /// Returns the head for the next write: a copy with the next sequence number and, if given, a
+    /// new hard state.
     pub(super) fn next(&self, hard_state: Option<HardState>) -> Self {
         Self {
             sequence: self.sequence + 1,
@@ -39,7 +46,8 @@ impl Head {
         }
     }
 
-    /// A new commit index above the last entry would be a promise that this disk cannot keep.
+    /// Fails if the batch sets a commit index beyond the last log entry, because this disk would
+    /// then claim entries that it does not have.
     pub(super) fn check_promise(&self, batch: &Batch) -> Result<(), Error> {
         let (commit, last) = (self.hard_state.commit, self.last_index);
         if batch.hard_state.is_some() && commit > last {
@@ -50,7 +58,8 @@ impl Head {
         Ok(())
     }
 
-    /// Raises the floor. A lower one is already done; one above the last entry would make a hole.
+    /// Marks the log as compacted up to `index`. Does nothing if it is already compacted that far.
+    /// Fails if `index` is beyond the last entry, which would leave a hole.
     pub(super) fn compact_to(&mut self, (index, term): (u64, u64)) -> Result<(), Error> {
         if index <= self.truncated_index {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Reading everything back, trusting nothing: checksums, links, continuity, and that nothing acknowledged is gone (S12).
+//! Loads the raft log at startup and verifies it: the checksums, the links between chunks, that
+//! there are no gaps, and that no acknowledged write is missing.
 
 use super::head::Head;
 use super::tail::{Chunk, Tail};
@@ -40,7 +41,8 @@ pub(super) fn load(log: &mut SledLog) -> Result<Loaded, Error> {
     })
 }
 
-/// The chunks, and the entries above the floor. A chunk of a later write than the head's brings the head up to date.
+/// Reads all log chunks, and returns their metadata and the entries that have not been compacted.
+/// Updates `head` from any chunk that was written later than the head record.
 fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry>), Error> {
     let parts = count_parts(database)?;
     let mut tail = Tail::default();
@@ -65,7 +67,8 @@ fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry
         if expected.is_some_and(|expected| expected != (first, read.previous_link)) {
             return Err(database.damaged(format!("the raft log has a gap before {first}")));
         }
-        // What lies wholly below the floor waits for its removal; a snapshot may have cut the chain there.
+        // A fully compacted chunk is only waiting to be removed. Do not require the next chunk to
+        // link to it, because a snapshot may have cut the chain there.
         expected = (last > head.truncated_index).then_some((last + 1, link));
         tail.chunks.insert(
             first,
@@ -92,7 +95,8 @@ fn read_entries(database: &Database, head: &mut Head) -> Result<(Tail, Vec<Entry
     Ok((tail, entries))
 }
 
-/// How many parts each chunk has; they are numbered without a gap.
+/// Returns the number of stored parts of each chunk, keyed by the chunk's first index. Fails if a
+/// part number is skipped.
 fn count_parts(database: &Database) -> Result<BTreeMap<u64, u16>, Error> {
     let mut parts: BTreeMap<u64, u16> = BTreeMap::new();
     for key in database.keys(&[chunk::KIND], &[chunk::KIND + 1])? {
@@ -106,7 +110,8 @@ fn count_parts(database: &Database) -> Result<BTreeMap<u64, u16>, Error> {
     Ok(parts)
 }
 
-/// The log reaches from the floor to the last index that the head knows.
+/// Checks that the loaded entries start right after the compacted prefix, and end with the last
+/// index and chunk checksum in `head`.
 fn check_ends(
     database: &Database,
     head: &Head,
@@ -133,7 +138,8 @@ fn check_ends(
     }
 }
 
-/// Every chunk of the installed snapshot is there and together they match. Returns their size.
+/// Checks that all chunks of the installed snapshot exist and match its checksum. Returns their
+/// total size in bytes.
 fn check_snapshot(log: &SledLog, meta: &SnapshotMeta) -> Result<usize, Error> {
     let (mut checksum, mut bytes) = (0, 0);
     for number in 0..meta.chunks {

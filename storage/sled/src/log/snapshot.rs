@@ -1,4 +1,6 @@
-//! Snapshot chunks: staged one by one, installed by one write, removed a few at a time.
+//! Stores snapshots in the log's database. A snapshot's chunks are first written one by one
+//! (staged). A single write then installs the snapshot, and the obsolete chunks are removed a few
+//! at a time.
 
 use super::SledLog;
 use super::head::Head;
@@ -13,17 +15,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const KIND: u8 = b's';
 
-/// So many keys get an empty value ahead of their chunks. sled rewrites a leaf when it splits it at 17 keys; with the
-/// chunks already in it, each would be written three times, and the log's syncs would wait for that.
+/// How many keys after the current snapshot chunk are created in advance with empty values. sled
+/// rewrites a leaf when it splits it at 17 keys, so this makes the splits happen while the values
+/// are still empty. Otherwise each chunk would be written three times, which would slow the log's
+/// syncs.
 const KEYS_AHEAD: u32 = 18;
 
-/// What was staged since the last installation.
+/// Tracks the snapshots whose chunks have been written but which are not installed yet.
 ///
-/// Chunks are stored under a generation and not under their snapshot's index, so that a snapshot may be staged again, or
-/// while another one of the same index is installed.
+/// Chunks are keyed by a generation number instead of the snapshot's index. A snapshot can
+/// therefore be written again without overwriting an installed one with the same index.
 #[derive(Debug, Default)]
 pub(super) struct Staging {
-    /// By snapshot index.
+    /// The snapshots that are not installed yet, keyed by their log index.
     snapshots: BTreeMap<u64, Staged>,
     next_generation: u64,
 }
@@ -31,15 +35,18 @@ pub(super) struct Staging {
 #[derive(Debug)]
 struct Staged {
     generation: u64,
-    /// Each chunk's checksum and length by its number.
+    /// Maps each written chunk's number to its checksum and length.
     chunks: BTreeMap<u32, (u32, usize)>,
-    /// How many chunks came in order, and their checksum. Combining thousands of checksums would hold the log up.
+    /// The number of chunks that arrived in order, and their running checksum. It saves combining
+    /// thousands of checksums at installation, which would delay log writes.
     in_order: (u32, u32),
-    /// Numbers that got an empty value, and no chunk yet.
+    /// The chunk numbers whose key was created in advance with an empty value, and whose chunk has
+    /// not been written yet.
     empty: BTreeSet<u32>,
 }
 
-/// Stores one chunk. Nothing points to it until a write installs its snapshot.
+/// Writes one chunk of the snapshot at `index`. The chunk is not used until a later write installs
+/// the snapshot.
 pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) -> Result<(), Error> {
     if !log.loaded {
         return Err(Error::misuse(
@@ -72,7 +79,8 @@ pub(super) fn stage(log: &mut SledLog, index: u64, number: u32, chunk: &[u8]) ->
     log.database.insert(&key, frame(KIND, &key, chunk))
 }
 
-/// Points the head at a staged snapshot, after checking that it is whole.
+/// Checks that all chunks of a snapshot have been written, and makes `head` refer to that snapshot.
+/// Also empties the log if `reset_log` is set.
 pub(super) fn install(
     log: &SledLog,
     install: &InstallSnapshot,
@@ -110,7 +118,8 @@ pub(super) fn install(
     Ok(())
 }
 
-/// One chunk of the installed snapshot.
+/// Reads chunk `number` of the installed snapshot. Fails if the installed snapshot is not the one
+/// at `index`.
 pub(super) fn read(log: &SledLog, index: u64, number: u32) -> Result<Bytes, Error> {
     let installed = log.head.snapshot.as_ref();
     if !installed.is_some_and(|meta| meta.index == index && number < meta.chunks) {
@@ -121,7 +130,7 @@ pub(super) fn read(log: &SledLog, index: u64, number: u32) -> Result<Bytes, Erro
     stored(log, number).inspect_err(|error| log.database.poison(error))
 }
 
-/// One chunk of the installed snapshot as it is stored, checked.
+/// Reads chunk `number` of the installed snapshot from the database, and verifies its checksum.
 pub(super) fn stored(log: &SledLog, number: u32) -> Result<Bytes, Error> {
     let key = key(log.head.snapshot_generation, number);
     let Some(value) = log.database.value(&key)? else {
@@ -133,7 +142,9 @@ pub(super) fn stored(log: &SledLog, number: u32) -> Result<Bytes, Error> {
     Ok(Bytes::copy_from_slice(chunk))
 }
 
-/// What earlier processes staged and never installed, or had not yet removed: names the keys to remove.
+/// Returns those snapshot keys that do not belong to the installed snapshot, so that they can be
+/// removed. They are left over from before the restart. Also resets the staging state, with an
+/// unused generation number.
 pub(super) fn leftovers(log: &mut SledLog, keys: Vec<IVec>) -> Vec<IVec> {
     let installed = log.head.snapshot.as_ref().map_or(0, |meta| meta.chunks);
     let installed_generation = log.head.snapshot_generation;
@@ -154,7 +165,8 @@ pub(super) fn leftovers(log: &mut SledLog, keys: Vec<IVec>) -> Vec<IVec> {
     keys.into_iter().filter(|key| !is_installed(key)).collect()
 }
 
-/// `s`, the generation, the chunk's number.
+/// Returns the database key of a snapshot chunk: the byte `s`, the generation, and the chunk's
+/// number.
 fn key(generation: u64, number: u32) -> [u8; 13] {
     let mut key = [KIND; 13];
     key[1..9].copy_from_slice(&generation.to_be_bytes());
@@ -184,7 +196,8 @@ impl Staging {
         })
     }
 
-    /// Every chunk is there and together they have the right checksum. Says under which generation they are stored.
+    /// Checks that all chunks of the snapshot have been written and match its checksum. Returns the
+    /// generation under which they are stored.
     fn check(&self, meta: &SnapshotMeta) -> Result<u64, Error> {
         let Some(staged) = self.snapshots.get(&meta.index) else {
             let index = meta.index;
@@ -212,7 +225,7 @@ impl Staging {
         Ok(staged.generation)
     }
 
-    /// The size of a staged snapshot.
+    /// Returns the total size of the chunks written so far for the snapshot at `index`.
     pub(super) fn bytes(&self, index: u64) -> usize {
         let chunks = self
             .snapshots
@@ -222,7 +235,8 @@ impl Staging {
         chunks.map(|(_, length)| length).sum()
     }
 
-    /// After an installation: names the keys of older stagings, and superfluous ones of the installed one.
+    /// Stops tracking all snapshots up to the one just installed, and returns the keys to remove:
+    /// all keys of the older snapshots, and any surplus keys of the installed one.
     pub(super) fn settle(&mut self, installed: &SnapshotMeta) -> Vec<IVec> {
         let mut garbage = Vec::new();
         let newer = self.snapshots.split_off(&(installed.index + 1));
@@ -240,7 +254,8 @@ impl Staging {
     }
 }
 
-/// The keys of an installed snapshot that another one replaced.
+/// Returns the database keys of all chunks of a snapshot. Used to remove a snapshot after a newer
+/// one has replaced it.
 pub(super) fn keys(generation: u64, meta: &SnapshotMeta) -> Vec<IVec> {
     (0..meta.chunks)
         .map(|number| IVec::from(&key(generation, number)))

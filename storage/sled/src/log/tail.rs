@@ -1,4 +1,5 @@
-//! Which chunks the log has, and how a batch of entries changes them.
+//! Keeps an in-memory list of the log's stored chunks, and computes how appending entries changes
+//! them.
 
 use super::chunk::{self, Stored};
 use super::head::Head;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use sled::IVec;
 use std::collections::BTreeMap;
 
-/// A stored chunk.
+/// The metadata of one stored chunk of the log: its last index, number of parts, checksum and size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chunk {
     pub(super) last: u64,
@@ -18,26 +19,28 @@ pub(super) struct Chunk {
     pub(super) bytes: usize,
 }
 
-/// Every stored chunk by its first index.
+/// The metadata of all stored log chunks, keyed by the index of each chunk's first entry.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
     pub(super) chunks: BTreeMap<u64, Chunk>,
 }
 
-/// What one write does to the tail; takes effect only once the write is applied.
+/// The changes that one write makes to the list of log chunks. They are applied to the list only
+/// after the database has accepted the write.
 pub(super) struct Change<'a> {
     before: &'a Tail,
-    /// Chunks from this first index on are gone.
+    /// The write removes all chunks that start at or after this index.
     cut_from: u64,
     added: Vec<(u64, Chunk)>,
-    /// Everything before this write is void; its keys become garbage.
+    /// True if the write discards the whole existing log.
     reset: bool,
 }
 
 // === impl Tail ===
 
 impl Tail {
-    /// Forgets chunks that lie wholly at or below the floor, and names each one's keys.
+    /// Forgets the chunks whose entries are all at or below the index `floor`. Returns each such
+    /// chunk's database keys, so that they can be removed.
     pub(super) fn compact(&mut self, floor: u64) -> Vec<Vec<IVec>> {
         let mut keys = Vec::new();
         while let Some(entry) = self.chunks.first_entry() {
@@ -67,7 +70,7 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Voids the whole log: it goes on after `index`.
+    /// Adds the removal of all existing log chunks to the sled batch.
     pub(super) fn reset(&mut self, database: &Database, changes: &mut sled::Batch) {
         self.reset = true;
         for (first, chunk) in &self.before.chunks {
@@ -75,7 +78,8 @@ impl<'a> Change<'a> {
         }
     }
 
-    /// Puts entries, after removing a conflicting suffix.
+    /// Adds the entries to the sled batch, after removing any stored entries at or after the first
+    /// new index.
     pub(super) fn append(
         &mut self,
         database: &Database,
@@ -99,7 +103,8 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// Removes everything from `first` on; a chunk that straddles it is written again without its end.
+    /// Removes all entries from index `first` on. A chunk that also has earlier entries is
+    /// rewritten with only those.
     fn cut(
         &mut self,
         database: &Database,
@@ -159,7 +164,8 @@ impl<'a> Change<'a> {
         Ok(())
     }
 
-    /// Leaves the borrow of the tail behind.
+    /// Converts the change into a form that no longer borrows the chunk list, so that it can be
+    /// applied to that list.
     pub(super) fn finish(self) -> Finished {
         Finished {
             cut_from: if self.reset { 0 } else { self.cut_from },
@@ -168,7 +174,7 @@ impl<'a> Change<'a> {
     }
 }
 
-/// A change that was applied to the disk.
+/// The changes to make to the in-memory list of log chunks once the database has accepted a write.
 pub(super) struct Finished {
     cut_from: u64,
     added: Vec<(u64, Chunk)>,
@@ -183,8 +189,8 @@ impl Finished {
     }
 }
 
-/// The entries as one value right behind the last chunk, the head brought up to them. None if they are not: they replace
-/// others, or take more than one value.
+/// Encodes the entries as a single value that directly follows the last chunk, and updates `head`.
+/// Returns `None` if the entries replace existing ones, or do not fit into one value.
 pub(super) fn alone(head: &mut Head, entries: &[Entry]) -> Result<Option<(Vec<u8>, Chunk)>, Error> {
     let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
         return Ok(None);
@@ -208,7 +214,7 @@ pub(super) fn alone(head: &mut Head, entries: &[Entry]) -> Result<Option<(Vec<u8
     Ok(Some((payload, added)))
 }
 
-/// Reads one chunk back.
+/// Reads and decodes the log chunk that starts at index `first`.
 pub(super) fn read(database: &Database, first: u64, chunk: Chunk) -> Result<Stored, Error> {
     let payload = database.parts(chunk::KIND, &chunk::key(first), chunk.parts)?;
     let decoded = chunk::decode(&Bytes::from(payload));
@@ -219,7 +225,8 @@ pub(super) fn read(database: &Database, first: u64, chunk: Chunk) -> Result<Stor
     })
 }
 
-/// No gap before the entries, none between them, nothing below the floor, and terms never fall.
+/// Checks that the entries can be appended. They must start after the compacted prefix without
+/// leaving a gap, have consecutive indexes, and have terms that never decrease.
 pub(super) fn check_continuity(head: &Head, entries: &[Entry]) -> Result<(), Error> {
     let first = entries[0].index;
     if first <= head.truncated_index || first > head.last_index + 1 {

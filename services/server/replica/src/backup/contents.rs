@@ -1,4 +1,4 @@
-//! The summary of a backup, as text and as JSON.
+//! A summary of a backup's contents, which can be printed as text or as JSON.
 
 use super::Backup;
 use crate::codec::hex;
@@ -8,71 +8,77 @@ use serde::Serialize;
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
-/// A field, once shown, keeps its name.
+/// A summary of a backup. Its fields appear in JSON output, so they must not be renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Contents {
     pub cluster_id: String,
-    /// Of the ledger, and the last of the history.
+    /// The ledger's revision, which is also the last revision of the backup's history.
     pub revision: u64,
-    /// The history's hash up to it, hex.
+    /// The history's running hash at `revision`, in hexadecimal.
     pub chain: String,
     pub ledger_time_ms: u64,
-    /// The ledger's, ms since 1970.
+    /// The time of the ledger's last change, in milliseconds since 1970.
     pub wall_time_ms: u64,
-    /// When it was made, ms since 1970.
+    /// The time at which the backup was made, in milliseconds since 1970.
     pub saved_wall_ms: u64,
-    /// Of the program that made it.
+    /// The version of the berthd program that made the backup.
     pub program_version: String,
-    /// The oldest revision of its history.
+    /// The oldest revision in the backup's history.
     pub history_first_revision: u64,
-    /// Event groups in it.
+    /// The number of event groups in the backup's history. Each group is the change made by one
+    /// revision.
     pub history_groups: u64,
-    /// The history goes back to the beginning, and its replay gave the ledger.
+    /// True if the history is complete from the first revision, and replaying it reproduced the
+    /// backup's ledger.
     pub replayed: bool,
-    /// Of the file.
+    /// The size of the backup file.
     pub bytes: u64,
-    /// Sandboxes with addresses.
+    /// The number of allocations, each of which assigns addresses to a sandbox.
     pub allocations: u64,
-    /// Static addresses' owners.
+    /// The number of claims to static addresses.
     pub claims: u64,
-    /// Of them, those with a sandbox.
+    /// The number of claims whose address is currently used by a sandbox.
     pub claims_bound: u64,
-    /// By id.
+    /// A summary of each node, ordered by node id.
     pub nodes: Vec<NodeSummary>,
-    /// By id.
+    /// A summary of each vSwitch, ordered by vSwitch id.
     pub vswitches: Vec<VSwitchSummary>,
-    /// A recovery is open in it: which nodes it waits for.
+    /// If the backup was made during an unfinished recovery, the nodes that the recovery was still
+    /// waiting for.
     pub recovery_waits_for: Option<Vec<String>>,
-    /// The consistency rules that its ledger breaks.
+    /// Descriptions of the consistency rules that the backup's ledger violates.
     pub violations: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeSummary {
     pub name: String,
-    /// What makes it this node.
+    /// The identity that the node is registered with, which distinguishes it from another node of
+    /// the same name.
     pub identity: String,
-    /// Sandboxes with addresses.
+    /// The number of allocations on the node, each of which assigns addresses to a sandbox.
     pub allocations: u32,
-    /// Warm addresses of both families.
+    /// The number of warm (pre-allocated) addresses on the node, IPv4 and IPv6 together.
     pub idle: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct VSwitchSummary {
     pub name: String,
-    /// IPv4 first.
+    /// A summary for each of the vSwitch's address families, IPv4 first.
     pub families: Vec<FamilySummary>,
 }
 
-/// One family of one vSwitch.
+/// The address counts of a vSwitch's IPv4 or IPv6 subnet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FamilySummary {
-    /// "10.0.3.0/24"
+    /// The subnet in CIDR notation, for example "10.0.3.0/24".
     pub cidr: String,
-    /// As decimal text: an IPv6 count needs 128 bits.
+    /// The number of addresses in the subnet. It is a decimal string, because an IPv6 count needs
+    /// 128 bits.
     pub size: String,
-    /// Every state that has some, with its count.
+    /// The number of addresses in each state, as pairs of state name and count. States with no
+    /// addresses are omitted.
     pub states: Vec<(&'static str, String)>,
 }
 
@@ -115,7 +121,7 @@ fn of_node(ledger: &Ledger, node: &Node) -> NodeSummary {
     }
 }
 
-/// RFC 3339, UTC.
+/// Formats a time in milliseconds since 1970 as an RFC 3339 timestamp in UTC.
 pub fn moment(wall_ms: u64) -> String {
     let moment = UNIX_EPOCH.checked_add(Duration::from_millis(wall_ms));
     moment.map_or_else(
@@ -124,7 +130,7 @@ pub fn moment(wall_ms: u64) -> String {
     )
 }
 
-/// Addresses by state, by vSwitch.
+/// Returns a summary of each vSwitch, with the number of its addresses in each state.
 pub fn vswitches(ledger: &Ledger) -> Vec<VSwitchSummary> {
     let one = |row: &std::sync::Arc<berth_domain::row::VSwitch>| {
         let counts = ledger.counts(row.id).unwrap_or_default();

@@ -1,6 +1,7 @@
-//! The stored form of the ledger's copy: compressed parts, each small enough for a Secret.
+//! Encodes and reads the copy of the ledger's claims and settings that the operator keeps in
+//! Kubernetes. The copy is split into compressed parts, each small enough for a Secret.
 //!
-//! A row always goes into the same part, so a new claim changes only one.
+//! A row's part is chosen by a hash of its id, so adding a claim normally changes only one part.
 
 use crate::codec::encode_clusters;
 use berth_conventions::rebuild::{CURRENT, PARTS_MAX};
@@ -15,24 +16,30 @@ use std::error::Error;
 use std::fs;
 use std::path::Path;
 
+/// The copy gets one more part for every this many records, up to `PARTS_MAX`. This keeps each part
+/// small enough for a Secret.
 const RECORDS_PER_PART: usize = 4_096;
 
-/// A copy that was read and verified.
+/// The copy of the claims and settings from Kubernetes, after it has been read and its checksums
+/// verified.
 #[derive(Clone, Debug)]
 pub struct LoadedCopy {
     pub ledger: Ledger,
-    /// Clusters that decide by facts.
+    /// The Kubernetes clusters for which address assignment depends on the state that their
+    /// operator reports.
     pub with_facts: BTreeSet<ClusterName>,
 }
 
-/// Returns the copy's description and its parts.
+/// Encodes the ledger's claims and settings for storage in Kubernetes. Returns the copy's header,
+/// which lists the parts' checksums, and the compressed parts.
 pub fn encode(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> (LedgerCopy, Vec<Vec<u8>>) {
     let records = ledger.copy();
     let shards = (records.len() / RECORDS_PER_PART).min(PARTS_MAX - 1);
     let mut header = Vec::new();
     let mut parts = vec![Vec::new(); 1 + shards];
     for record in &records {
-        // Ids are revisions, and often have a fixed stride.
+        // Hash the id before choosing a part. Ids are revision numbers, which often increase in a
+        // fixed stride and would be distributed unevenly.
         let mixed =
             shard_key(record).map(|key| (key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize);
         let part = mixed
@@ -58,7 +65,8 @@ pub fn encode(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> (LedgerCop
     (copy, parts)
 }
 
-/// None for the kinds that have few rows. Those are in the first part.
+/// Returns the number that decides which part of the copy a record goes into. Returns `None` for
+/// the kinds of record that are few in number, which all go into the first part.
 fn shard_key(record: &Record) -> Option<u64> {
     match record {
         Record::Claim(row) => Some(row.id.0),
@@ -78,7 +86,8 @@ fn digest(part: &[u8]) -> String {
     blake3::hash(part).to_string()
 }
 
-/// Reads the copy from the folder in which a pod has mounted it.
+/// Reads and verifies the copy of the claims and settings, from the folder where its ConfigMap and
+/// Secrets are mounted.
 pub fn read(folder: &Path) -> Result<LoadedCopy, String> {
     load(folder).map_err(|cause| {
         format!(
@@ -104,7 +113,8 @@ fn load(folder: &Path) -> Result<LoadedCopy, Box<dyn Error>> {
         whole.records.extend(chunk.records);
         whole.clusters_with_facts.extend(chunk.clusters_with_facts);
     }
-    // An address is indexed under its node, which may be in a later part.
+    // Load the addresses last. An address is indexed under its node, whose record may be in a later
+    // part.
     whole
         .records
         .sort_by_key(|record| matches!(record, Record::Address { .. }));

@@ -1,4 +1,4 @@
-//! The reasons to reject a backup file.
+//! The errors for which a backup file is rejected.
 
 use crate::codec;
 use crate::machine::RestoreError;
@@ -6,51 +6,51 @@ use berth_domain::invariant::Violation;
 use std::io;
 use std::path::PathBuf;
 
-/// Nothing is done with a file that has one of these.
+/// The reason why a backup file was rejected. Such a file is never used, not even in part.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// It cannot be opened.
+    /// The backup file could not be opened.
     #[error("cannot open the backup {}", path.display())]
     Open {
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    /// The disk.
+    /// An IO error occurred while reading the file.
     #[error("cannot read the backup file")]
     Read(#[source] io::Error),
-    /// It begins with something else.
+    /// The file does not start with the magic bytes of a Berth backup.
     #[error(
         "the file is not a Berth backup; use a scheduled backup, or a file made by `berthctl snapshot save`"
     )]
     NotABackup,
-    /// It ends too early.
+    /// The file ends before the backup is complete.
     #[error(
         "the backup is truncated at byte {at}: it was not saved or copied completely; use another copy"
     )]
     Truncated {
-        /// Where it ends.
+        /// The byte offset of the first piece that could not be read completely.
         at: u64,
     },
-    /// A frame is not what was written.
+    /// A frame (one checksummed record of the file) is corrupt or out of order.
     #[error("the backup is damaged at byte {at}: {what}; use another copy")]
     Damaged {
-        /// Where the frame begins.
+        /// The byte offset at which the damaged frame begins.
         at: u64,
-        /// What does not fit.
+        /// A description of the damage.
         what: &'static str,
     },
-    /// Its digest is not that of its bytes.
+    /// The digest at the end of the file does not match the file's content.
     #[error(
         "the backup is damaged: its contents do not match its final checksum; use another copy"
     )]
     Digest,
-    /// A frame that this version cannot read.
+    /// A frame has a valid checksum, but this version of the program cannot decode its payload.
     #[error(
         "this version of berthd cannot parse the backup's record at byte {at} (use the version that made the backup, or another backup)"
     )]
     Frame {
-        /// Where it begins.
+        /// The byte offset at which the frame begins.
         at: u64,
         #[source]
         source: codec::Error,
@@ -61,22 +61,22 @@ pub enum Error {
     Ledger(#[from] RestoreError),
     #[error("the backup's history failed verification (use another backup)")]
     History(#[source] Violation),
-    /// Its history begins or ends elsewhere than it says.
+    /// The backup's history does not cover the range of revisions that its header states.
     #[error(
         "the backup is inconsistent: its history covers revisions {first} to {last}, but its header lists {expected_first} to \
          {expected_last}; use another backup"
     )]
     HistoryBounds {
-        /// Where it begins.
+        /// The first revision found in the history.
         first: u64,
-        /// Where it ends.
+        /// The last revision found in the history.
         last: u64,
-        /// Where it should begin.
+        /// The first revision according to the header.
         expected_first: u64,
-        /// Where it should end.
+        /// The last revision according to the header.
         expected_last: u64,
     },
-    /// Its parts are not of one moment.
+    /// The backup's header, ledger and history do not describe the same state.
     #[error("the backup is inconsistent: {0}; use another backup")]
     Contradiction(&'static str),
 }
@@ -84,7 +84,8 @@ pub enum Error {
 // === impl Error ===
 
 impl Error {
-    /// A message that is not of the kind that its frame says.
+    /// Returns the error for a frame at offset `at` whose payload is not a valid protobuf message
+    /// of the expected type.
     pub(super) fn frame(at: u64, _: prost::DecodeError) -> Self {
         Self::Frame {
             at,

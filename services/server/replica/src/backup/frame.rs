@@ -1,37 +1,41 @@
-//! Frames: kind, length, checksum, payload (berth/log/v1/backup.proto).
+//! Reads and writes the frames that a backup file consists of. Each frame has a kind, a length, a
+//! checksum and a payload. `berth/log/v1/backup.proto` defines the payloads.
 
 use super::Error;
 use berth_proto::log::v1;
 use prost::Message;
 use std::io::{self, Read};
 
-/// What a backup begins with.
+/// The first bytes of a backup file in the original, uncompressed format.
 pub(crate) const MAGIC: &[u8; 8] = b"BERTHBK1";
-/// The same for a backup that may have compressed frames, or no history. Releases up to 0.7.0 cannot read it.
+/// The first bytes of a backup file that may have compressed frames or no history. Releases up to
+/// 0.7.0 cannot read this format.
 pub(crate) const COMPACT_MAGIC: &[u8; 8] = b"BERTHBK2";
-/// Added to the kind of a compressed frame.
+/// The flag that is set in a frame's kind byte if its payload is compressed.
 const COMPRESSED: u8 = 128;
 
-/// A length beyond this is damage: makers stay far below.
+/// The largest accepted frame payload. Real frames are far smaller, so a larger length means that
+/// the file is damaged.
 pub(crate) const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
-/// Kind, length, checksum.
+/// The size of a frame's header: 1 byte for the kind, 4 for the length and 4 for the checksum.
 pub(super) const HEAD_BYTES: usize = 9;
 
-/// What a frame holds.
+/// The type of a backup frame's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `BackupHeader`.
+    /// The backup's header, as a `BackupHeader` message.
     Header,
-    /// `SnapshotChunk`.
+    /// A part of the ledger, as a `SnapshotChunk` message.
     Ledger,
-    /// `BackupHistory`.
+    /// A page of the history, as a `BackupHistory` message.
     History,
-    /// `BackupEnd`.
+    /// The last frame, a `BackupEnd` message with the digest of everything before it.
     End,
 }
 
-/// Reads frames and counts and hashes what it has read.
+/// Reads the frames of a backup file. It counts and hashes what it reads, so that the final digest
+/// can be checked.
 #[derive(Debug)]
 pub struct Reading<R> {
     input: R,
@@ -40,26 +44,27 @@ pub struct Reading<R> {
     frames: u64,
 }
 
-/// One frame, and what had come before it.
+/// A frame read from a backup file, with its position and the digest of the bytes before it.
 #[derive(Debug)]
 pub struct Frame {
     pub kind: Kind,
     pub payload: Vec<u8>,
-    /// Where in the file it begins.
+    /// The byte offset at which the frame begins.
     pub at: u64,
     pub frames_before: u64,
-    /// BLAKE3 of everything before it.
+    /// The BLAKE3 hash of all bytes of the file before this frame.
     pub digest_before: [u8; 32],
 }
 
-/// Encodes frames, and counts and hashes them for the last one.
+/// Encodes the frames of a backup file into a buffer. It counts and hashes them, because the last
+/// frame records those totals.
 #[derive(Debug)]
 pub struct Writing {
     is_compact: bool,
     hasher: blake3::Hasher,
     bytes: u64,
     frames: u64,
-    /// The bytes that have not been taken yet.
+    /// The encoded bytes that the caller has not taken yet.
     pub waiting: Vec<u8>,
 }
 
@@ -91,7 +96,7 @@ impl Writing {
         self.frames += 1;
     }
 
-    /// Adds the last frame, and returns the digest of the whole file.
+    /// Appends the final frame, and returns the BLAKE3 hash of the whole file.
     pub fn end(&mut self) -> [u8; 32] {
         let end = v1::BackupEnd {
             frames: self.frames,
@@ -122,7 +127,7 @@ impl Kind {
     }
 }
 
-/// A frame's bytes.
+/// Encodes an uncompressed frame with the given kind and payload.
 pub fn encode(kind: Kind, payload: &[u8]) -> Vec<u8> {
     encode_as(kind.number(), payload)
 }
@@ -132,7 +137,8 @@ fn compress(kind: Kind, payload: &[u8]) -> Vec<u8> {
     encode_as(kind.number() | COMPRESSED, &compressed)
 }
 
-/// None if it is no such payload.
+/// Decompresses a frame's payload. Returns `None` if it is not valid LZ4 data, or would exceed
+/// `PAYLOAD_BYTES_MAX`.
 fn decompress(payload: &[u8]) -> Option<Vec<u8>> {
     let (length, block) = lz4_flex::block::uncompressed_size(payload).ok()?;
     (length <= PAYLOAD_BYTES_MAX).then(|| lz4_flex::block::decompress(block, length).ok())?
@@ -141,7 +147,7 @@ fn decompress(payload: &[u8]) -> Option<Vec<u8>> {
 fn encode_as(kind: u8, payload: &[u8]) -> Vec<u8> {
     let mut frame = Vec::with_capacity(HEAD_BYTES + payload.len());
     frame.push(kind);
-    // Payloads are chunks and pages, far below 4 GiB.
+    // The cast is safe: a payload is one ledger chunk or history page, which is far below 4 GiB.
     frame.extend_from_slice(&(payload.len() as u32).to_le_bytes());
     let sum = crc32c::crc32c_append(crc32c::crc32c(&frame), payload);
     frame.extend_from_slice(&sum.to_le_bytes());
@@ -152,7 +158,7 @@ fn encode_as(kind: u8, payload: &[u8]) -> Vec<u8> {
 // === impl Reading ===
 
 impl<R: Read> Reading<R> {
-    /// Checks what the file begins with.
+    /// Starts reading a backup, and checks the magic bytes at its beginning.
     pub fn new(input: R) -> Result<Self, Error> {
         let mut reading = Self {
             input,
@@ -168,7 +174,8 @@ impl<R: Read> Reading<R> {
         }
     }
 
-    /// The next frame. That there is none is an error: the last one says that it is the last.
+    /// Reads and verifies the next frame. Reaching the end of the file is an error, because the
+    /// caller must stop at the `End` frame.
     pub fn next(&mut self) -> Result<Frame, Error> {
         let (at, frames_before) = (self.bytes, self.frames);
         let digest_before = *self.hasher.finalize().as_bytes();
@@ -200,12 +207,12 @@ impl<R: Read> Reading<R> {
         })
     }
 
-    /// Where the next frame begins.
+    /// Returns the byte offset at which the next frame begins.
     pub fn position(&self) -> u64 {
         self.bytes
     }
 
-    /// Nothing follows.
+    /// Checks that the file has no more data after the frames read so far.
     pub fn end(mut self) -> Result<(), Error> {
         let at = self.bytes;
         match self.input.read(&mut [0]) {

@@ -1,4 +1,5 @@
-//! Writes a backup while the replica keeps running: a frozen ledger, then the history up to its revision.
+//! Produces a backup while the replica keeps running. The backup holds a frozen copy of the ledger,
+//! followed by the history up to that ledger's revision.
 
 use super::frame::{Kind, Writing};
 use crate::codec::{SnapshotChunks, decode_group, encode_clusters};
@@ -13,40 +14,42 @@ use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
-/// Ledger chunks in one message.
+/// How many ledger chunks are encoded before the bytes produced so far are sent on.
 const CHUNKS_PER_MESSAGE: usize = 16;
-/// Of one message: gRPC clients take 4 MiB at most if nobody tells them otherwise.
+/// The most backup bytes in one message. By default, gRPC clients reject messages above 4 MiB.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
-/// Messages made and not yet sent: some MiB, however slow the caller's disk is.
+/// The most backup messages that may wait to be sent. This limits memory use to a few MiB, however
+/// slowly the receiver writes them.
 const AHEAD: usize = 4;
 
-/// What is backed up.
+/// The data and settings from which a backup is made.
 pub struct Source {
-    /// Frozen.
+    /// A frozen copy of the ledger.
     pub ledger: Ledger,
-    /// Clusters that decide by facts.
+    /// The Kubernetes clusters for which address assignment depends on the state that their
+    /// operator reports.
     pub with_facts: BTreeSet<ClusterName>,
-    /// Whose replica this is.
+    /// The member id of the replica that makes the backup.
     pub member: u64,
     pub history: Reader,
-    /// Compressed, which needs cluster version 11.
+    /// Whether to compress the backup's frames. This requires cluster version 11.
     pub is_compact: bool,
 }
 
-/// Some of the file's bytes, in order.
+/// One piece of the backup file, with the progress so far. The pieces are delivered in order.
 #[derive(Clone, Debug, Default)]
 pub struct Frames {
-    /// Their bytes.
+    /// The next bytes of the file.
     pub bytes: Bytes,
-    /// The ledger's revision.
+    /// The revision of the ledger that is being backed up.
     pub revision: u64,
-    /// How far the history in the frames so far has come.
+    /// The last history revision that has been written to the backup so far.
     pub history_through: u64,
-    /// Of the last ones: BLAKE3 of the whole file.
+    /// The BLAKE3 hash of the whole backup file. Set only on the final piece.
     pub digest: Option<[u8; 32]>,
 }
 
-/// What has been made so far.
+/// The state of a backup that is being produced.
 struct Making {
     file: Writing,
     revision: u64,
@@ -55,7 +58,8 @@ struct Making {
 
 type Sender = mpsc::Sender<Result<Frames, Failure>>;
 
-/// Hands the frames over as they are made; the last is an error, or the backup is whole.
+/// Starts producing a backup in the background, and returns a channel that delivers it piece by
+/// piece. The last item is either an error, or the piece that carries the file's digest.
 pub fn frames(source: Source) -> mpsc::Receiver<Result<Frames, Failure>> {
     let (sender, receiver) = mpsc::channel(AHEAD);
     tokio::spawn(async move {
@@ -71,7 +75,8 @@ pub fn frames(source: Source) -> mpsc::Receiver<Result<Frames, Failure>> {
 async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     let revision = source.ledger.revision();
     let history = source.history.clone();
-    // Before anything is sent: whoever has to wait for a gap learns it at once.
+    // Pause retention, and check that the history is complete before sending anything. If a gap is
+    // still being filled, the caller gets that error at once.
     let _whole = history.keep_whole();
     let floor = history.whole_from(revision).await?;
     let mut making = Making {
@@ -117,7 +122,8 @@ async fn make(source: Source, sender: &Sender) -> Result<(), Failure> {
     sender.send(Ok(last)).await.map_err(|_| given_up())
 }
 
-/// Follows the history's hash chain through these groups, because a restore would refuse a broken one.
+/// Verifies the history's hash chain across these event groups. A backup with a broken chain would
+/// be useless, because a restore would refuse it.
 async fn verified(mut walk: Walk, groups: Vec<(u64, Bytes)>) -> Result<Walk, Failure> {
     let followed = tokio::task::spawn_blocking(move || {
         for (_, bytes) in groups {
@@ -140,7 +146,7 @@ fn header(source: &Source, floor: Revision) -> v1::BackupHeader {
         chain: Bytes::copy_from_slice(&ledger.chain().0),
         ledger_time_ms: ledger.ledger_time_ms(),
         wall_time_ms: ledger.wall_time_ms(),
-        // A clock before 1970 shows 0; it is only shown.
+        // Use 0 if the clock is before 1970. That is harmless, because this time is only displayed.
         saved_wall_ms: now.map_or(0, |now| now.as_millis() as u64),
         program_version: env!("CARGO_PKG_VERSION").into(),
         member_id: source.member,
@@ -149,7 +155,8 @@ fn header(source: &Source, floor: Revision) -> v1::BackupHeader {
     }
 }
 
-/// Encoding a million rows takes a second or two of a processor, which the door's thread has not.
+/// Encodes the ledger into the backup, and sends the pieces. This runs on a blocking thread,
+/// because a million rows take a second or two, which would stall the thread that serves requests.
 async fn ledger(source: Source, mut making: Making, sender: Sender) -> Result<Making, Failure> {
     let encoded = tokio::task::spawn_blocking(move || {
         let chunks = SnapshotChunks::new(source.ledger.records());
@@ -182,7 +189,8 @@ fn given_up() -> Failure {
 // === impl Making ===
 
 impl Making {
-    /// What was made since the last time, in messages.
+    /// Takes the bytes encoded since the last call, and splits them into pieces of at most
+    /// `MESSAGE_BYTES_MAX`.
     fn taken(&mut self) -> Vec<Frames> {
         let mut bytes = Bytes::from(std::mem::take(&mut self.file.waiting));
         let mut messages = Vec::new();

@@ -1,5 +1,6 @@
-//! Reads a backup. It verifies every checksum and the history's chain, and lists the broken rules. If the history goes back to the
-//! beginning, its replay must give the ledger.
+//! Reads a backup file. Verifies every checksum and the history's hash chain, and lists the
+//! consistency rules that the ledger violates. If the history is complete from the first revision,
+//! replaying it must also reproduce the ledger.
 
 use super::frame::{Frame, Kind, Reading};
 use super::trim::has_history;
@@ -19,39 +20,44 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-/// A backup that was read and holds.
+/// A backup that has been read and has passed verification.
 #[derive(Debug)]
 pub struct Backup {
     pub header: v1::BackupHeader,
     pub ledger: Ledger,
-    /// The rules that its ledger breaks. It can be restored all the same, and repaired afterwards.
+    /// Descriptions of the consistency rules that the ledger violates. Such a backup can still be
+    /// restored, and the ledger repaired afterwards.
     pub violations: Vec<String>,
-    /// Clusters that decide by facts.
+    /// The Kubernetes clusters for which address assignment depends on the state that their
+    /// operator reports.
     pub with_facts: BTreeSet<ClusterName>,
-    /// How many event groups its history has.
+    /// The number of event groups (one per revision) in the backup's history.
     pub groups: u64,
-    /// Whether its history goes back to the beginning, so that it was replayed.
+    /// True if the history is complete from the first revision, and was therefore checked by
+    /// replaying it.
     pub replayed: bool,
-    /// The file's size.
+    /// The size of the backup file.
     pub bytes: u64,
 }
 
-/// Some of a backup's history, in order: each group decoded, and as it was encoded.
+/// A page of a backup's history, in order. Each event group is paired with its encoded bytes.
 pub type History = Vec<(EventGroup, Bytes)>;
 
-/// Reads one to its end and hands nothing on.
+/// Reads and verifies a whole backup, discarding its history. `watch` is called with the number of
+/// bytes read so far.
 ///
 /// # Errors
-/// Whatever is wrong with the file.
+/// Fails if the file cannot be read or is not a valid backup.
 pub fn verify(path: &Path, watch: &dyn Fn(u64)) -> Result<Backup, Error> {
     read(path, watch, &mut |_| Ok::<(), Error>(()))
 }
 
-/// Reads one to its end, and hands its history on as it comes. Whoever takes it keeps nothing of it if an error follows.
-/// `watch` is told how many bytes have been read.
+/// Reads and verifies a whole backup, and passes its history to `take` page by page. If an error
+/// follows, the caller must discard the pages that it has received. `watch` is called with the
+/// number of bytes read so far.
 ///
 /// # Errors
-/// Whatever is wrong with the file, and `take`'s own.
+/// Fails if the file cannot be read or is not a valid backup, or with the error of `take`.
 pub fn read<E: From<Error>>(
     path: &Path,
     watch: &dyn Fn(u64),
@@ -86,10 +92,12 @@ pub fn read<E: From<Error>>(
     })
 }
 
-/// Whether a file that was once verified is unchanged. It builds no ledger, so it is much faster. Returns whether it has a history.
+/// Verifies only the checksums of a backup, to confirm that a file that was verified earlier is
+/// unchanged. This is much faster than `verify`, because it does not build the ledger. Returns true
+/// if the backup contains a history.
 ///
 /// # Errors
-/// Whatever is wrong with the file's bytes.
+/// Fails if the file cannot be read or is damaged.
 pub fn check_sums(path: &Path) -> Result<bool, Error> {
     let mut reading = open(path)?;
     let mut has_history = false;
@@ -113,7 +121,8 @@ fn open(path: &Path) -> Result<Reading<BufReader<File>>, Error> {
 
 type Beginning = (v1::BackupHeader, Ledger, BTreeSet<ClusterName>, Frame);
 
-/// The header, the ledger, and the first frame behind it.
+/// Reads the backup's header and ledger, and checks that they match. Also returns the first frame
+/// after the ledger.
 fn state(reading: &mut Reading<BufReader<File>>) -> Result<Beginning, Error> {
     let first = reading.next()?;
     if first.kind != Kind::Header {
@@ -130,7 +139,8 @@ fn state(reading: &mut Reading<BufReader<File>>) -> Result<Beginning, Error> {
         }
     });
     let ledger = restored(&mut chunks.fuse());
-    // Damage in a frame shows first as a ledger that ends too early.
+    // Check for a frame error before the ledger's error. A damaged frame also makes the ledger look
+    // incomplete, and the frame error is the real cause.
     let behind = match behind {
         Some(behind) => behind?,
         None => reading.next()?,
@@ -157,7 +167,8 @@ fn out_of_order(frame: &Frame) -> Error {
     }
 }
 
-/// The end fits what came before it; the file's size.
+/// Checks that the digest and counts in the final frame match the rest of the file. Returns the
+/// file's size.
 fn ended(end: &Frame) -> Result<u64, Error> {
     let said = v1::BackupEnd::decode(&end.payload[..]);
     let said = said.map_err(|error| Error::frame(end.at, error))?;
@@ -170,7 +181,7 @@ fn ended(end: &Frame) -> Result<u64, Error> {
     }
 }
 
-/// Follows the history.
+/// Verifies a backup's history page by page while it is being read.
 struct Checking {
     walk: Walk,
 }
@@ -233,12 +244,13 @@ impl Checking {
 // === impl Backup ===
 
 impl Backup {
-    /// False for an older scheduled backup, which has only its ledger.
+    /// Returns true if the backup contains a history. Older scheduled backups are trimmed to only
+    /// their ledger.
     pub fn has_history(&self) -> bool {
         has_history(&self.header)
     }
 
-    /// What people want to know of it.
+    /// Returns a summary of the backup for display.
     pub fn contents(&self) -> Contents {
         Contents::of(self)
     }

@@ -1,20 +1,22 @@
-//! Takes the history out of an older backup, because a newer one has it too.
+//! Removes the history from an older backup to save space, since a newer backup contains that
+//! history too.
 
 use super::Error;
 use super::frame::{HEAD_BYTES, Kind, MAGIC, Reading, Writing};
 use berth_proto::log::v1;
 use prost::Message;
 
-/// Collects the beginning of a backup, up to where its history begins.
+/// Collects the first part of a backup file: its header and ledger, up to where the history begins.
 #[derive(Debug, Default)]
 pub struct LedgerPart {
     bytes: Vec<u8>,
-    /// The length of the frames that were passed.
+    /// The total size of the header and ledger frames found so far.
     passed: usize,
 }
 
 impl LedgerPart {
-    /// Takes the file's next bytes. Returns whether it needs more.
+    /// Adds the next bytes of the file. Returns true if more are needed, because the end of the
+    /// ledger has not been reached.
     pub fn push(&mut self, bytes: &[u8]) -> bool {
         self.bytes.extend_from_slice(bytes);
         while let Some(head) = self.next_head() {
@@ -32,10 +34,12 @@ impl LedgerPart {
         rest.first_chunk().copied()
     }
 
-    /// A whole backup with only the ledger. None if this one has no history either, or if its hash is not of our history.
+    /// Returns a complete backup file that contains only the ledger. Returns `None` if the backup
+    /// already has no history, or if `is_ours` rejects its hash because it belongs to a different
+    /// history.
     ///
     /// # Errors
-    /// Whatever is wrong with this part of the file.
+    /// Fails if the collected part of the file is damaged or truncated.
     pub fn without_history(
         &self,
         is_ours: impl Fn(&[u8]) -> bool,
@@ -58,7 +62,8 @@ impl LedgerPart {
             .and_then(|head| Kind::of(head[0]))
             .is_none()
         {
-            // Nothing shows that the ledger ends here.
+            // No valid frame header follows the ledger, so the ledger may be incomplete. Try to
+            // read the next frame, which reports the damage.
             reading.next()?;
         }
         writing.end();
