@@ -1,4 +1,5 @@
-//! Encodes what is replicated and stored. The domain defines the bytes; this module cuts snapshots into chunks.
+//! Encodes the data that is replicated and stored. The domain crate defines the byte formats; this
+//! module splits ledger snapshots into chunks and compresses them.
 
 #[cfg(test)]
 mod tests;
@@ -12,23 +13,26 @@ use berth_domain::ledger::{Chunk, Record, Records};
 use berth_raft::state_machine::CHUNK_BYTES_MAX;
 use std::collections::BTreeSet;
 
-/// A chunk is closed at this size: sled caches by number, and rewrites sixteen at once while the log waits.
+/// A snapshot chunk is closed once it reaches this size. Chunks are kept small because sled caches
+/// pages by count and rewrites up to sixteen values at once, while log writes wait.
 const CHUNK_BYTES_ABOUT: usize = CHUNK_BYTES_MAX / 4;
 
-/// Field 2, with a length: where a chunk of clusters begins. Records are field 1.
+/// The first byte of the chunk that lists Kubernetes clusters: the protobuf tag of the
+/// length-delimited field 2. Chunks of records start with field 1.
 const CLUSTERS_TAG: u8 = 2 << 3 | 2;
 
-/// Begins a compressed chunk. No field has this tag.
+/// The first byte of a compressed chunk. It is not a valid protobuf tag, so no uncompressed chunk
+/// starts with it.
 const COMPRESSED_TAG: u8 = 7;
 
-/// A frozen ledger's chunks, in order.
+/// An iterator that encodes a frozen ledger's records into snapshot chunks, in order.
 pub struct SnapshotChunks {
     records: Records,
-    /// A record that did not fit any more: the next chunk's first.
+    /// An encoded record that did not fit into the previous chunk, and starts the next one.
     next: Vec<u8>,
 }
 
-/// The records of one chunk, in order.
+/// Decodes the ledger records in a snapshot chunk, which may be compressed.
 pub(crate) fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
     let [COMPRESSED_TAG, compressed @ ..] = bytes else {
         return Ok(Chunk::from_bytes(bytes)?.records);
@@ -40,7 +44,8 @@ pub(crate) fn decode_chunk(bytes: &[u8]) -> Result<Vec<Record>, Error> {
     Ok(Chunk::from_bytes(&plain)?.records)
 }
 
-/// A chunk of records at about a third of its size. Programs before cluster version 5 cannot read it.
+/// Compresses a chunk of records, typically to a third of its size. Returns it unchanged if that
+/// saves nothing. Programs that do not support cluster version 5 cannot read compressed chunks.
 pub(crate) fn compress_chunk(chunk: Vec<u8>) -> Vec<u8> {
     let compressed = [&[COMPRESSED_TAG][..], &lz4_flex::block::compress(&chunk)].concat();
     match compressed.len() < chunk.len() && chunk.len() <= CHUNK_BYTES_MAX {
@@ -49,7 +54,8 @@ pub(crate) fn compress_chunk(chunk: Vec<u8>) -> Vec<u8> {
     }
 }
 
-/// The chunk that names the clusters with facts; none if there are none.
+/// Encodes the snapshot chunk that lists the Kubernetes clusters whose state an operator reports.
+/// Returns `None` if there are no such clusters.
 pub fn encode_clusters(clusters: &BTreeSet<ClusterName>) -> Option<Vec<u8>> {
     let chunk = Chunk {
         clusters_with_facts: clusters.iter().cloned().collect(),
@@ -58,8 +64,8 @@ pub fn encode_clusters(clusters: &BTreeSet<ClusterName>) -> Option<Vec<u8>> {
     (!clusters.is_empty()).then(|| chunk.to_bytes())
 }
 
-/// What [`encode_clusters`] wrote; none in every other chunk. Which one it is its first byte says, so that no chunk is
-/// decoded twice.
+/// Decodes a chunk written by [`encode_clusters`]. Returns an empty list for any other chunk. The
+/// first byte tells the two apart, so no chunk is decoded twice.
 pub(crate) fn decode_clusters(bytes: &[u8]) -> Result<Vec<ClusterName>, Error> {
     match bytes.first() {
         Some(&CLUSTERS_TAG) => Ok(Chunk::from_bytes(bytes)?.clusters_with_facts),
@@ -97,7 +103,7 @@ impl Iterator for SnapshotChunks {
     }
 }
 
-/// Lower-case hexadecimal.
+/// Formats bytes as lower-case hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

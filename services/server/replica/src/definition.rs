@@ -1,51 +1,58 @@
-//! What a network's configuration says about its addresses, and whether a vSwitch agrees with it.
+//! The subnets and address ranges that a network's CNI configuration defines, and checks of whether
+//! a vSwitch matches them.
 
 use berth_domain::address::{AddressRange, Family, Subnet, number};
 use berth_domain::row::VSwitch;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The field that refusals name.
+/// The field name that errors report when a network's address configuration is invalid.
 pub const FIELD: &str = "ipam";
-/// What `Refusal::NotFound` names if a definition's vSwitch is still to be created.
+/// The `what` of the `Refusal::NotFound` that is returned when the vSwitch for a configured subnet
+/// has not been created yet.
 pub const SUBNET: &str = "the vSwitch of subnet";
-/// A message names no more ranges.
+/// The most address ranges that an error message lists. Any further ranges are only counted.
 const RANGES_NAMED_MAX: usize = 4;
 
-/// The parts of a vSwitch that a network may use.
+/// The address ranges within a vSwitch that a network may use.
 pub type Ranges = Arc<[AddressRange]>;
 
-/// See `NetworkDefinition` in allocator.proto.
+/// The address settings from a network's CNI configuration. See `NetworkDefinition` in
+/// `allocator.proto`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Definition {
-    /// At most one of each family, IPv4 first.
+    /// The configured subnets: at most one per address family, IPv4 first.
     pub subnets: Vec<DefinedSubnet>,
-    /// Of all subnets.
+    /// The address ranges that the network may use, across all its subnets.
     pub ranges: Ranges,
-    /// Sentences about keys that cannot be honoured.
+    /// A message for each configuration key that Berth cannot honour.
     pub refused: Vec<String>,
-    /// Sentences about keys that nobody knows.
+    /// A message for each configuration key that Berth does not recognize.
     pub unknown: Vec<String>,
-    /// Whereabouts' name for a separate address space.
+    /// The `network_name` setting, with which the Whereabouts IPAM plugin selects a separate
+    /// address space.
     pub network_name: String,
-    /// Other address managers' annotations count.
+    /// Whether the pod annotations of other IP address managers are honoured too.
     pub peer_annotations: bool,
-    /// No release that ignored these keys has accepted this configuration.
+    /// True if this configuration would have been rejected by all earlier releases that ignored its
+    /// subnet keys. There is then no earlier behaviour to preserve.
     pub is_minimal: bool,
 }
 
-/// One family of a definition.
+/// The IPv4 or IPv6 subnet that a network's CNI configuration defines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DefinedSubnet {
-    /// The key that names it: "ipam.range".
+    /// The configuration key that defines the subnet, for example "ipam.range". Used in error
+    /// messages.
     pub key: String,
-    /// With a gateway only if the configuration names one.
+    /// The subnet. It has a gateway only if the configuration sets one.
     pub subnet: Subnet,
-    /// Its vSwitch is created if there is none.
+    /// True if a vSwitch may be created for this subnet when none exists.
     pub may_create: bool,
 }
 
-/// "10.0.0.5-10.0.0.9, 10.0.0.20"
+/// Formats address ranges for a message, for example "10.0.0.5-10.0.0.9, 10.0.0.20". Lists at most
+/// `RANGES_NAMED_MAX` of them.
 pub fn described(ranges: &[AddressRange]) -> String {
     let named = ranges.iter().take(RANGES_NAMED_MAX);
     let mut named: Vec<String> = named.map(ToString::to_string).collect();
@@ -58,12 +65,14 @@ pub fn described(ranges: &[AddressRange]) -> String {
 // === impl Definition ===
 
 impl Definition {
-    /// True for every address if it names no subnet.
+    /// Returns true if the network may use the address. If the configuration defines no subnet,
+    /// every address is allowed.
     pub fn allows(&self, address: IpAddr) -> bool {
         self.subnets.is_empty() || self.ranges.iter().any(|range| range.contains(address))
     }
 
-    /// Its ranges; none = it may use its whole subnets.
+    /// Returns the ranges that the network is restricted to, or `None` if it may use all addresses
+    /// of its subnets.
     pub fn limits(&self) -> Option<&Ranges> {
         let is_whole = |one: &DefinedSubnet| {
             let span = |range: &AddressRange| (number(range.first), number(range.last));
@@ -75,7 +84,8 @@ impl Definition {
         (!self.subnets.iter().all(is_whole)).then_some(&self.ranges)
     }
 
-    /// As releases read it that ignored its subnets.
+    /// Returns a copy without subnets and ranges. This is how earlier releases, which ignored those
+    /// settings, read the configuration.
     pub fn without_subnets(&self) -> Self {
         Self {
             subnets: Vec::new(),
@@ -84,13 +94,13 @@ impl Definition {
         }
     }
 
-    /// Whether both may use one address.
+    /// Returns true if some address may be used by both networks.
     pub fn overlaps(&self, other: &Self) -> bool {
         let mut own = self.ranges.iter();
         own.any(|own| other.ranges.iter().any(|range| range.overlaps(own)))
     }
 
-    /// The first of these that has an address of its subnets.
+    /// Returns the first of the given vSwitches that overlaps one of the configured subnets.
     pub fn vswitch<'a>(
         &self,
         mut rows: impl Iterator<Item = &'a Arc<VSwitch>>,
@@ -104,12 +114,14 @@ impl Definition {
         })
     }
 
-    /// Whether the vSwitch has the same families, and all addresses of its subnets.
+    /// Returns true if the vSwitch has the same address families as the configuration, and contains
+    /// each configured subnet.
     pub fn is_within(&self, row: &VSwitch) -> bool {
         self.matches(row, |own, its| its.cidr.contains(&own.cidr))
     }
 
-    /// Whether the vSwitch may be resized so that the definition is within it.
+    /// Returns true if Berth manages the vSwitch, and could resize it to contain the configured
+    /// subnets. For each family, one of the two subnets must already contain the other.
     pub fn may_grow(&self, row: &VSwitch) -> bool {
         row.is_managed()
             && self.matches(row, |own, its| {
@@ -123,7 +135,8 @@ impl Definition {
             && pairs.all(|(own, its)| fits(&own.subnet, its))
     }
 
-    /// Why the vSwitch does not have exactly its subnets; none = it has.
+    /// Returns an error message if the vSwitch's subnets differ from the configured ones, or `None`
+    /// if they are the same.
     pub fn other_subnet(&self, row: &VSwitch) -> Option<String> {
         let name = &row.name;
         Family::ALL.into_iter().find_map(|family| {
@@ -147,7 +160,8 @@ impl Definition {
         })
     }
 
-    /// Why the vSwitch does not have its gateways; none = it has.
+    /// Returns an error message if a configured gateway differs from the vSwitch's gateway, or
+    /// `None` if they all match.
     pub fn other_gateway(&self, row: &VSwitch) -> Option<String> {
         self.subnets.iter().find_map(|own| {
             let (wanted, name) = (own.subnet.gateway?, &row.name);

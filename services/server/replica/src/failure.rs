@@ -1,4 +1,5 @@
-//! The closed set of reasons why a request fails. Only `grpc` knows their form on the wire.
+//! All reasons for which a request to the server can fail. The `status` module converts them to
+//! gRPC statuses.
 
 use berth_conventions::reason::Reason;
 use berth_domain::command::CreateClaim;
@@ -9,7 +10,9 @@ use berth_domain::outcome::Refusal;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The operator undoes what berthctl changes against an object, and the chart's values win over the object. The servers know of neither.
+/// Returns advice on how to enlarge a vSwitch. It lists all three ways, because the server cannot
+/// tell how the vSwitch is managed. Helm values override a VSwitch object, and the operator reverts
+/// `berthctl` changes that contradict such an object.
 pub fn widen(vswitch: &VSwitchName) -> String {
     format!(
         "widen its cidr (in the Helm value `subnets` if it is listed there, else with `kubectl edit vswitch {vswitch}`, or without such \
@@ -17,7 +20,8 @@ pub fn widen(vswitch: &VSwitchName) -> String {
     )
 }
 
-/// A cloud's vSwitch cannot grow.
+/// Returns advice on how to get more addresses when a vSwitch is full. For a node pool, it advises
+/// adding a vSwitch, because a cloud vSwitch cannot be enlarged.
 fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
     match pool {
         Some(pool) => format!(
@@ -31,83 +35,95 @@ fn more_room(vswitch: &VSwitchName, pool: Option<&NodePoolName>) -> String {
     }
 }
 
-/// `Display` gives one sentence that says what to do next.
+/// The reason why a request failed. Its `Display` text is meant for users, and includes what to do
+/// next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
-    /// The ledger refused it: a value, the same on every replica.
+    /// The ledger refused the command. This is a deterministic result, which is the same on every
+    /// replica.
     #[error("{0}")]
     Refused(Refusal),
-    /// No address is left, and none comes back by itself before the deadline.
+    /// The vSwitch has no free address, and none will become free before the request's deadline.
     #[error(
         "vSwitch {vswitch} has no address left ({counts}): release some, {}", more_room(.vswitch, .pool.as_ref())
     )]
     Exhausted {
         vswitch: VSwitchName,
-        /// Every state, counted, per family.
+        /// The number of addresses in each state, per address family, formatted for the message.
         counts: String,
         pool: Option<NodePoolName>,
     },
-    /// The vSwitch may have free addresses, but none that the network's configuration allows.
+    /// No address is free within the ranges that the network's configuration allows. The rest of
+    /// the vSwitch may still have free addresses.
     #[error(
         "no address is left in {ranges}, the part of vSwitch {vswitch} that the network may use: release some, or change range_start, \
          range_end or exclude in its CNI configuration. The exclusions in `berthctl vswitch show {vswitch}` apply too"
     )]
     RangeFull {
-        /// The vSwitch that contains the ranges.
+        /// The name of the vSwitch that contains the ranges.
         vswitch: VSwitchName,
-        /// The ranges, as the message shows them.
+        /// The allowed ranges, formatted for the message.
         ranges: String,
     },
-    /// All fit addresses are cooling.
+    /// All suitable addresses were released recently, and are still in the cooling period that must
+    /// pass before they are reused.
     #[error(
         "all unused addresses of vSwitch {vswitch} were released recently, and cannot be reused until their cooling period ends \
          ({counts}): try again in {retry_after_ms} ms"
     )]
     Cooling {
         vswitch: VSwitchName,
-        /// Every state, counted, per family.
+        /// The number of addresses in each state, per address family, formatted for the message.
         counts: String,
-        /// When the next one is available.
+        /// The time until the next address becomes available, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The claim's address rests after its last sandbox, whose link may still be there. It comes free by itself.
+    /// The claim's address cannot be used yet, because the previous sandbox's interface may still
+    /// exist. It becomes available on its own after a delay.
     #[error(
         "the static address of claim {claim} is still held by {holder}: try again in {retry_after_ms} ms"
     )]
     HandOverPending {
         claim: ClaimName,
-        /// Who has it, in words.
+        /// A description of the sandbox that last held the address, for the message.
         holder: String,
-        /// When it may be had, ms from now; 1 at least.
+        /// The time until the address becomes available, in milliseconds. It is at least 1.
         retry_after_ms: u64,
     },
-    /// Another sandbox has the claim's address, and it is not proven that it is gone.
+    /// Another sandbox holds the claim's address, and there is no proof yet that this sandbox is
+    /// gone.
     #[error("the pod's static address is still held by {holder}; waiting for {awaited}")]
     HandOverAwaited {
-        /// Who has it, in words.
+        /// A description of the sandbox that holds the address, for the message.
         holder: String,
-        /// Which proofs would do, and what an administrator can do.
+        /// A description of the events that would prove the sandbox gone, and of what an
+        /// administrator can do.
         awaited: String,
-        /// When one of them comes by itself, ms from now, if the holder's node stays silent; none = nobody knows.
+        /// The time in milliseconds until such a proof arises on its own, assuming that the
+        /// sandbox's node stays unreachable. `None` if that cannot be predicted.
         retry_after_ms: Option<u64>,
     },
-    /// Every slot of the claim template for the pod's workload is taken.
+    /// The pod's workload gets its static addresses from a claim template, and all of the
+    /// template's slots are in use.
     #[error(
         "all {slots} slots of claim template {template} are taken by {holders}, so the pod waits for a free one; raise `slots` or set \
          `overflow: Dynamic` in the IPClaimTemplate (without such an object, use `berthctl claim template set`){rollout}"
     )]
     SlotsTaken {
-        /// Its name.
+        /// The name of the claim template.
         template: String,
         slots: u32,
-        /// Who has them, in words.
+        /// A description of the pods that occupy the slots, for the message.
         holders: String,
-        /// A further sentence, if running pods of the same workload have them.
+        /// An extra sentence for the message if running pods of the same workload occupy the slots,
+        /// as during a rollout. Empty otherwise.
         rollout: String,
-        /// When one comes free by itself, ms from now; none = nobody knows.
+        /// The time in milliseconds until a slot becomes free on its own, or `None` if that cannot
+        /// be predicted.
         retry_after_ms: Option<u64>,
     },
-    /// A static address needs a shared ENI on its pod's node, and that needs a primary address.
+    /// The pod's static address needs a new shared ENI on its node, but the vSwitch has no free
+    /// address to be that ENI's primary address.
     #[error(
         "vSwitch {vswitch} has no address left, and node {node} needs one for a new ENI that can take the pod's static address; end a pod \
          or delete a claim in that vSwitch, or schedule the pod on a node that has an ENI there (see `berthctl eni list`)"
@@ -116,115 +132,126 @@ pub enum Failure {
         vswitch: VSwitchName,
         node: NodeName,
     },
-    /// The ADD's claim must be created first. Admission does that, and repeats the ADD.
+    /// The pod's claim must be created before the ADD can proceed. The leader's admission layer
+    /// creates the claim, and then retries the ADD.
     #[error("claim {} is still getting its address; try again", .0.name)]
     ClaimNeeded(Box<CreateClaim>),
-    /// An address that was asked for by name is not one that may be given out.
+    /// The request asks for a specific address that may not be assigned.
     #[error("{field}: {address} {reason}")]
     OutOfRange {
-        /// Which field, as the caller knows it.
+        /// The name of the request field that holds the address, as the caller knows it.
         field: &'static str,
         address: IpAddr,
-        /// Why not, with the CIDRs in which it would have to lie.
+        /// Why the address may not be assigned, including the CIDRs in which it would have to lie.
         reason: String,
     },
-    /// What Kubernetes says of the pod decides, and it has not been said, or not lately.
+    /// The decision depends on the pod's state in Kubernetes, but the operator's reports of that
+    /// state are missing or too old.
     #[error(
         "berth-operator's reports on Kubernetes cluster {cluster} {reason}; check that berth-operator is running and can reach the servers"
     )]
     FactsMissing {
-        /// The Kubernetes cluster whose facts are missing.
+        /// The Kubernetes cluster for which the operator's reports are missing.
         cluster: ClusterName,
-        /// A plural verb phrase: "are still loading", "are 130 s old".
+        /// Completes the sentence "the reports ...", for example "are still loading" or "are 130 s
+        /// old".
         reason: String,
     },
-    /// A Kubernetes object concerns the pod, and the ledger does not have what it declares.
+    /// A Kubernetes object applies to the pod, but its settings have not been stored in the ledger
+    /// yet.
     #[error("the pod waits, because {why}")]
     ObjectAwaited {
-        /// The object, its state, and what to do.
+        /// A description of the object, its state, and what to do about it.
         why: String,
     },
-    /// Another replica leads, or none does at the moment. Nothing was started.
+    /// This server is not the leader; another one is, or there is no leader at the moment. The
+    /// request had no effect.
     #[error("this server is not the leader; {}", leader_sentence(.leader_endpoint.as_deref()))]
     NotLeader {
-        /// Where the leader listens for clients, if it is known.
+        /// The leader's endpoint for clients, if it is known.
         leader_endpoint: Option<String>,
     },
-    /// A queue is full. Nothing was started.
+    /// The server is overloaded, for example because a queue is full. The request had no effect.
     #[error("the server is busy ({what}): try again in {retry_after_ms} ms")]
     Busy {
-        /// Why, as a clause: "its request queue is full".
+        /// The cause, as a clause for the message, for example "its request queue is full".
         what: &'static str,
-        /// When to try again.
+        /// How long the caller should wait before retrying, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The caller waits too short a time. Nothing was started.
+    /// The request's timeout is too short for the server to start on it. The request had no effect.
     #[error("the request's timeout is too short; allow at least {needed_ms} ms")]
     DeadlineTooShort {
-        /// What would do.
+        /// The shortest timeout that the server would accept, in milliseconds.
         needed_ms: u64,
     },
-    /// Whether it was done is not known: leadership or the deadline was lost in mid-flight. A retry is idempotent.
+    /// It is unknown whether the request took effect, because the leadership was lost or the
+    /// deadline passed while it was in progress. Retrying is safe, because requests are idempotent.
     #[error(
         "the request may or may not have been applied ({reason}); it is safe to repeat the same request"
     )]
     Unknown {
-        /// What was lost.
+        /// Why the outcome is unknown, for the message.
         reason: &'static str,
     },
-    /// Nobody has registered the node, and it cannot join by itself.
+    /// The node is not registered, and cannot register itself.
     #[error("node {node} is not registered: {why}")]
     Unregistered {
-        /// The name that the caller gave for its node.
+        /// The node name that the caller sent.
         node: NodeName,
-        /// Why not, and what to do.
+        /// Why the node cannot register itself, and what to do about it.
         why: String,
     },
-    /// Something that a pod needs has not been created. Callers get the same code as for `Refusal::NotFound`.
+    /// An object that the pod needs does not exist. Callers get the same status code as for
+    /// `Refusal::NotFound`.
     #[error("{what} {name} does not exist; {advice}")]
     Missing {
         what: &'static str,
         name: String,
-        /// How to create it.
+        /// Advice on how to create the missing object.
         advice: String,
     },
-    /// The node has another machine, or may have: its pods live there.
+    /// The node's name belongs, or may belong, to a different machine than the caller, and the
+    /// node's pods run on that machine.
     #[error("{why}")]
     AnotherMachine {
-        /// How that is known, and what to do.
+        /// The evidence that the machine is different, and what to do about it.
         why: String,
     },
-    /// The principal may not do this.
+    /// The caller is not authorized to do this.
     #[error("{principal} may not {what}")]
     Denied {
         principal: String,
-        /// What was tried.
+        /// The action that was denied, as a verb phrase for the message.
         what: String,
     },
-    /// The leader's disk is nearly full: ADD and changes by administrators wait, DEL and reads are served.
+    /// The leader's disk is nearly full. ADDs and administrative changes are refused, while DELs
+    /// and reads are still served.
     #[error(
         "the leader's disk is nearly full ({free_bytes} bytes free); free some space, or enlarge the disk"
     )]
     DiskLow {
-        /// What is left.
+        /// The free space that is left on the leader's disk.
         free_bytes: u64,
     },
-    /// The membership cannot be changed like this, or not at the moment. Nothing was changed.
+    /// The requested change to the cluster's members is invalid, or not possible at the moment.
+    /// Nothing was changed.
     #[error("cannot change the cluster's members: {reason}")]
     Membership {
-        /// Why, and what to do.
+        /// Why the change was refused, and what to do about it.
         reason: String,
     },
-    /// One interface of a pod could not be had, so none of those that were wanted together was bound.
+    /// One of several interfaces requested together for a pod could not get an address, so none of
+    /// them got one.
     #[error("interface {} of network {}: {why}; none of the pod's interfaces got an address", key.interface, key.network)]
     Interface {
         key: Arc<AttachmentKey>,
         why: Box<Failure>,
     },
-    /// It cannot be served now.
+    /// The server cannot serve the request at the moment.
     #[error("temporarily unavailable: {reason}")]
     Unavailable {
-        /// Why, and what to do.
+        /// Why the server is unavailable, and what to do about it.
         reason: String,
     },
 }
@@ -242,12 +269,13 @@ fn leader_sentence(endpoint: Option<&str>) -> String {
 // === impl Failure ===
 
 impl Failure {
-    /// Whether what was asked for certainly did not happen.
+    /// Returns true if the request definitely had no effect. Only `Unknown` leaves that open.
     pub fn is_certain(&self) -> bool {
         !matches!(self, Self::Unknown { .. })
     }
 
-    /// Adds the interface to a failure, unless it concerns the whole server.
+    /// Wraps the failure so that it names the pod interface `key`. Failures that concern the whole
+    /// server are returned unchanged.
     pub fn of_interface(self, key: &Arc<AttachmentKey>) -> Self {
         match self {
             Self::NotLeader { .. } | Self::Busy { .. } | Self::Unknown { .. } => self,
@@ -258,7 +286,8 @@ impl Failure {
         }
     }
 
-    /// The reason for a Kubernetes event; none if a retry is enough.
+    /// Returns the reason to show in a Kubernetes event for this failure. Returns `None` if no
+    /// event is needed, because a retry is enough.
     pub fn event_reason(&self) -> Option<Reason> {
         let reason = match self {
             Self::Interface { why, .. } => why.event_reason()?,
@@ -288,7 +317,8 @@ impl Failure {
         Some(reason)
     }
 
-    /// The address that was chosen, and somebody else has by now.
+    /// Returns the chosen address if the request failed because another allocation took that
+    /// address first.
     pub fn taken(&self) -> Option<IpAddr> {
         match self {
             Self::Refused(Refusal::Taken { address }) => Some(*address),
@@ -297,7 +327,8 @@ impl Failure {
         }
     }
 
-    /// The claim that an ADD needs, with the addresses that its pod names.
+    /// Returns the claim that must be created before the ADD can succeed, if that is why it failed.
+    /// The command includes any addresses that the pod requested.
     pub fn needed_claim(&self) -> Option<&CreateClaim> {
         match self {
             Self::ClaimNeeded(claim) => Some(claim),
@@ -306,8 +337,9 @@ impl Failure {
         }
     }
 
-    /// For a step after one that took effect: the failure must not claim that nothing happened. A refusal stays,
-    /// because it describes the present.
+    /// Converts the failure of a step that follows a successful change into `Unknown`, so that the
+    /// caller does not conclude that nothing happened. A refusal by the ledger is kept, because it
+    /// describes the current state.
     pub fn after_it_was_done(self) -> Self {
         match self {
             Self::Refused(_) | Self::Unknown { .. } => self,
@@ -331,7 +363,9 @@ fn of_ledger(refusal: &Refusal) -> Option<Reason> {
         Refusal::QuotaExceeded { .. } => Reason::QuotaExceeded,
         Refusal::NamespaceNotAllowed { .. } => Reason::NamespaceNotAllowed,
         Refusal::Recovering { .. } => Reason::Recovering,
-        // Somebody else was faster, or the caller is of yesterday: the next ADD is another one.
+        // These need no event, because the next ADD will not hit the same problem. Either another
+        // request took the address first, or this request came from a sandbox or session that has
+        // ended.
         Refusal::Taken { .. } | Refusal::Tombstone { .. } | Refusal::SessionOver { .. } => {
             return None;
         }

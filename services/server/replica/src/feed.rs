@@ -1,7 +1,8 @@
-//! Splits applied event groups by the actor that needs them, so that each actor's view follows the ledger.
+//! Groups the ledger's applied changes by the actor that needs them, so that each actor can keep
+//! its view of the ledger up to date.
 //!
-//! Pure. Changes keep their order; each carries its revision, because an actor that was loaded from the ledger at
-//! a revision has seen everything up to it.
+//! The changes keep their order. Each carries its revision, so that an actor that was loaded from
+//! the ledger at some revision can skip the changes that it already has. This module does no IO.
 
 use crate::planted::{self, Planted};
 use berth_domain::event::EventGroup;
@@ -10,39 +11,47 @@ use berth_domain::row::{AddressState, Change, Eni};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Log entries that may wait for the feed. If it misses some, it starts again from the ledger; the raft thread never waits.
+/// The most applied log entries that may wait to be distributed to the actors. The raft thread
+/// never blocks on this queue. If entries are dropped, the receiver reloads its state from the
+/// ledger.
 pub const APPLIED_MAX: usize = 8_192;
 
-/// What the raft thread tells the feed.
+/// A notification from the raft thread that the ledger has changed.
 #[derive(Clone, Debug)]
 pub enum Applied {
-    /// The groups of one log entry.
+    /// The event groups that one log entry produced.
     Groups(Arc<[EventGroup]>),
-    /// Another replica's snapshot has replaced the ledger.
+    /// A snapshot from another replica has replaced the ledger.
     Snapshot,
 }
 
-/// A change and the revision that made it.
+/// A change to the ledger, paired with the revision that made it.
 pub type Dated = (Revision, Change);
 
-/// One turn's changes, grouped by actor.
+/// A batch of ledger changes, grouped by the actor that needs them.
 #[derive(Debug, Default)]
 pub struct Batches {
-    /// Addresses and rows, per vSwitch.
+    /// For each vSwitch, the changes to its addresses and to its own row.
     pub vswitches: BTreeMap<VSwitchId, Vec<Dated>>,
-    /// Allocations, warm addresses and rows, per node.
+    /// For each node, the changes to its allocations, addresses, ENIs and cloud jobs, and to its
+    /// own row.
     pub nodes: BTreeMap<NodeId, Vec<Dated>>,
-    /// Node, vSwitch, claim and recovery rows, for whoever looks them up by name; where claims' addresses stand, and what networks use.
+    /// The changes for the shared view in which nodes, vSwitches, claims and other rows are looked
+    /// up. This includes allocations, and the locations of addresses kept for claims.
     pub rows: Vec<Dated>,
-    /// ENIs, jobs, and what their calls are made with.
+    /// The changes for the cloud actor: ENIs, cloud jobs, and the rows from which cloud API calls
+    /// are built.
     pub cloud: Vec<Dated>,
-    /// What concerns all vSwitches and nodes: whether a recovery is open.
+    /// The changes that every vSwitch and node actor needs, which are those about the progress of a
+    /// recovery.
     pub everyone: Vec<Dated>,
-    /// Claims that changed; whoever waits for one looks again.
+    /// The names of the claims that changed. Requests that wait for one of these claims must check
+    /// it again.
     pub claims: Vec<ClaimName>,
-    /// Claims whose addresses stand elsewhere now; the same.
+    /// The claims whose kept addresses changed their state or location. Requests that wait for one
+    /// of these claims must check it again.
     pub moved: Vec<ClaimId>,
-    /// Everything up to here is in it; 0 if nothing is.
+    /// The last revision whose changes are included, or 0 if the batch is empty.
     pub revision: Revision,
 }
 
@@ -172,7 +181,7 @@ impl Batches {
     }
 }
 
-/// Drops the changes up to `seen`.
+/// Returns the changes whose revision is later than `seen`, without their revisions.
 pub fn later(changes: Vec<Dated>, seen: Revision) -> Vec<Change> {
     let later = changes.into_iter().filter(|(revision, _)| *revision > seen);
     later.map(|(_, change)| change).collect()
@@ -185,7 +194,9 @@ fn held_for(state: &Option<AddressState>) -> Option<ClaimId> {
     }
 }
 
-/// The node whose actor counts an address without a sandbox: a warm one is its to give, and one that rests on an ENI has room there.
+/// Returns the node whose actor must track an address that no sandbox uses. A warm (pre-allocated)
+/// address is that actor's to assign. An address that is cooling or kept for a claim still takes up
+/// room on the node's ENI.
 fn stands_on(state: &Option<AddressState>) -> Option<NodeId> {
     match state {
         Some(AddressState::Idle { node, .. } | AddressState::Lent { node, .. }) => Some(*node),
@@ -199,7 +210,7 @@ fn stands_on(state: &Option<AddressState>) -> Option<NodeId> {
     }
 }
 
-/// Each once.
+/// Returns the nodes `before` and `after`, without repeating a node that is both.
 fn nodes(before: Option<NodeId>, after: Option<NodeId>) -> impl Iterator<Item = NodeId> {
     before
         .into_iter()

@@ -1,7 +1,9 @@
-//! Writes event groups in the background, and finds them by subject.
+//! Stores the ledger's events in the background, and finds them by subject, such as an address or a
+//! pod.
 //!
-//! The raft thread hands applied groups over in order ([`Feeder`]); one thread encodes and stores them; anyone reads them
-//! through a [`Reader`], complete up to the revision asked for. Knows nothing of who asks and what for.
+//! The raft thread passes the applied event groups to a [`Feeder`] in order. A separate thread
+//! encodes and stores them. Any thread can query them through a [`Reader`], whose results are
+//! complete up to the requested revision.
 
 mod corrections;
 mod feeder;
@@ -41,15 +43,15 @@ pub use writer::{Reports, Writer};
 
 use crate::codec;
 
-/// The history cannot go on; the process stops.
+/// A fatal error of the history. The process stops.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The disk, or what is on it.
+    /// The history's files cannot be read or written, or are damaged.
     #[error(
         "cannot read or write the history in the data directory (check its disk and free space)"
     )]
     Store(#[from] berth_store::Error),
-    /// A stored group that this version cannot read.
+    /// An event group cannot be decoded by this version of the program.
     #[error(
         "cannot decode the history event at revision {revision} (run the same berthd version as the other servers)"
     )]

@@ -1,4 +1,5 @@
-//! What is known about wrong times in the history. The stored events keep their times; queries use these estimates. Pure.
+//! Estimates the true times of history events that were recorded while a clock was wrong. The
+//! stored events keep their times, and queries apply these estimates. This module does no IO.
 
 use super::holdings::Period;
 use berth_domain::CLOCKS_DIFFER_MS;
@@ -6,38 +7,45 @@ use berth_domain::id::Revision;
 use berth_domain::row::ClockStep;
 use std::ops::Range;
 
-/// A clock that is set after less than this was probably wrong from its start, as at a boot.
+/// If a clock is changed after running for less than this (ten minutes), it was probably wrong from
+/// the start, as it often is right after a boot.
 const LIKELY_WRONG_MS: u64 = 600_000;
-/// One that has run for this long was right, and its step forward was a pause of the machine.
+/// If a clock jumps after running for at least this long (a day), its earlier times are trusted. A
+/// forward jump is then taken to be a pause of the machine.
 const SURELY_RIGHT_MS: u64 = 86_400_000;
 
-/// With them, the likely times never fall from one revision to the next.
+/// The corrections for all known clock errors in the history. After they are applied, the likely
+/// times never decrease from one revision to the next.
 #[derive(Clone, Debug, Default)]
 pub struct Corrections(pub(super) Vec<Correction>);
 
-/// Events whose clock was wrong, or may have been.
+/// A range of history events that were recorded with a clock that was, or may have been, wrong.
 #[derive(Clone, Debug)]
 pub struct Correction {
-    /// The events with doubtful times.
+    /// The revisions of the events whose times are in doubt.
     pub revisions: Range<u64>,
-    /// The moments at which it is not certain which of them had happened.
+    /// The period during which it is uncertain which of these events had already happened.
     pub doubt: Period,
-    /// By how much their clock differs from the one that dated the other events.
+    /// How far the clock that dated these events differs from the clock that dated the other
+    /// events.
     pub error_ms: u64,
     pub(super) rule: Rule,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rule {
-    /// The leader has seen its clock move by so much.
+    /// The leader observed its clock jump by `by_ms` after these events. If `is_likely` is true,
+    /// the old clock was probably wrong, and the events' times are shifted by that amount.
     Shift { by_ms: i64, is_likely: bool },
-    /// They are dated before earlier events, and happened between these two times.
+    /// The events have earlier timestamps than events that preceded them. They really happened
+    /// within this period.
     After(Period),
-    /// They are dated after later events, and happened between these two times.
+    /// The events have later timestamps than events that followed them. They really happened within
+    /// this period.
     Before(Period),
 }
 
-/// When an event happened, ms since 1970.
+/// The likely, earliest and latest time at which an event happened, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Estimate {
     pub likely_ms: u64,
@@ -46,7 +54,8 @@ pub(super) struct Estimate {
 }
 
 impl Corrections {
-    /// The shifts that follow from these steps, oldest first. Within one term, the leader's last clock is believed.
+    /// Computes the corrections for the clock jumps that leaders have recorded, oldest first.
+    /// Within one raft term, the leader's latest clock setting is assumed to be right.
     pub(super) fn of_steps(steps: &[ClockStep]) -> Self {
         let mut shifts = Vec::new();
         let mut by_ms = 0_i64;
@@ -117,7 +126,7 @@ impl Corrections {
         time
     }
 
-    /// The corrections that make some moment of a period uncertain.
+    /// Returns the corrections whose period of uncertainty overlaps `period`.
     pub fn during(&self, period: Period) -> impl Iterator<Item = &Correction> {
         self.0.iter().filter(move |correction| {
             correction.doubt.from_wall_ms <= period.until_wall_ms
@@ -125,10 +134,12 @@ impl Corrections {
         })
     }
 
-    /// The stored times of all events that may have happened in a period.
+    /// Widens a period so that it includes the stored timestamps of all events that may really have
+    /// happened during it.
     pub(super) fn widen(&self, mut period: Period) -> Period {
         loop {
-            // A doubt's ends come from other readings of the clock than its events' times.
+            // Add a margin, because the bounds of an uncertain period come from different clock
+            // readings than the events' timestamps.
             let doubts = self.during(period).map(|correction| Period {
                 from_wall_ms: correction
                     .doubt
@@ -148,7 +159,9 @@ impl Corrections {
     }
 }
 
-/// A wrong clock is set right once. Several steps forward in a row are rather pauses of the machine.
+/// Returns true if this is a forward clock jump that directly precedes or follows another one. A
+/// wrong clock is corrected only once, so several jumps in a row are more likely pauses of the
+/// machine.
 fn is_repeated(step: &ClockStep, steps: &[ClockStep]) -> bool {
     let is_forward = |one: &ClockStep| one.since.is_some() && one.to_wall_ms > one.from_wall_ms;
     let is_next = |other: &ClockStep| {

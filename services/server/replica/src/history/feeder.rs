@@ -1,4 +1,4 @@
-//! The raft thread's end of the history: hands groups over in order and does not wait.
+//! Passes applied events from the raft thread to the history's writer thread, in order.
 
 use super::fetcher::Batch;
 use super::progress::{Place, Progress};
@@ -6,25 +6,25 @@ use berth_domain::event::EventGroup;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
-/// What the writer's thread is handed, in raft order.
+/// A message to the history's writer thread. Applied entries arrive in the order of the raft log.
 #[derive(Debug)]
 pub enum Message {
-    /// Groups of one entry; may be none.
+    /// A log entry was applied. It may have produced no event groups.
     Applied {
-        /// Where the log has it.
+        /// The entry's index in the raft log.
         index: u64,
-        /// In order.
+        /// The event groups that the entry produced, in revision order.
         groups: Arc<[EventGroup]>,
     },
-    /// A snapshot put the replica here.
+    /// The replica installed a snapshot, which moved the ledger to this position.
     Restored(Place),
-    /// Groups that another replica has sent, to fill a gap.
+    /// Event groups fetched from another replica, to fill a gap in the history.
     Fetched(Batch),
-    /// Nothing comes after this.
+    /// The writer should stop. No more messages follow.
     End,
 }
 
-/// See the module. Cheap to clone.
+/// The sending end of the channel to the history's writer thread. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Feeder {
     sender: Sender<Message>,
@@ -34,19 +34,21 @@ pub struct Feeder {
 // === impl Feeder ===
 
 impl Feeder {
-    /// Hands over to whoever has the other end, who says in `progress` how far it is durable.
+    /// Creates a feeder that sends to the writer at the other end of `sender`. The writer reports
+    /// in `progress` how far the history is durable.
     pub fn new(sender: Sender<Message>, progress: Arc<Progress>) -> Self {
         Self { sender, progress }
     }
 
-    /// One applied entry.
+    /// Queues the event groups of the applied log entry `index` for writing.
     pub fn applied(&self, index: u64, groups: &Arc<[EventGroup]>) {
         self.progress.add(groups.len());
         let groups = Arc::clone(groups);
         self.hand_over(Message::Applied { index, groups });
     }
 
-    /// A snapshot put the replica at `place`; what lies before it comes from elsewhere.
+    /// Reports that a snapshot has moved the ledger to `place`. The events that the snapshot
+    /// skipped must be fetched from other replicas.
     pub fn restored(&self, place: Place) {
         self.hand_over(Message::Restored(place));
     }
@@ -61,7 +63,8 @@ impl Feeder {
 
     fn hand_over(&self, message: Message) {
         if self.sender.send(message).is_err() {
-            // The writer ends only with the process or after an error that stops it.
+            // The writer only stops when the process is ending, or after a fatal error, so the
+            // message can be dropped.
             tracing::debug!("the history is closed, an entry is not recorded");
         }
     }

@@ -1,4 +1,5 @@
-//! The thread that fetches and decodes the groups of a gap, one batch ahead of the writer.
+//! The thread that fills gaps in the history. It fetches the missing event groups from other
+//! replicas and decodes them, staying one batch ahead of the writer.
 
 use super::feeder::Feeder;
 use super::writer::{bare, give_way};
@@ -10,21 +11,25 @@ use bytes::Bytes;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::time::Duration;
 
-/// The pause after a failed fetch.
+/// How long to wait before retrying after missing history could not be fetched.
 const FETCH_AGAIN_AFTER: Duration = Duration::from_secs(1);
 
-/// Consecutive encoded groups of another replica.
+/// A run of consecutive encoded event groups, received from another replica.
 #[derive(Clone, Debug, Default)]
 pub struct Fetched {
-    /// The stored groups with their revisions, from the wanted one on; empty = the sender lacks them too.
+    /// Pairs of revision and encoded event group, starting at the requested revision. Empty if the
+    /// sender lacks those revisions too.
     pub groups: Vec<(u64, Bytes)>,
-    /// The oldest revision that any replica keeps; 0 = all wanted groups are kept.
+    /// The oldest revision that any replica still has, or 0 if retention has deleted none of the
+    /// requested revisions.
     pub oldest: u64,
 }
 
-/// Where missing groups come from: another replica. Called on a thread of its own; may block, within limits of its own.
+/// Fetches missing history from other replicas. It is called on a dedicated thread and may block,
+/// but must enforce its own timeouts.
 pub trait Source: Send + 'static {
-    /// Some groups from `first` on, at most up to `last`.
+    /// Fetches a run of event groups that starts at revision `first`, and ends at or before
+    /// revision `last`.
     fn fetch(
         &mut self,
         first: u64,
@@ -32,18 +37,20 @@ pub trait Source: Send + 'static {
     ) -> Result<Fetched, Box<dyn std::error::Error + Send + Sync>>;
 }
 
-/// The checked records at the beginning of a gap.
+/// The verified records that fill the start of a gap in the history.
 #[derive(Debug)]
 pub struct Batch {
-    /// The gap's first revision.
+    /// The first revision of the gap.
     pub(super) first: u64,
-    /// See [`Fetched::oldest`].
+    /// The oldest revision that any replica still has, or 0 if retention has deleted none of the
+    /// requested revisions.
     pub(super) oldest: u64,
-    /// An error stops the history.
+    /// The fetched records. An error here is fatal to the history.
     pub(super) records: Result<Vec<Record>, Error>,
 }
 
-/// Starts the thread, which answers each gap with one batch. The thread ends with the returned sender.
+/// Starts the fetching thread. For each gap sent to the returned channel, the thread passes one
+/// batch to the writer. It exits when the sender is dropped.
 pub(super) fn start(mut source: Box<dyn Source>, feeder: Feeder) -> std::io::Result<Sender<Gap>> {
     let (sender, gaps) = mpsc::channel();
     std::thread::Builder::new()
@@ -66,7 +73,8 @@ fn run(source: &mut dyn Source, gaps: &Receiver<Gap>, feeder: &Feeder) {
             return;
         }
         if newest < gap.last {
-            // A failed fetch is repeated and reported when the writer asks for it.
+            // Prefetch the next batch. Errors are ignored here, because the fetch is retried and
+            // reported when the writer asks for that batch.
             ahead = fetch(source, newest + 1, gap.last).ok().flatten();
         }
     }
@@ -91,7 +99,8 @@ fn fetch_with_retries(source: &mut dyn Source, gap: &Gap) -> Batch {
     }
 }
 
-/// Returns none if the source lacks the groups too.
+/// Fetches and decodes one batch of the revisions `first` to `last`. Returns `None` if the source
+/// does not have them either.
 fn fetch(
     source: &mut dyn Source,
     first: u64,
@@ -124,7 +133,8 @@ fn fetch(
         records.push(Record {
             keys: posting::keys(&group),
             body,
-            // The raft index is only of use for what this replica applied itself.
+            // Use raft index 0. The index only matters for entries that this replica applied
+            // itself.
             ..bare(0, &group)
         });
     }

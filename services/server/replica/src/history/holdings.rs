@@ -1,4 +1,6 @@
-//! Who held which address from when to when. A holding either stands in the ledger, or is in the event that ended it.
+//! Queries for holdings. A holding is a period during which a pod, claim, node or reservation held
+//! an address. Current holdings are read from the ledger, and past ones from the history event that
+//! ended them.
 
 mod coverage;
 mod cursor;
@@ -26,23 +28,26 @@ use std::sync::Arc;
 
 #[derive(Debug)]
 pub struct Page {
-    /// Nodes and vSwitches that are gone are not filtered by name yet.
+    /// The holdings on this page. Those on deleted nodes or vSwitches have not been filtered by
+    /// name yet; the caller must do that.
     pub holdings: Vec<Holding>,
     pub next: Option<Cursor>,
-    /// The first page's.
+    /// The ledger revision at which the first page was read. All pages show that revision.
     pub revision: Revision,
     pub gaps: Vec<Gap>,
 }
 
 impl Reader {
-    /// The page that `present` was taken for.
+    /// Returns one page of the holdings that match `query`. `present` holds the page's cursor, and
+    /// the ledger data that was copied for it.
     pub async fn holdings(&self, query: Arc<Query>, present: Present) -> Result<Page, Failure> {
         self.whole_from(present.revision).await?;
         let reader = self.clone();
         blocking(move || listing::page(&reader, &query, &present)).await
     }
 
-    /// The times in a period whose events were lost before a recovery, or are dated by a wrong clock.
+    /// Returns the parts of `period` for which the history is unreliable, because events were lost
+    /// before a recovery or were recorded with a wrong clock.
     pub async fn uncertain_times(&self, period: Period) -> Result<Vec<Gap>, Failure> {
         let reader = self.clone();
         let mut gaps = blocking(move || coverage::gaps(&reader, period)).await?;
@@ -50,7 +55,8 @@ impl Reader {
         Ok(gaps)
     }
 
-    /// The holding of an address that one event ended.
+    /// Returns the holding of `address` that the event at `revision` ended. Returns `None` if that
+    /// event ended no such holding, or is no longer stored.
     pub async fn holding_ended_by(
         &self,
         revision: Revision,

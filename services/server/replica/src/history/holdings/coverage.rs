@@ -1,13 +1,15 @@
-//! The times that the history does not cover.
+//! Finds the periods of time for which the history is missing or unreliable.
 
 use super::Period;
 use crate::failure::Failure;
 use crate::history::{Reader, unreadable};
 use berth_store::history::{HistoryReader, Order, Query};
 
+/// A period of time for which the history is missing or unreliable, and the cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// 0 = all time before.
+    /// The start of the period, in milliseconds since 1970. 0 means that it includes all earlier
+    /// time.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
     pub cause: GapCause,
@@ -18,7 +20,8 @@ pub enum GapCause {
     Creation,
     Retention,
     Recovery,
-    /// The times of these revisions may be wrong by so much.
+    /// The events from revision `first` to `last` were recorded with a clock that may have been
+    /// wrong by `error_ms`.
     Clock {
         first: u64,
         last: u64,
@@ -26,7 +29,7 @@ pub enum GapCause {
     },
 }
 
-/// Of the oldest event that is kept; 0 if there is none.
+/// Returns the time of the oldest event in the history, or 0 if the history is empty.
 pub(super) fn oldest_wall_ms(store: &HistoryReader) -> Result<u64, Failure> {
     let oldest = Query {
         order: Order::OldestFirst,
@@ -37,7 +40,7 @@ pub(super) fn oldest_wall_ms(store: &HistoryReader) -> Result<u64, Failure> {
     Ok(records.first().map_or(0, |record| record.wall_ms))
 }
 
-/// Those that overlap a period.
+/// Returns the periods of missing or unreliable history that overlap `period`.
 pub(super) fn gaps(reader: &Reader, period: Period) -> Result<Vec<Gap>, Failure> {
     let store = &reader.store;
     let mut gaps = Vec::new();

@@ -1,25 +1,30 @@
-//! Where a listing goes on. The token has all of it, so any replica can serve the next page.
+//! The position at which a listing of holdings continues. The page token contains the whole
+//! position, so any replica can serve the next page.
 
 use crate::codec::hex;
 use berth_domain::id::Revision;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
-    /// The first page's. All pages show the holdings as they were then.
+    /// The ledger revision at which the first page was read. All pages show the holdings as of this
+    /// revision.
     pub(super) revision: Revision,
     pub(super) stage: Stage,
 }
 
-/// In the order in which they come.
+/// The stages of a listing of holdings, in the order in which they are processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Reservations and nodes, after so many.
+    /// Listing the holdings of reservations and nodes. The value is how many have already been
+    /// returned.
     Timeline(usize),
-    /// Pods and claims that still hold, from this address' number on.
+    /// Listing the pods and claims that still hold their addresses, starting at the address with
+    /// this numeric value.
     Standing(u128),
     Ended {
         first_revision: u64,
-        /// A bit for each listed address whose period the scan has passed.
+        /// A bitmap with one bit per queried address. A bit is set once the scan has passed the end
+        /// of that address's period.
         passed: Vec<u8>,
     },
 }

@@ -1,4 +1,5 @@
-//! Holdings, and how the ledger's rows and their changes are read as such.
+//! The types that describe who held an address and when, and how they are derived from ledger rows
+//! and history events.
 
 use super::Period;
 use crate::failure::Failure;
@@ -14,25 +15,28 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// A period during which a pod, claim, node or reservation held an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holding {
-    /// One address, unless it is a reservation.
+    /// The addresses held. This is a single address, except for a reservation.
     pub range: AddressRange,
     pub holder: Holder,
     pub from_wall_ms: u64,
-    /// The beginning is not known, and `from_wall_ms` is that of the history.
+    /// True if the start of the holding is unknown. `from_wall_ms` is then the time of the oldest
+    /// event in the history.
     pub began_earlier: bool,
     pub end: Option<Arc<End>>,
-    /// From its earliest beginning to its latest end. It is longer than the holding only where a clock was wrong.
+    /// The period from the earliest possible start to the latest possible end. It is longer than
+    /// the holding only if a clock was wrong.
     pub possible: Period,
-    /// The event that began it; 0 = it is not known.
+    /// The revision of the event that began the holding, or 0 if it is unknown.
     from_revision: Revision,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holder {
     Pod(Arc<Allocation>, Option<Arc<Claim>>),
-    /// While no pod has its addresses.
+    /// A claim that keeps its addresses while no pod uses them.
     Claim(Arc<Claim>),
     Reservation {
         vswitch: VSwitchId,
@@ -41,7 +45,7 @@ pub enum Holder {
     Node(NodeId),
 }
 
-/// The event that ended a holding.
+/// The history event that ended a holding of an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     pub revision: Revision,
@@ -51,7 +55,7 @@ pub struct End {
     pub principal: Principal,
 }
 
-/// An address' holder before and after an event.
+/// The pod or claim that held an address before an event, and the one that holds it afterwards.
 #[derive(Debug, Default)]
 pub(super) struct Handover {
     pub before: Option<Holder>,
@@ -71,7 +75,8 @@ impl End {
 }
 
 impl Holding {
-    /// As far as the holder's row tells.
+    /// Creates a holding with no end. Its start is the time recorded in a pod's allocation. For
+    /// other holders, the start is unknown, and `oldest_wall_ms` is used.
     pub(super) fn new(address: IpAddr, holder: Holder, oldest_wall_ms: u64) -> Self {
         Self {
             range: single(address),
@@ -84,7 +89,7 @@ impl Holding {
         }
     }
 
-    /// Adds the events that began and ended it.
+    /// Sets the holding's start and end from the events that began and ended it.
     pub(super) fn set_events(&mut self, began: Option<&End>, end: Option<Arc<End>>) {
         if let Some(began) = began {
             self.begin_at(began.wall_ms);
@@ -98,7 +103,8 @@ impl Holding {
         self.from_wall_ms = wall_ms;
     }
 
-    /// Replaces its events' stored times with the likely ones.
+    /// Replaces the holding's start and end times with estimates that account for known clock
+    /// errors.
     pub(super) fn correct(&mut self, corrections: &Corrections) {
         let began = corrections.estimate(self.from_revision, self.from_wall_ms);
         self.from_wall_ms = began.likely_ms;
@@ -108,7 +114,8 @@ impl Holding {
                 Arc::make_mut(end).wall_ms = ended.likely_ms;
             }
             self.possible.until_wall_ms = ended.latest_ms;
-            // A node's clock dates a pod that got a lent address.
+            // Keep the start from being after the end. That can happen if the node assigned the
+            // address without a leader, because the start time then comes from the node's clock.
             self.from_wall_ms = self.from_wall_ms.min(ended.likely_ms);
         }
         self.possible.from_wall_ms = began.earliest_ms.min(self.from_wall_ms);
@@ -123,7 +130,7 @@ pub(super) fn single(address: IpAddr) -> AddressRange {
 }
 
 impl Holder {
-    /// The pod or claim that has an address now.
+    /// Returns the pod or claim that currently holds `address` in the ledger.
     pub(super) fn of(ledger: &Ledger, address: IpAddr) -> Option<Self> {
         let Some(row) = ledger.holder(address) else {
             return Self::held(ledger.claim_with(address)?);
@@ -166,7 +173,8 @@ impl Holder {
         }
     }
 
-    /// Cluster, namespace and pod; empty where it has none.
+    /// Returns the holder's cluster, namespace and pod name. A name that the holder does not have
+    /// is empty.
     pub fn names(&self) -> [&str; 3] {
         match self {
             Self::Pod(row, _) => [
@@ -183,7 +191,7 @@ impl Holder {
         }
     }
 
-    /// The pod's owners, or those of a claim's last pod.
+    /// Returns the Kubernetes owners of the pod, or for a claim those of its last pod.
     pub fn owners(&self) -> Option<&Owners> {
         match self {
             Self::Pod(row, _) => row.owners.as_ref(),
@@ -208,7 +216,8 @@ impl Holder {
         }
     }
 
-    /// A row changes without changing hands, for example by a repeated ADD or a new policy.
+    /// Returns true if both describe the same holder. The rows may differ, because a repeated ADD
+    /// or a new policy changes a row without changing who holds the address.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Pod(one, _), Self::Pod(other, _)) => {
@@ -222,14 +231,20 @@ impl Holder {
         }
     }
 
-    /// The claim whose events say when the holding began, if the row does not. Under a claim that is not one pod's,
-    /// a sandbox may have been bound as a migration's standby, and got the address later.
+    /// Returns the claim whose events must be read to find when the holding began, or `None` if the
+    /// holder's row has that time.
+    ///
+    /// This applies to a claim with no pod. It also applies to a pod whose claim is not tied to one
+    /// pod name, because that pod may have started as a migration's standby and received the
+    /// address later.
     pub(super) fn dated_by(&self) -> Option<&ClaimName> {
         self.claim()
             .filter(|name| self.allocation().is_none() || name.pod().is_none())
     }
 
-    /// The event that gave it the address which it had at a revision. None if that is not needed, or not kept.
+    /// Finds the event that gave `address` to this holder, searching back from `last_revision`.
+    /// Returns `None` if the holder's row already has the start time, or if the event is no longer
+    /// stored.
     pub(super) fn beginning(
         &self,
         store: &HistoryReader,
@@ -250,7 +265,8 @@ impl Holder {
     }
 }
 
-/// The addresses that pods and claims got or lost by an event.
+/// Returns the addresses whose pod or claim changed in this event group, each with its old and new
+/// holder.
 pub(super) fn handovers(group: &EventGroup) -> BTreeMap<IpAddr, Handover> {
     let claim = |wanted: ClaimId| {
         group.changes.iter().find_map(|change| match change {
@@ -276,7 +292,9 @@ pub(super) fn handovers(group: &EventGroup) -> BTreeMap<IpAddr, Handover> {
         if let Some(holder) = before {
             for address in holder.addresses() {
                 let one = all.entry(address.to_canonical()).or_default();
-                // One event may change a row twice.
+                // One event group may change a row twice. If this holder was set by an earlier
+                // change in the group, it is only an intermediate state, so do not record it as the
+                // old holder.
                 if one.after.take_if(|after| after.is_same(&holder)).is_none() {
                     one.before.get_or_insert_with(|| holder.clone());
                 }

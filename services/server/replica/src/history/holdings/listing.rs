@@ -1,4 +1,6 @@
-//! Fills one page: reservations and nodes, then the pods and claims that still hold, then those that have ended.
+//! Builds one page of holdings (who held which address, and when). Reservations and nodes come
+//! first, then the pods and claims that still hold their addresses, and then the holdings that have
+//! ended.
 
 use super::cursor::{Cursor, Stage};
 use super::holder::handovers;
@@ -17,9 +19,11 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// With room below the 4 MiB that gRPC clients accept.
+/// The estimated size at which a page of holdings ends. It leaves a margin below the 4 MiB that
+/// gRPC clients accept by default.
 const PAGE_BYTES_MAX: usize = 3 << 20;
-/// For a holding's numbers, address, ids, node and vSwitch.
+/// The estimated encoded size of a holding apart from its names and reason: its numbers, address,
+/// ids, node and vSwitch.
 const FIXED_BYTES: usize = 300;
 
 struct Listing<'a> {
@@ -47,13 +51,15 @@ pub(super) fn page(reader: &Reader, query: &Query, present: &Present) -> Result<
         next: listing.fill()?.map(|stage| Cursor { revision, stage }),
         holdings: listing.holdings,
         revision,
-        // Last, because retention goes on meanwhile.
+        // Compute the gaps last, because retention may have deleted events while the page was being
+        // built.
         gaps: coverage::gaps(reader, query.addresses.whole_period())?,
     })
 }
 
 impl<'a> Listing<'a> {
-    /// Returns where the next page begins.
+    /// Fills the page with holdings, and returns the position at which the next page starts, or
+    /// `None` if the listing is complete.
     fn fill(&mut self) -> Result<Option<Stage>, Failure> {
         let store = &self.reader.store;
         let until_wall_ms = self
@@ -84,7 +90,8 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// The stored times that a scan for a period must cover.
+    /// Returns the range of stored timestamps that must be scanned to find all events in `period`,
+    /// allowing for known clock errors.
     fn stored(&self, period: Period) -> Period {
         self.query.corrections.widen(period)
     }
@@ -108,7 +115,8 @@ impl<'a> Listing<'a> {
             None => return Ok(Stage::Timeline(count)),
         };
         all.extend(self.reported_nodes()?);
-        // Filtered before counting: without `with_nodes`, later changes could add nodes and shift the count.
+        // Filter before counting. Otherwise, in a query that excludes nodes, a node added between
+        // two pages would shift the position in the cursor.
         let query = self.query;
         let all = all.into_iter().filter(|one| query.admits(&one.holder));
         for (count, holding) in all.enumerate().skip(count) {
@@ -120,7 +128,8 @@ impl<'a> Listing<'a> {
         Ok(Stage::Standing(0))
     }
 
-    /// No event has these addresses, so they count as held since their node's registration.
+    /// Returns holdings for the node addresses that only Kubernetes reports. No history event
+    /// mentions these addresses, so they count as held since the node was registered.
     fn reported_nodes(&self) -> Result<Vec<Holding>, Failure> {
         let mut holdings = Vec::new();
         for &(at, node) in &self.present.reported_addresses {
@@ -163,7 +172,8 @@ impl<'a> Listing<'a> {
         Ok(present.rest.map_or(ended, Stage::Standing))
     }
 
-    /// For those of this page's addresses that have changed hands since: the holder before, and its last revision.
+    /// Finds the addresses on this page whose holder has changed since the first page was read.
+    /// Maps each to its earlier holder, and to the last revision before the change.
     fn changed_since_first_page(
         &self,
         first: u128,
@@ -192,7 +202,8 @@ impl<'a> Listing<'a> {
     fn ended(&mut self, first: u64, mut passed: Vec<u8>) -> Result<Option<Stage>, Failure> {
         let addresses = &self.query.addresses;
         let end = self.present.cursor.revision.0;
-        // The events of earlier releases have fewer keys, so they have a scan of their own.
+        // Scan the events stored by earlier releases separately, because they have fewer index
+        // keys.
         let last_untagged = self.reader.last_untagged()?;
         let last = if first <= last_untagged {
             last_untagged.min(end)
@@ -230,13 +241,19 @@ impl<'a> Listing<'a> {
                     let period = self.stored(addresses.spans[place].period);
                     if addresses.is_indexed {
                         if !changes_address(&group, at) {
-                            // `add` finds it from the holding after it.
+                            // Skip an event that transfers a claim without changing the address.
+                            // `add` finds the holding that it ended by going back from the next
+                            // holding.
                             continue;
                         }
-                        // A pod that got a lent address during an outage began before its event.
+                        // Prefer the start time in the pod's allocation. If the node assigned the
+                        // address during an outage, the holding began before its event was
+                        // recorded.
                         let bound = handover.after.as_ref().and_then(Holder::bound_wall_ms);
                         if bound.unwrap_or(group.wall_time_ms) > period.until_wall_ms {
-                            // The period comes again only if the clock is set back.
+                            // The scan is past this address's period, so stop looking for later
+                            // events. Keep watching the period itself, in case the clock was set
+                            // back.
                             scan.set_last_wall_ms(place, period.until_wall_ms);
                             passed[place / 8] |= 1 << (place % 8);
                         } else {
@@ -258,7 +275,8 @@ impl<'a> Listing<'a> {
         Ok(None)
     }
 
-    /// Adds the holding that an address was in at a revision.
+    /// Adds the holding that the address `at` had at `revision`. In a search by address, also adds
+    /// the earlier holdings that ended with the transfer of a claim.
     fn add(
         &mut self,
         at: IpAddr,
@@ -277,7 +295,8 @@ impl<'a> Listing<'a> {
                 holding.set_events(began.as_ref().map(End::of).as_deref(), end);
                 self.push(holding);
             }
-            // The transfer of a held claim changes no address, so a scan by address does not meet the holding that it ended.
+            // Transferring a claim that has no pod does not change the address's row, so a scan by
+            // address misses that event. Go back to the holding that the transfer ended.
             let is_missed =
                 |group: &EventGroup| self.query.addresses.is_indexed && !changes_address(group, at);
             let Some(transfer) = began.filter(is_missed) else {
@@ -304,7 +323,8 @@ impl<'a> Listing<'a> {
         }
     }
 
-    /// Finds the events that may begin or end a wanted holding: from its period's start on, or from `from_wall_ms` if that is earlier.
+    /// Starts a scan for the events that may begin or end a matching holding. It begins at the
+    /// start of the queried period, or at `from_wall_ms` if that is earlier.
     fn scan(
         &self,
         revisions: RangeInclusive<u64>,
@@ -313,7 +333,9 @@ impl<'a> Listing<'a> {
         let query = self.query;
         let store = &self.reader.store;
         if query.addresses.is_indexed {
-            // Most addresses in a log are the internet's, and each would be looked up in every volume until today.
+            // Skip addresses that were never in any of our subnets. Most addresses in a traffic log
+            // are on the internet, and each would otherwise be looked up in every index up to the
+            // present.
             let in_subnets = match self
                 .reader
                 .timeline(self.present.revision, Some(self.deadline))?
@@ -345,7 +367,8 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// The posting keys of the one workload, namespace or vSwitch that the query names.
+    /// Returns the index keys to search if the query names exactly one workload, namespace or
+    /// vSwitch, and `None` otherwise.
     fn tags(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let present = self.present;
         let Some(timeline) = self
@@ -360,7 +383,8 @@ impl<'a> Listing<'a> {
         Ok(self.query.tags(existing.chain(deleted)))
     }
 
-    /// The posting keys of the one pod or node that the query names.
+    /// Returns the index keys to search if the query names exactly one pod or node, and `None`
+    /// otherwise.
     fn keys(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let query = self.query;
         let namespace = query.namespaces.iter().find_map(|one| one.literal());
@@ -393,7 +417,7 @@ impl<'a> Listing<'a> {
 }
 
 fn estimated_bytes(holding: &Holding) -> usize {
-    // Workload and claim repeat the names.
+    // Count each name three times, because the holding's workload and claim fields repeat it.
     let names = match &holding.holder {
         Holder::Reservation { owner, .. } => owner.as_str().len(),
         holder => holder.names().iter().map(|name| 3 * name.len()).sum(),

@@ -1,15 +1,20 @@
-//! Patterns of names, and a pod's workload by its owners or by its name.
+//! Matches names against wildcard patterns, and determines a pod's workload from its owners or,
+//! failing that, from its name.
 
 use berth_domain::id::Owners;
 use berth_domain::workload::{cron_job_of, split};
 
-/// Kubernetes draws generated suffixes and template hashes from these, so that they spell no words.
+/// The characters that Kubernetes uses for generated name suffixes and template hashes. There are
+/// no vowels, so that they never spell words.
 const GENERATED: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+/// The length of the random suffix that Kubernetes appends to a generated name.
 const SUFFIX_BYTES: usize = 5;
-/// Kubernetes cuts a generated name's base so that the whole has this length.
+/// The maximum length of a generated name. Kubernetes truncates the base name so that it fits
+/// together with the suffix.
 const GENERATED_NAME_BYTES_MAX: usize = 63;
 
-/// A name in any letter case, with `*` for any text and `?` for one character. The empty pattern admits everything.
+/// A case-insensitive pattern for names, in which `*` matches any text and `?` matches one
+/// character. The empty pattern matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Pattern(String);
 
@@ -22,17 +27,20 @@ impl Pattern {
         self.0.is_empty()
     }
 
-    /// The name, if it has no wildcard.
+    /// Returns the pattern's text if it is a plain name, and `None` if it is empty or has a
+    /// wildcard.
     pub(super) fn literal(&self) -> Option<&str> {
         Some(self.0.as_str()).filter(|text| !text.is_empty() && !text.contains(['*', '?']))
     }
 
-    /// Not even `*` admits what has no name.
+    /// Returns true if `name` matches the pattern. An empty name matches only the empty pattern,
+    /// and not `*`.
     pub fn admits(&self, name: &str) -> bool {
         self.is_empty() || !name.is_empty() && glob(self.0.as_bytes(), name.as_bytes())
     }
 
-    /// Whether it names one of the pod's owners. Only without recorded ones does the pod's name decide.
+    /// Returns true if the pattern matches one of the pod's owners. If no owners were recorded,
+    /// they are guessed from the pod's name.
     pub(super) fn admits_owners(&self, pod: &str, owners: Option<&Owners>) -> bool {
         match owners {
             Some(owners) if !self.is_empty() => {
@@ -42,7 +50,8 @@ impl Pattern {
         }
     }
 
-    /// A pod is also of its direct owner: a Deployment's ReplicaSet, or a CronJob's Job.
+    /// Returns true if the pattern matches the workload or the direct owner that the pod's name
+    /// implies. A direct owner is, for example, a Deployment's ReplicaSet or a CronJob's Job.
     pub(super) fn admits_workload_of(&self, pod: &str) -> bool {
         if self.is_empty() {
             return true;
@@ -51,7 +60,8 @@ impl Pattern {
     }
 }
 
-/// Goes back only to the last star, so no pattern takes exponential time.
+/// Matches `name` against a wildcard pattern, ignoring case. It only backtracks to the last `*`, so
+/// no pattern takes exponential time.
 fn glob(mut pattern: &[u8], mut name: &[u8]) -> bool {
     let mut retry: Option<(&[u8], &[u8])> = None;
     loop {
@@ -77,14 +87,15 @@ fn glob(mut pattern: &[u8], mut name: &[u8]) -> bool {
     }
 }
 
-/// The workload and the direct owner that a pod's name implies.
+/// Returns the names of the workload and of the direct owner, as guessed from a pod's name.
 fn guessed_names(pod: &str) -> impl Iterator<Item = &str> {
     let workload = workload(pod);
     let owner = pod.rsplit_once('-').filter(|_| !workload.is_empty());
     std::iter::once(workload).chain(owner.map(|(owner, _)| owner))
 }
 
-/// The names by which a pod is found: its owners', and those of a ReplicaSet or CronJob that the record leaves out.
+/// Returns the workload names that match a pod: those of its recorded owners, plus the implied
+/// ReplicaSet or CronJob that the record omits.
 fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a str> {
     let implied = match split(owners.workload()) {
         ("Deployment", _) => pod.rsplit_once('-').map(|(set, _)| set),
@@ -93,7 +104,8 @@ fn owner_names<'a>(pod: &'a str, owners: &'a Owners) -> impl Iterator<Item = &'a
     owners.iter().map(|owner| split(owner).1).chain(implied)
 }
 
-/// The names under which the index has a pod's workload. A name that only continues another, as a ReplicaSet's does, is left out.
+/// Returns the workload names under which a pod's events are indexed. A name that only extends
+/// another one, as a ReplicaSet's name extends its Deployment's, is left out.
 pub fn workload_stems<'a>(
     pod: &'a str,
     owners: Option<&'a Owners>,
@@ -108,24 +120,27 @@ pub fn workload_stems<'a>(
     names.into_iter()
 }
 
-/// A name, and its beginnings up to each hyphen.
+/// Returns each prefix of `name` that ends before a hyphen, followed by the whole name.
 pub(super) fn stems(name: &str) -> impl Iterator<Item = &str> {
     let beginnings = name.match_indices('-').map(|(end, _)| &name[..end]);
     beginnings.chain([name])
 }
 
-/// Whether the pod's name alone would show another workload, or hide one of these owners.
+/// Returns true if guessing from the pod's name would give the wrong workload, or would miss one of
+/// its real owners.
 pub fn is_misleading(pod: &str, owners: &Owners) -> bool {
     workload_of(pod, Some(owners)) != workload(pod)
         || owner_names(pod, owners).any(|name| guessed_names(pod).all(|guess| guess != name))
 }
 
-/// The name of the topmost owner, or without one what the pod's name implies.
+/// Returns the name of the pod's topmost owner. If no owners were recorded, guesses the workload
+/// from the pod's name.
 pub fn workload_of<'a>(pod: &'a str, owners: Option<&'a Owners>) -> &'a str {
     owners.map_or_else(|| workload(pod), |owners| split(owners.workload()).1)
 }
 
-/// A pod's name without the suffixes of Kubernetes' controllers; empty if it has none.
+/// Guesses a pod's workload by removing the suffixes that Kubernetes controllers add to pod names.
+/// Returns an empty string if the name has no such suffix.
 fn workload(pod: &str) -> &str {
     let is_generated = |text: &str| text.bytes().all(|byte| GENERATED.contains(&byte));
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());

@@ -1,4 +1,5 @@
-//! What one page needs of the ledger. It is copied out first, so that no ledger is kept while the disk is read.
+//! Copies the data that one page of holdings needs out of the ledger, so that no reference to the
+//! ledger is kept while the history is read from disk.
 
 use super::cursor::{Cursor, Stage};
 use super::{Holder, Query};
@@ -12,21 +13,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Addresses between two looks at the clock.
+/// How many addresses are examined between two checks of the time limit.
 const CLOCK_EVERY: usize = 1_024;
 
+/// The current ledger data that is needed to build one page of holdings (who held which address,
+/// and when).
 #[derive(Debug)]
 pub struct Present {
     pub(super) revision: Revision,
     pub(super) cursor: Cursor,
     pub(super) vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
-    /// Empty unless the query is about nodes.
+    /// The ledger's nodes by id. Empty unless the query includes nodes or filters by node.
     pub(super) nodes: BTreeMap<NodeId, Arc<Node>>,
-    /// Nodes' addresses that Kubernetes reports, and the ledger lacks.
+    /// The node addresses that Kubernetes reports but the ledger does not store, each with its
+    /// node.
     pub(super) reported_addresses: BTreeSet<(IpAddr, NodeId)>,
-    /// The holders that may be wanted, by their addresses' numbers.
+    /// The current holders that may match the query, keyed by the numeric value of their address.
     pub(super) standing: BTreeMap<u128, Holder>,
-    /// The first number that was not looked at.
+    /// The numeric value of the first address that was not examined because a page limit was
+    /// reached, or `None` if all were.
     pub(super) rest: Option<u128>,
 }
 
@@ -67,7 +72,8 @@ impl Present {
         Ok(present)
     }
 
-    /// The ledger has a node's addresses only if other nodes route to it, and never its external ones.
+    /// Adds the node addresses that Kubernetes reports and the ledger lacks. The ledger stores a
+    /// node's addresses only if other nodes route to it, and never stores its external addresses.
     pub fn add_reported_addresses(&mut self, addresses_of: impl Fn(&NodeName) -> Vec<IpAddr>) {
         for row in self.nodes.values() {
             for address in addresses_of(&row.name) {
@@ -110,13 +116,16 @@ impl Present {
         }
     }
 
-    /// A claim that is not wanted may lead to one that is: see `Listing::add`.
+    /// Returns true if the holder matches the query, or must be examined anyway. In a search by
+    /// address, any claim may have been transferred from an earlier claim that does match (see
+    /// `Listing::add`).
     pub(super) fn is_relevant(&self, query: &Query, holder: &Holder) -> bool {
         query.addresses.is_indexed && matches!(holder, Holder::Claim(_))
             || self.admits(query, holder)
     }
 
-    /// Nodes and vSwitches that are gone pass.
+    /// Returns true if the holder matches all of the query's filters. A deleted node or vSwitch
+    /// always passes, because its name is not in the ledger.
     pub(super) fn admits(&self, query: &Query, holder: &Holder) -> bool {
         let node = holder.node().and_then(|id| self.nodes.get(&id));
         let vswitch = holder.vswitch().and_then(|id| self.vswitches.get(&id));

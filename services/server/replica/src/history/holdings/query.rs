@@ -1,4 +1,4 @@
-//! Which holdings are asked for.
+//! The filters of a query for holdings (who held which address, and when).
 
 use super::names::stems;
 use super::{Holder, Holding, Pattern};
@@ -10,12 +10,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Ranges with up to so many addresses are looked up in the index, and so are lists of any length.
+/// Address ranges with up to this many addresses in total are looked up in the history's index.
+/// Larger ranges are scanned. Lists of single addresses always use the index.
 const INDEXED_ADDRESSES_MAX: usize = 10_000;
-/// So many are read on the raft thread, in less time than a copy of the ledger takes.
+/// A query for up to this many addresses reads the ledger directly on the raft thread, because that
+/// is faster than copying the ledger.
 const FEW_ADDRESSES: usize = 256;
 
-/// Both ends are included.
+/// A period of time in milliseconds since 1970. Both ends are inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
     pub from_wall_ms: u64,
@@ -48,7 +50,7 @@ impl Period {
     }
 }
 
-/// The numbers of consecutive addresses, and the period that is asked of them.
+/// A range of consecutive addresses, as numeric values, and the period for which they are queried.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub first: u128,
@@ -56,12 +58,12 @@ pub(super) struct Span {
     pub period: Period,
 }
 
-/// Addresses with their periods.
+/// The addresses that a query asks about, each with its period of interest.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// Sorted and disjoint.
+    /// The address ranges, sorted and without overlaps.
     pub(super) spans: Vec<Span>,
-    /// Each span is one address, which is looked up in the index.
+    /// True if each span is a single address, which is looked up in the history's index.
     pub(super) is_indexed: bool,
 }
 
@@ -92,7 +94,8 @@ impl Addresses {
         for range in merge(ranges) {
             let mut first = number(range.first);
             let last = number(range.last);
-            // The numbers of IPv4 lie within ::/0, below all IPv6 subnets.
+            // IPv4 addresses are numbered inside the IPv6 space, below all real IPv6 subnets. Skip
+            // them, so that a range such as ::/0 does not match IPv4 addresses.
             if range.first.is_ipv6() && first < ipv4_first {
                 first = ipv4_last + 1;
             }
@@ -132,14 +135,15 @@ impl Addresses {
         }
     }
 
-    /// The place of the span that has an address.
+    /// Returns the position in `spans` of the range that contains `address`, if any.
     pub(super) fn position(&self, address: IpAddr) -> Option<usize> {
         let at = number(address);
         let place = self.spans.partition_point(|span| span.last < at);
         (self.spans.get(place)?.first <= at).then_some(place)
     }
 
-    /// The period that is asked of an address; none = the address is not asked for.
+    /// Returns the period for which `address` is queried, or `None` if the query does not include
+    /// it.
     pub fn period_of(&self, address: IpAddr) -> Option<Period> {
         Some(self.spans[self.position(address)?].period)
     }
@@ -162,7 +166,9 @@ impl Addresses {
 #[derive(Clone, Debug, Default)]
 pub struct Query {
     pub addresses: Addresses,
-    /// A holder must match all of them, and likewise all namespaces: several fields of a request may name one.
+    /// The patterns for the cluster name. A holder must match all of them, and likewise all
+    /// `namespaces`. There can be several, because several fields of a request can name a cluster
+    /// or namespace.
     pub clusters: Vec<Pattern>,
     pub namespaces: Vec<Pattern>,
     pub pod: Pattern,
@@ -172,14 +178,17 @@ pub struct Query {
     pub vswitch: Pattern,
     pub with_nodes: bool,
     pub page_size: usize,
-    /// A page ends after this time, once it has made progress.
+    /// The time limit for building one page. The page ends after this time, provided that it has
+    /// made some progress.
     pub page_time: Duration,
-    /// The history's, from [`crate::history::Reader::corrections`].
+    /// The estimates for events recorded with a wrong clock, from
+    /// [`crate::history::Reader::corrections`].
     pub corrections: Arc<Corrections>,
 }
 
 impl Query {
-    /// The posting keys of the one workload, namespace or vSwitch that it names. `vswitches` must have the deleted ones too.
+    /// Returns the index keys to search if the query names exactly one workload, namespace or
+    /// vSwitch, and `None` otherwise. `vswitches` must include the deleted vSwitches.
     pub fn tags<'a>(
         &self,
         vswitches: impl Iterator<Item = (VSwitchId, &'a VSwitchName)>,
@@ -195,7 +204,8 @@ impl Query {
         Some(named.map(|(id, _)| posting::vswitch_id(id)).collect())
     }
 
-    /// Whether its [`super::Present`] may be taken on the raft thread.
+    /// Returns true if the query needs so little of the ledger that its [`super::Present`] may be
+    /// built on the raft thread.
     pub fn is_small(&self) -> bool {
         self.addresses.is_indexed
             && self.addresses.spans.len() <= FEW_ADDRESSES
@@ -203,7 +213,8 @@ impl Query {
             && !self.with_nodes
     }
 
-    /// By the names that its rows have.
+    /// Returns true if the holder matches the query's filters, as far as its own row shows. Node
+    /// and vSwitch names are not checked here.
     pub fn admits(&self, holder: &Holder) -> bool {
         let [cluster, namespace, pod] = holder.names();
         let has_claim = || {
@@ -222,7 +233,8 @@ impl Query {
         self.namespaces.iter().all(|one| one.admits(namespace)) && self.pod.admits(pod)
     }
 
-    /// Whether an event with this posting key is worth decoding.
+    /// Returns true if an event with this index key may be relevant to the query, and so should be
+    /// decoded.
     pub(super) fn wants_key(&self, key: &[u8]) -> bool {
         let is_everywhere = matches!(self.addresses.spans[..], [Span { first: 0, .. }]);
         let is_by_pod = is_everywhere
