@@ -1,4 +1,4 @@
-//! Sessions of node agents, in pages.
+//! Handles the admin call that lists the sessions of node agents, page by page.
 
 use super::AdminService;
 use crate::grpc::principal::Caller;

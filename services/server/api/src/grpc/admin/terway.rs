@@ -1,4 +1,5 @@
-//! Takes a node over from Terway: reads its ENIs from the cloud, tries the import on a copy of the ledger, commits it, and tags the ENIs.
+//! Takes a node over from the Terway CNI plugin. It reads the node's ENIs from the cloud, tries the
+//! import on a copy of the ledger, commits it, and then tags the ENIs as Berth's.
 
 mod cloud;
 mod input;
@@ -56,7 +57,8 @@ pub(super) async fn import(
     let is_dry = request.dry_run;
     let mut trial = Trial::new(backend.reads.read(Ledger::clone).await?, template)?;
     let conflicts = rehearsal::prepare(service, &mut trial, &request).await?;
-    // The agent's report comes first: what the cloud shows after Terway has stopped is final.
+    // Read the agent's report before querying the cloud. If the report shows that Terway has
+    // stopped, the ENIs that the cloud returns afterwards cannot change any more.
     let target = match &request.node {
         Some(node) => Some(target(service, &trial.ledger, node, is_dry).await?),
         None => None,
@@ -69,7 +71,8 @@ pub(super) async fn import(
     let plan = blocking(move || {
         let mut plan = Plan::make(trial, &request, target.as_ref(), &enis);
         plan.response.conflicts.extend(conflicts);
-        // Later Terway has stopped, and a conflict would leave the node to nobody.
+        // Check that the pods could restart, but only in a dry run. By the time of the real import
+        // Terway has stopped, and a conflict would leave the node without any network plugin.
         if is_dry && request.context.is_some() {
             restart::check(&mut plan, &request, &enis, &types);
         }
@@ -84,7 +87,8 @@ pub(super) async fn import(
     if is_dry || response.terway_runs || !response.conflicts.is_empty() {
         return Ok(response);
     }
-    // This proves the permission before the ledger changes.
+    // First add the tags that make Terway ignore the ENIs. This also proves that Berth is allowed
+    // to tag them, before the ledger changes.
     cloud::tag(backend, &untagged, cloud::tags_against_terway()).await?;
     if !trial.steps.is_empty() {
         service
@@ -95,7 +99,8 @@ pub(super) async fn import(
             )
             .await?;
     }
-    // Only now: the audit deletes an ENI that has the cluster's tag and no row.
+    // Add the cluster's tag only after the commit, because Berth deletes an ENI that has this tag
+    // but is not in the ledger.
     cloud::tag(backend, &untagged, tags).await?;
     response.applied = true;
     Ok(response)
@@ -146,7 +151,8 @@ async fn target(
             .place(&node)
             .and_then(|place| place.pool);
         if !is_dry && labelled.is_some_and(|other| other != said.pool) {
-            // It would count as relabelled, and lose its ENIs. The client tries again.
+            // Wait until the operator reports the node's new pool label. Otherwise the node would
+            // count as relabelled and lose its ENIs. The client retries on this error.
             let reason = format!(
                 "berth-operator has not reported that node {node} has the label berth.io/pool={}; check that it runs",
                 said.pool
@@ -160,7 +166,8 @@ async fn target(
             InstanceType::new,
         )?;
         let families = pool.map_or_else(Stack::default, |row| stack(ledger, &row.vswitches));
-        // Its pods run there already, however few fit.
+        // Accept the instance type even if it fits only a few pods, because the pods are already
+        // running on it.
         let room = service
             .backend
             .cloud

@@ -1,4 +1,5 @@
-//! Adopts or deletes an ENI that the ledger lacks, and that only an administrator can call this cluster's.
+//! Handles the admin calls that adopt or delete an ENI which is missing from the ledger. Only an
+//! administrator can decide whether such an ENI belongs to this cluster.
 
 use super::{AdminService, view};
 use crate::grpc::decode::{self, invalid};
@@ -27,7 +28,8 @@ async fn call(service: &AdminService, call: Call) -> Result<Body, Failure> {
     })
 }
 
-/// An ENI that some Berth has created, as the cloud shows it now.
+/// Fetches an ENI from the cloud. Fails unless it has the tag that marks it as created by a Berth
+/// cluster.
 async fn describe(service: &AdminService, id: &str) -> Result<Eni, Failure> {
     let missing = || {
         refused(
@@ -65,7 +67,8 @@ pub(super) async fn adopt(
     service
         .propose(caller, change, Command::RecoverEni(command))
         .await?;
-    // The audit retags only the ENIs that it has listed.
+    // Give the ENI this cluster's tag now. The periodic comparison with the cloud only retags ENIs
+    // that its own listing returns.
     let tags = tags_of_cluster(&owner);
     call(service, Call::TagResources { eni: tagged, tags }).await?;
     let row = service.look(false, move |ledger| {
@@ -77,7 +80,8 @@ pub(super) async fn adopt(
     })
 }
 
-/// The ENI's vSwitch, or why the ENI must stay.
+/// Checks that the ENI can safely be deleted, and returns its vSwitch. The error explains why it
+/// must be kept.
 fn check_unused(ledger: &Ledger, eni: &Eni) -> Result<VSwitchId, Failure> {
     if ledger.enis().any(|row| {
         row.id

@@ -1,4 +1,5 @@
-//! Maps, forecasts, consumers and search.
+//! Handles the admin calls about address usage: address maps, forecasts, the largest consumers, and
+//! search.
 
 use super::{AdminService, vswitch};
 use crate::grpc::decode::{self, Decoded, invalid, number, optional_name};
@@ -13,6 +14,7 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::sync::Arc;
 
+/// The maximum number of consumers (namespaces, nodes or vSwitches) in one reply.
 const CONSUMERS_MAX: usize = 10_000;
 
 pub(super) async fn map(
@@ -44,7 +46,8 @@ pub(super) async fn map(
             ),
         )
     })?;
-    // While the rows are shared, the ledger copies each one that it changes.
+    // Release the snapshot of the address states early. While it is shared, the ledger has to copy
+    // each row that it changes.
     drop(phases);
     if let Some(at) = at {
         map = map.rewind(history, &service.forecaster, at).await?;
@@ -52,7 +55,8 @@ pub(super) async fn map(
     map.shown(history).await
 }
 
-/// None if the text is empty.
+/// Looks up a vSwitch by name. Returns `None` if the name is empty, and an error if no such vSwitch
+/// exists.
 fn named<'a>(ledger: &'a Ledger, text: &str) -> Decoded<Option<&'a Arc<VSwitch>>> {
     let name = optional_name("vswitch", text.trim(), VSwitchName::new)?;
     name.map(|name| {
@@ -138,7 +142,8 @@ pub(super) async fn matches(
     .await
 }
 
-/// Walks over a frozen ledger on another thread. One walk runs at a time, which bounds their memory and processor time.
+/// Runs a query that scans a snapshot of the whole ledger, on a blocking thread. Only one such
+/// query runs at a time, which limits their memory and CPU use.
 pub(super) async fn walk<T: Send + 'static>(
     service: &AdminService,
     stale: bool,

@@ -1,4 +1,4 @@
-//! Raises the cluster version at an administrator's request.
+//! Handles the admin call that raises the cluster version.
 
 use super::AdminService;
 use crate::grpc::decode;

@@ -1,4 +1,5 @@
-//! The ledger as administrators see it. Runs on the replica's thread, so every function here is short and bounded.
+//! Converts the ledger's rows to the messages of the admin API. These functions run on the raft
+//! thread, so each must do a small, bounded amount of work.
 
 mod allocation;
 mod claim;
@@ -22,10 +23,12 @@ pub(super) use vswitch::{is_auto_assigned, reservation, vswitch_named, vswitches
 
 use berth_domain::Ledger;
 
-/// Rows, where the next page begins (empty = that was all), and the revision at which all of it was true.
+/// One page of a list: its rows, the token for the next page (empty on the last page), and the
+/// ledger revision at which it was read.
 pub(super) type Page<T> = (Vec<T>, String, u64);
 
-/// One page of rows that come in the order of their ids. A token is the last id seen.
+/// Builds one page from rows that are sorted by ID. `write` converts a row, or returns `None` to
+/// skip it. The token for the next page is the ID of the last row examined.
 pub(super) fn page<R, T>(
     ledger: &Ledger,
     rows: impl Iterator<Item = R>,
@@ -50,5 +53,6 @@ pub(super) fn page<R, T>(
     (page, next, ledger.revision().0)
 }
 
-/// Rows looked at for one page, those included that do not match.
+/// The maximum number of rows examined for one page, including those that do not match the filter.
+/// It limits the time spent on the raft thread.
 const EXAMINED_MAX: usize = 4_096;

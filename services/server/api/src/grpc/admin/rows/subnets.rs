@@ -1,5 +1,6 @@
-//! Rows that are subnets. An existing one gets the row's tags and description; its other settings are only compared, because pods and
-//! Kubernetes objects depend on them.
+//! Imports the rows that describe subnets. For an existing vSwitch, the import only updates the
+//! tags and the description. Its other settings must match the row, because pods and Kubernetes
+//! objects depend on them.
 
 use super::super::vswitch::overlaps::{InUse, names_gateway};
 use super::super::{description, notes, quota, view, vswitch};
@@ -67,7 +68,10 @@ fn try_one(
     Ok(known.map_or(Action::Create, |_| Action::of_change(is_changed)))
 }
 
-/// An export names the setting of every vSwitch, so only a difference is stored. A later row could close a new announced one.
+/// Returns the change that stores a new vSwitch's `auto_assign` setting, if one is needed. An
+/// export lists this setting for every vSwitch, so it is only stored if it differs from the
+/// default. It is always stored for an announced vSwitch, because a later row could change that
+/// vSwitch's default.
 fn auto_assign(ledger: &Ledger, name: &VSwitchName, said: Option<bool>) -> Option<Note> {
     let row = ledger.vswitch_named(name)?;
     let may_close = row.outside.is_announced() && ledger.version() >= LOSSES;
@@ -75,7 +79,8 @@ fn auto_assign(ledger: &Ledger, name: &VSwitchName, said: Option<bool>) -> Optio
         .map(Note::AutoAssign)
 }
 
-/// Sorted, as a vSwitch has them.
+/// Returns the namespaces that the row allows to use the vSwitch, sorted and without duplicates, as
+/// the ledger stores them.
 fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
     let names = row
         .namespaces
@@ -92,10 +97,12 @@ fn namespaces(row: &v1::ImportSubnetRequest) -> Decoded<Vec<Namespace>> {
     Ok(names)
 }
 
-/// The name of the vSwitch with this CIDR, else "net-10-0-3-0-24".
+/// Returns a name for a row that has none. That is the name of the existing vSwitch with this CIDR,
+/// or else a generated name such as "net-10-0-3-0-24".
 fn name_by_cidr(ledger: &Ledger, said: &v1::CreateVSwitchRequest) -> String {
     let mut cidrs = [&said.ipv4_cidr, &said.ipv6_cidr].into_iter();
-    // What is no CIDR is refused as that, and not for its name.
+    // If the row has no valid CIDR, return a valid name anyway, so that the error is about the CIDR
+    // and not about the name.
     let Some(cidr) = cidrs.find_map(|text| parse::network(text).ok()) else {
         return "net".into();
     };
@@ -112,7 +119,8 @@ fn name_by_cidr(ledger: &Ledger, said: &v1::CreateVSwitchRequest) -> String {
     }
 }
 
-/// A CSV header has lost the case of a key's letters, so a key that is there keeps its spelling.
+/// Decodes the row's tags. A key that matches an existing tag except for letter case keeps the
+/// existing spelling, because keys from a CSV header have lost their case.
 fn tags(row: &v1::ImportSubnetRequest, known: Option<&VSwitch>) -> Decoded<Vec<Tag>> {
     let mut tags = row
         .tags
@@ -130,7 +138,7 @@ fn tags(row: &v1::ImportSubnetRequest, known: Option<&VSwitch>) -> Decoded<Vec<T
     Ok(tags)
 }
 
-/// Refuses a row that says anything else than the vSwitch has.
+/// Refuses a row if any setting that it specifies differs from the existing vSwitch.
 fn compare(
     ledger: &Ledger,
     known: &VSwitch,

@@ -1,4 +1,5 @@
-//! A copy of the ledger on which an import is tried, and what has come of each row.
+//! The trial run of an import. It applies the rows to a copy of the ledger, and records the result
+//! of each row.
 
 use crate::grpc::decode::Decoded;
 use berth_domain::Ledger;
@@ -9,7 +10,7 @@ use berthd_leader::{Clearance, return_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// What comes of a row; see usage.proto.
+/// The result of importing one row. The values are documented in usage.proto.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Create,
@@ -22,16 +23,18 @@ pub(super) enum Action {
 
 pub(in crate::grpc::admin) struct Trial {
     pub ledger: Ledger,
-    /// Those that have changed the copy.
+    /// The steps that have changed the copy of the ledger. Together they form the real import
+    /// command.
     pub steps: Vec<ImportStep>,
-    /// What agents have to return before the reservations can be made.
+    /// The lent addresses of each vSwitch that agents must return before the reservations can be
+    /// made.
     pub lent: BTreeMap<VSwitchId, BTreeSet<IpAddr>>,
-    /// What the claims wait for.
+    /// What must be waited for before the new claims can get their addresses.
     pub clearance: Clearance,
-    /// With their rows.
+    /// The claims that the import creates, each with its row number.
     pub new_claims: Vec<(u32, ClaimName)>,
     actions: BTreeMap<u32, Action>,
-    /// Who asks, and why.
+    /// The proposal from which each step takes its caller and reason.
     template: Proposal,
     revision: u64,
 }
@@ -43,7 +46,8 @@ impl Action {
 }
 
 impl Trial {
-    /// `template` is an import without steps; a cluster whose version is too low refuses that already.
+    /// Starts a trial on a copy of the ledger. `template` must be an import without steps. It is
+    /// applied first, so that a cluster version that is too low for imports fails immediately.
     pub fn new(ledger: Ledger, template: Proposal) -> Decoded<Self> {
         let mut trial = Self {
             revision: ledger.revision().0,
@@ -59,14 +63,16 @@ impl Trial {
         Ok(trial)
     }
 
-    /// Tries a step, and keeps it if it changes something; says whether it does.
+    /// Applies a step to the copy of the ledger. If it changes something, adds it to `steps` and
+    /// returns true.
     pub fn step(&mut self, step: ImportStep) -> Decoded<bool> {
         let is_changed = self.apply(step.clone().command(&self.ledger))?;
         self.steps.extend(is_changed.then_some(step));
         Ok(is_changed)
     }
 
-    /// Changes only the copy.
+    /// Applies a command to the copy of the ledger, without adding it to the import's steps.
+    /// Returns true if it changed something.
     pub fn apply(&mut self, command: Command) -> Decoded<bool> {
         let header = Header {
             ledger_time_ms: self.ledger.ledger_time_ms(),
@@ -83,14 +89,16 @@ impl Trial {
         Ok(!applied.groups.is_empty())
     }
 
-    /// If an agent has borrowed this address and can be asked for it, goes on as if it had returned it.
+    /// If this address is lent to an agent that has an open session, simulates its return in the
+    /// copy of the ledger. Also records that it must be recalled before the real import.
     pub(crate) fn expect_back(&mut self, vswitch: VSwitchId, address: IpAddr) {
         if return_of(&self.ledger, address).is_some_and(|returned| self.apply(returned).is_ok()) {
             self.lent.entry(vswitch).or_default().insert(address);
         }
     }
 
-    /// Takes back an address that the next claim names, if it is warm or that claim's own cooling one.
+    /// Adds a step that frees an address for the next claim, if the address is warm
+    /// (pre-allocated), or is in its cooling period and was last used by that same claim.
     pub(super) fn clear(&mut self, address: IpAddr, own_cooling: &BTreeSet<IpAddr>) {
         let reclaim = self
             .clearance
@@ -99,7 +107,9 @@ impl Trial {
     }
 
     pub(super) fn note(&mut self, row: u32, action: Action) {
-        // A row may have several parts, and a caller may give two rows one number. That must not hide a refusal or a change.
+        // The same row number can get several results, because a row may have several parts or the
+        // caller may reuse a number. Never overwrite a refusal, and never replace another result
+        // with "keep".
         match (self.actions.get(&row), &action) {
             (Some(Action::Refuse(_)), _) | (Some(_), Action::Keep) => {}
             _ => {

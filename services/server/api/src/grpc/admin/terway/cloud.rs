@@ -1,4 +1,4 @@
-//! The cloud calls of an import.
+//! The cloud API calls that an import from Terway makes.
 
 use crate::grpc::decode::invalid;
 use berth_cloud::Call;
@@ -12,7 +12,9 @@ use berth_proto::v1;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 
-/// Terway's pools skip an ENI with the first, and its garbage collector deletes only those whose creator is its controller.
+/// Returns the tags that make Terway leave an ENI alone. Terway's pools skip an ENI with the
+/// `excluded` tag, and its garbage collector only deletes ENIs whose `creator` tag names Terway's
+/// controller.
 pub(super) fn tags_against_terway() -> Tags {
     let tags = [
         ("terway.alibabacloud.com/excluded", "true"),
@@ -40,7 +42,8 @@ fn unknown(id: &str) -> Refusal {
     )
 }
 
-/// Those of the instance and of the fixed addresses, each trunk before its members.
+/// Fetches the ENIs of the imported instance and those of the fixed addresses in the request. Trunk
+/// ENIs are sorted before their members.
 pub(super) async fn enis(
     backend: &Backend,
     request: &v1::ImportEnisRequest,
@@ -49,7 +52,8 @@ pub(super) async fn enis(
     if let Some(node) = &request.node {
         let instance =
             Some(InstanceId::new(&node.instance).ok_or_else(|| unknown(&node.instance))?);
-        // Without a type the API promises only primary and secondary ENIs.
+        // Query trunk and member ENIs separately, because without a type filter the API only
+        // guarantees to return primary and secondary ENIs.
         for kind in [None, Some(EniKind::Trunk), Some(EniKind::Member)] {
             let instance = instance.clone();
             list(

@@ -1,4 +1,5 @@
-//! What the request, the agent and the cloud say of each ENI, and the commands that adopt it with its pods.
+//! Combines what the import request, the node's agent and the cloud report about each ENI, and
+//! builds the commands that take over an ENI with its pods.
 
 use super::plan::Target;
 use super::restart;
@@ -13,17 +14,19 @@ use berth_proto::v1;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// With local IPAM, Terway's ENIs have no tag.
+/// The description that Terway gives to its ENIs. It is needed to recognise them, because they have
+/// no tag if Terway uses local IPAM.
 const DESCRIPTION: &str = "interface create by terway";
 
 pub(super) struct Input<'a> {
     pub request: &'a v1::ImportEnisRequest,
     pub target: Option<&'a Target>,
-    /// Empty without a node.
+    /// The node to import. Its fields are empty if the request imports no node.
     pub node: v1::ImportedNode,
-    /// Empty without an agent.
+    /// The agent's report about Terway's pods on the node. Empty if there is no agent.
     pub report: Arc<v1::TerwayReport>,
-    /// Those of ordinary pods: on the node, or else on every node. Empty = not known, or not the same everywhere.
+    /// The security groups that ordinary pods get: on the imported node, or on all nodes if none is
+    /// imported. Empty if they are unknown or differ between nodes.
     groups: BTreeSet<String>,
 }
 
@@ -84,7 +87,8 @@ impl<'a> Input<'a> {
             .filter(move |one| has(eni, &one.addresses))
     }
 
-    /// Terway also puts pods on ENIs that it has not created.
+    /// Returns true if Terway created this ENI or uses it for pods. Terway also puts pods on ENIs
+    /// that it did not create.
     pub fn is_terways(&self, eni: &Eni) -> bool {
         eni.description == DESCRIPTION
             || eni
@@ -170,7 +174,9 @@ impl<'a> Input<'a> {
         }))
     }
 
-    /// A claim's groups never change, so it names its ENI's only if the pod would get others.
+    /// Builds the step that creates a claim for a fixed address from Terway. A claim's security
+    /// groups can never change, so it only records the ENI's groups if the pod would otherwise get
+    /// different ones.
     pub fn create_claim(
         &self,
         ledger: &Ledger,
@@ -208,7 +214,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Whether the first address is on the ENI.
+/// Returns true if the first of `addresses` is on this ENI.
 pub(super) fn has(eni: &Eni, addresses: &[String]) -> bool {
     let first = addresses.first().and_then(|text| text.parse().ok());
     eni.addresses().any(|at| Some(at) == first)

@@ -1,4 +1,5 @@
-//! Turns what the cloud, the agent and Kubernetes say of a node into the steps of an import, and lists what is in their way.
+//! Plans the import of a node from Terway. It turns the data from the cloud, the agent and
+//! Kubernetes into import steps, and lists the conflicts that prevent the import.
 
 use super::cloud::tags_against_terway;
 use super::input::{Input, has};
@@ -13,12 +14,12 @@ use berth_domain::row::{AddressState, NodePool};
 use berth_proto::v1;
 use std::sync::Arc;
 
-/// The node that is imported.
+/// The node that is being imported from Terway.
 pub(super) struct Target {
     pub name: NodeName,
-    /// None = it is registered.
+    /// The command that registers the node, or `None` if it is already registered.
     pub register: Option<RegisterNode>,
-    /// None only in a dry run.
+    /// The node's pool. It can only be `None` in a dry run, where the pool may not exist yet.
     pub pool: Option<Arc<NodePool>>,
     pub mode: NodeMode,
     pub report: Option<Arc<v1::TerwayReport>>,
@@ -27,9 +28,10 @@ pub(super) struct Target {
 pub(super) struct Plan {
     pub trial: Trial,
     pub response: v1::ImportEnisResponse,
-    /// Adopted, now or earlier, and without the cluster's tag.
+    /// The ENIs that this or an earlier import has taken over, and that do not have the cluster's
+    /// tag yet.
     pub untagged: Vec<berth_cloud::id::EniId>,
-    /// The cluster's and the pool's.
+    /// The tags to add to imported ENIs: the cluster's tag and the pool's ENI tags.
     pub tags: Tags,
 }
 
@@ -131,7 +133,9 @@ impl Plan {
             come,
             gone,
         }))?;
-        // A claim takes free addresses, or those that its pod has.
+        // Order the steps around the ENI's adoption, because a claim can only take addresses that
+        // are free or that its own pod has. Claims without a running pod come first, and the others
+        // after their pods.
         let is_used = |fixed: &&v1::FixedAddress| {
             input
                 .sandboxes(eni)
@@ -159,7 +163,8 @@ impl Plan {
         Ok(())
     }
 
-    /// None = a dry run cannot go on, because the vSwitch is only planned.
+    /// Returns the ID of the ENI's vSwitch. Returns `None` in a dry run if the vSwitch is only
+    /// planned, in which case the ENI cannot be checked further.
     fn vswitch(&self, input: &Input, eni: &Eni) -> Decoded<Option<VSwitchId>> {
         let id = name("vswitch", eni.vswitch.as_str(), CloudVSwitchId::new)?;
         let is_planned =
@@ -212,7 +217,8 @@ impl Plan {
         }
     }
 
-    /// Such an address would go to a second pod.
+    /// Adds a conflict for each address on the ENI that is in use, but for which the agent has
+    /// found no sandbox to import. Berth would otherwise assign that address to a second pod.
     fn find_unrecorded(&mut self, input: &Input, eni: &Eni) {
         for address in eni.addresses() {
             let text = address.to_string();

@@ -1,4 +1,5 @@
-//! For a dry run: adds to a copy of the ledger what berthctl will create before the import.
+//! Prepares the dry run of an import from Terway. It adds to a copy of the ledger the vSwitches,
+//! pools, nodes and rules that berthctl will create before the real import.
 
 use crate::grpc::admin::rows::Trial;
 use crate::grpc::admin::{AdminService, pod_networking, pool, vswitch};
@@ -9,7 +10,8 @@ use berth_domain::id::{CloudVSwitchId, VSwitchId};
 use berth_proto::v1;
 use berthd_replica::failure::Failure;
 
-/// Returns the conflicts that leave the rest worth checking.
+/// Adds the planned objects to the trial's ledger. Returns conflicts for the rules that cannot be
+/// created, which do not prevent checking the rest of the import.
 pub(super) async fn prepare(
     service: &AdminService,
     trial: &mut Trial,
@@ -44,7 +46,7 @@ pub(super) async fn prepare(
                     trial.apply(Command::RegisterNode(register))?;
                 }
             }
-            // That node's own dry run lists it.
+            // Ignore a refused node here. The dry run for that node reports the problem.
             Err(Failure::Refused(_)) => {}
             Err(failure) => return Err(failure),
         }
@@ -76,7 +78,7 @@ fn find_all(ledger: &Ledger, names: &[String]) -> Decoded<Vec<VSwitchId>> {
     names.iter().map(|name| find(ledger, name)).collect()
 }
 
-/// By its cloud id, or else its name.
+/// Finds a vSwitch by its cloud ID, or else by its name.
 fn find(ledger: &Ledger, name: &str) -> Decoded<VSwitchId> {
     let by_id = CloudVSwitchId::new(name)
         .ok()

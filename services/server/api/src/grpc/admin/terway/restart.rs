@@ -1,4 +1,5 @@
-//! Asks the model of ENIs what each imported pod gets when it starts again.
+//! Uses the ENI model to check whether each pod imported from Terway could start again under Berth,
+//! and with which vSwitch and security groups.
 
 use super::input::groups_of;
 use super::plan::Plan;
@@ -15,7 +16,8 @@ use berthd_leader::scheduling::{Needs, never_served};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Of a pod that does not exist, only its namespace and its claim are known.
+/// Returns the network requirements of a pod in the import request. If the pod does not exist, they
+/// are based only on its namespace and its claim.
 pub(super) fn needs(
     ledger: &Ledger,
     request: &v1::ImportEnisRequest,
@@ -54,7 +56,8 @@ pub(super) fn needs(
     Some(Needs::of(ledger, None, &pod))
 }
 
-/// Adds a conflict for each pod that could not start, and a note for each that would get another vSwitch or other groups.
+/// Adds a conflict to the plan for each pod that could not start again under Berth, and a note for
+/// each pod that would get a different vSwitch or different security groups.
 pub(super) fn check(
     plan: &mut Plan,
     request: &v1::ImportEnisRequest,
@@ -78,12 +81,14 @@ pub(super) fn check(
         }));
         return;
     };
-    // All of them must fit together, as after a reboot.
+    // Simulate starting all pods on the empty node, because they must all fit together, as after a
+    // reboot.
     let Some(mut node) = empty_node(ledger, &imported.name, enis, types) else {
         return;
     };
     let mut pods = Vec::from_iter(pods);
-    // Static pods come first, because only the others can have an ENI's primary address.
+    // Place pods with static addresses first, because only the other pods can use an ENI's primary
+    // address.
     pods.sort_by_key(|(_, needs)| needs.requirements().address);
     for (pod, needs) in pods {
         let need = needs.on(&node.spec, ledger).map_err(|why| why.to_string());
@@ -121,7 +126,8 @@ fn empty_node(
 ) -> Option<NodeEnis> {
     let node = ledger.node_named(&NodeName::said(name).ok()?)?;
     let mut spec = NodeSpec::of(node, ledger.pool_of(node)?, types);
-    // The ledger learns these with the first audit.
+    // If the pool names no security groups, use those of the primary ENI. The ledger only records
+    // them after the first comparison with the cloud.
     if spec.pool_groups.is_empty() {
         let groups = enis
             .iter()
@@ -134,7 +140,8 @@ fn empty_node(
     Some(NodeEnis::new(spec))
 }
 
-/// What the pod has on this ENI, and would not get again.
+/// Describes the vSwitch and security groups that the pod has on this ENI, but would not get again
+/// after a restart. Returns `None` if it keeps both.
 fn loss(ledger: &Ledger, node: &NodeSpec, need: &Need, eni: &Eni) -> Option<String> {
     let mut lost = Vec::new();
     let mut ids = need

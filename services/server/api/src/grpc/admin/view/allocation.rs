@@ -1,4 +1,4 @@
-//! Allocations, and the token for their next page.
+//! Converts allocations to API messages, and encodes the page tokens for their list.
 
 use crate::grpc::admin::allocation::Filter;
 use crate::grpc::decode::{Decoded, invalid};
@@ -10,7 +10,8 @@ use berth_domain::outcome::Refusal;
 use berth_domain::row::Allocation;
 use berth_proto::v1;
 
-/// One page, possibly short although more follow. Refused if the node or the vSwitch is not there.
+/// Returns one page of the allocations that match the filter, and the cursor for the next page. A
+/// page can be short even if more follow. Fails if the filter names an unknown node or vSwitch.
 pub(in crate::grpc::admin) fn allocations(
     ledger: &Ledger,
     filter: &Filter,
@@ -35,7 +36,7 @@ pub(in crate::grpc::admin) fn allocations(
     Ok((rows.map(|row| allocation(ledger, row)).collect(), next))
 }
 
-/// The narrowest list that holds all that fit.
+/// Chooses the smallest index of the ledger that contains all allocations matching the filter.
 fn selection(ledger: &Ledger, filter: &Filter) -> Result<Selection, Refusal> {
     let missing = |what, name: String| Refusal::NotFound { what, name };
     let vswitch = match &filter.vswitch {
@@ -57,7 +58,7 @@ fn selection(ledger: &Ledger, filter: &Filter) -> Result<Selection, Refusal> {
     })
 }
 
-/// One allocation, with the names of what it points to.
+/// Converts an allocation to its API message, with the names of its node, vSwitch and claim.
 pub(in crate::grpc::admin) fn allocation(ledger: &Ledger, row: &Allocation) -> v1::Allocation {
     let node = ledger.node(row.node).map(|node| node.name.to_string());
     let vswitch = ledger
@@ -86,7 +87,7 @@ pub(in crate::grpc::admin) fn allocation(ledger: &Ledger, row: &Allocation) -> v
     }
 }
 
-/// A cursor as a page token, and back.
+/// Converts between a list cursor and the page token that clients see.
 pub(in crate::grpc::admin) mod cursor {
     use super::{Cursor, Decoded, Generation, invalid};
 

@@ -1,4 +1,4 @@
-//! Claims, with their owners, addresses and holders.
+//! Converts claims to API messages, including their addresses and the pods that currently use them.
 
 use super::pool::texts;
 use super::{Page, page};
@@ -18,7 +18,9 @@ pub(in crate::grpc::admin) fn claim_named(ledger: &Ledger, name: &ClaimName) -> 
     ledger.claim_named(name).map(|row| claim(ledger, row))
 }
 
-/// The session whose end may hand the claim's address over: its vSwitch is fenced so, and its agent fences. None = none does.
+/// Returns the session whose expiry would let the claim's address move to another pod. There is one
+/// only if the address is in use, its vSwitch uses lease fencing, and its node's agent supports
+/// that.
 pub(in crate::grpc::admin) fn session_of(
     ledger: &Ledger,
     name: &ClaimName,
@@ -52,7 +54,8 @@ pub(in crate::grpc::admin) fn claims(
     )
 }
 
-/// In how much ledger time its policy ends it; none = no such time runs.
+/// Returns the ledger time left until the claim's release policy deletes it, or `None` if no such
+/// timer is running.
 fn ends_in_ms(ledger: &Ledger, row: &Claim) -> Option<u64> {
     match row.state {
         ClaimState::Held { release_at_ms, .. } => {
@@ -101,7 +104,8 @@ pub(super) fn claim(ledger: &Ledger, row: &Claim) -> v1::Claim {
             release_at_ms,
             ..
         } => {
-            // The old holder's link may outlive its DEL; until then nobody else may have it.
+            // The previous pod's interface may still exist for a short time after its DEL. No other
+            // pod can get the address until that time has passed.
             let left_ms = settled_at_ms.saturating_sub(ledger.ledger_time_ms());
             let settled = left_ms == 0;
             if let Some(job) = job_of(ledger, row) {
@@ -171,7 +175,8 @@ fn migrating(ledger: &Ledger, row: &Claim) -> Option<String> {
     ))
 }
 
-/// What takes an address of it off an ENI, or onto one.
+/// Returns the cloud job that is currently moving one of the claim's addresses off an ENI or onto
+/// one.
 fn job_of(ledger: &Ledger, row: &Claim) -> Option<JobId> {
     let mut addresses = row.addresses.iter();
     addresses.find_map(|at| match ledger.address_state(*at) {
@@ -180,7 +185,8 @@ fn job_of(ledger: &Ledger, row: &Claim) -> Option<JobId> {
     })
 }
 
-/// What another sandbox of the claim's pod would have to wait for; none if nobody has the claim.
+/// Describes what a new sandbox would have to wait for to get the claim's address. Returns `None`
+/// if no sandbox has the address, or if the current one is already fenced off.
 pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
     let ClaimState::Bound {
         generation, node, ..
@@ -201,7 +207,8 @@ pub(super) fn awaited(ledger: &Ledger, row: &Claim) -> Option<String> {
     Some(hand_over::awaited(&row.name, vswitch, holder))
 }
 
-/// The name of the claim that an address was held for, or whose allocation had it; its id if it is gone.
+/// Returns the name of the claim that an address belonged to, given its state and allocation.
+/// Returns the claim's ID if it has been deleted, and an empty string if there was no claim.
 pub(in crate::grpc::admin) fn claim_of(
     ledger: &Ledger,
     state: Option<&AddressState>,

@@ -1,4 +1,4 @@
-//! Claim templates with their slots.
+//! Converts a claim template and the claims of its slots to an API message.
 
 use super::claim::claim;
 use super::pool::texts;

@@ -1,4 +1,4 @@
-//! The replicas, seen from this one.
+//! Converts this replica's view of the raft cluster and its members to API messages.
 
 use crate::peer::Vitals;
 use berth_domain::Ledger;
@@ -59,7 +59,8 @@ fn member(ledger: &Ledger, status: &Status, id: u64) -> v1::Member {
     shown(row, status, id, None)
 }
 
-/// All that take part, then those that are registered only: they are about to take part, or to be forgotten.
+/// Lists the raft voters and learners, followed by the members that are only registered in the
+/// ledger. Those are about to join raft, or about to be removed.
 pub(in crate::grpc::admin) fn members(
     rows: &[Arc<Member>],
     status: &Status,

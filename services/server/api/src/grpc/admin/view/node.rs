@@ -1,4 +1,4 @@
-//! Nodes, and their names for rows that know only their ids.
+//! Converts nodes to API messages, and looks up names for rows that refer to nodes by ID.
 
 use super::{Page, page};
 use crate::grpc::event::Names;
@@ -28,7 +28,7 @@ pub(in crate::grpc::admin) fn nodes(ledger: &Ledger, after: u64, size: usize) ->
     )
 }
 
-/// The names of these nodes, of those that are still there, and of all vSwitches and pools.
+/// Returns the names of those nodes in `ids` that still exist, and of all vSwitches and pools.
 pub(in crate::grpc::admin) fn names(ledger: &Ledger, ids: &BTreeSet<NodeId>) -> Names {
     let named = ids
         .iter()

@@ -1,4 +1,5 @@
-//! One pod: its addresses and why it has them, or what it waits for.
+//! Builds the ledger's part of `berthctl explain`: which addresses a pod has and why, or what it is
+//! waiting for.
 
 use super::allocation::allocation;
 use super::claim::{awaited, claim as of};
@@ -14,7 +15,8 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
     let rows = pod.pod().map_or_else(Vec::new, |name| {
         ledger.pod_allocations(&pod.cluster, &pod.namespace, name)
     });
-    // One that is for several pods it has only while it has its address.
+    // A claim that is not tied to one pod, such as a template's slot, can only be found through the
+    // pod's current allocation.
     let has = || rows.iter().find_map(|row| ledger.claim(row.claim?));
     let own: Vec<&Arc<Claim>> = { ledger.claims_of(&pod.cluster, &pod.namespace) }
         .filter(|claim| pod.pod().is_some() && claim.name.pod() == pod.pod())
@@ -38,7 +40,8 @@ pub(in crate::grpc::admin) fn pod(ledger: &Ledger, pod: &ClaimName) -> v1::Expla
         findings.push("The pod has no address now.".into());
     }
     findings.push(claim.map_or_else(
-        // What one that waits will get, its rule or annotations decide.
+        // If the pod is still waiting, do not call its addresses dynamic. Its rule or annotations
+        // may yet give it a static one.
         || match rows.is_empty() {
             true => "No claim keeps a static address for the pod.".into(),
             false => {
@@ -101,7 +104,8 @@ fn holder_session(ledger: &Ledger, claim: &Claim) -> u64 {
     open.map_or(0, |session| session.epoch.0)
 }
 
-/// Of the network that it has an address of, or is kept one.
+/// Returns the fencing mode of the vSwitch that the pod's claim belongs to, or else of its first
+/// allocation's vSwitch.
 fn fencing(
     ledger: &Ledger,
     rows: &[Arc<Allocation>],

@@ -1,4 +1,4 @@
-//! PodNetworkings.
+//! Converts PodNetworking rules to API messages, and adds warnings about likely mistakes.
 
 use berth_domain::Ledger;
 use berth_domain::pod_networking::ranked;
@@ -46,7 +46,8 @@ fn vswitches<'a>(ledger: &'a Ledger, row: &'a PodNetworking) -> impl Iterator<It
     ids.filter_map(|id| ledger.vswitch(*id).map(|row| &**row))
 }
 
-/// What is allowed and perhaps not meant.
+/// Returns warnings about settings of the rule that are valid, but probably not what the user
+/// intended.
 fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     let spec = &row.spec;
     let selector = &spec.selector;
@@ -79,7 +80,9 @@ fn warnings(ledger: &Ledger, row: &PodNetworking) -> Vec<String> {
     said
 }
 
-/// An earlier rule for the same pods, or for all. A rule with fixed addresses passes over pods without a lasting name.
+/// Returns a rule of higher precedence that selects the same pods as `row` or all pods, so that
+/// `row` never applies. A rule with fixed addresses skips pods without a stable name, so it can
+/// only shadow another such rule.
 fn shadowed_by<'a>(ledger: &'a Ledger, row: &PodNetworking) -> Option<&'a PodNetworking> {
     let is_fixed = |rule: &PodNetworking| matches!(rule.spec.allocation, AllocationType::Fixed(_));
     let all = ranked(ledger.pod_networkings().map(|rule| &**rule));

@@ -1,4 +1,4 @@
-//! Node pools, ENIs and jobs.
+//! Converts node pools, ENIs and cloud jobs to API messages.
 
 use super::{Page, page};
 use berth_domain::Ledger;
@@ -9,7 +9,8 @@ use berth_proto::v1;
 use berthd_allocator::capacity::InstanceTypes;
 use std::collections::BTreeSet;
 
-/// With fewer zones a zone that fails takes too many nodes (ACK's own advice for vSwitches of pods).
+/// The recommended minimum number of zones for a pool's vSwitches. With fewer, a zone outage takes
+/// down too many nodes. Alibaba Cloud's Kubernetes service (ACK) gives the same advice.
 const ZONES_WISE: usize = 3;
 
 pub(in crate::grpc::admin) fn pool_named(
@@ -97,7 +98,7 @@ fn pool(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> v1::NodePool 
     }
 }
 
-/// What is allowed and unwise.
+/// Returns warnings about settings of the pool that are valid but risky.
 fn warnings(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> Vec<String> {
     let rows = row.vswitches.iter().filter(|id| row.takes_from(**id));
     let zones: BTreeSet<&Zone> = rows
@@ -124,7 +125,8 @@ fn warnings(ledger: &Ledger, row: &NodePool, types: &InstanceTypes) -> Vec<Strin
     said
 }
 
-/// Types of its nodes that would have a trunk, if it were known that they can.
+/// Returns the instance types in a trunk pool for which it is unknown whether they support a trunk
+/// ENI. Nodes of these types get none.
 fn untold_trunks<'a>(ledger: &'a Ledger, row: &NodePool, known: &InstanceTypes) -> Vec<&'a str> {
     if row.mode != NodeMode::SharedTrunk {
         return Vec::new();
