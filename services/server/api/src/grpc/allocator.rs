@@ -1,4 +1,6 @@
-//! The calls of CNI shims and node agents. It decodes them, limits them to the caller's own node, and passes them to the gate.
+//! The gRPC service that CNI plugins and node agents call for ADD, DEL, CHECK, GC and STATUS. It
+//! decodes each call, checks that the caller acts only for its own node, and passes the call on to
+//! admission.
 
 use super::authorisation::Role;
 use super::decode;
@@ -33,12 +35,13 @@ pub(super) use encode::{assigned, fencing, fencing_of, gateway};
 pub(super) use requests::allocate;
 use requests::{allocate_all, collect, release};
 
-/// An ADD is answered this long before its deadline; see allocator.proto.
+/// How long before its deadline an ADD is answered at the latest. It is documented in
+/// allocator.proto.
 const ANSWERED_WITHIN_MS: u64 = 500;
 
 #[derive(Clone)]
 pub struct AllocatorService {
-    /// Cloned for every ADD.
+    /// Wrapped in an `Arc`, because the service is cloned for every ADD.
     backend: Arc<Backend>,
 }
 
@@ -55,14 +58,16 @@ impl AllocatorService {
         &self.backend.guard
     }
 
-    /// Records in the background the certificate of a node that has no agent.
+    /// Records the caller's client certificate in a background task, if the caller is a node
+    /// without an agent.
     pub(super) fn note_plugin(&self, caller: &Caller) {
         if let Some(note) = caller.certificate_note(false) {
             tokio::spawn(self.backend.registration.clone().record_certificate(note));
         }
     }
 
-    /// ADD. Not `async`, so that the future does not keep the message.
+    /// Handles a CNI ADD. This is not an `async fn`, so that the request message is decoded at once
+    /// and the future does not have to store it.
     pub(super) fn add(
         self,
         caller: &Caller,
@@ -70,7 +75,9 @@ impl AllocatorService {
     ) -> impl Future<Output = Result<AllocateResponse, Status>> + use<> {
         let span = Span::current();
         trace::describe_add(&span, &request);
-        // An agent names its session, and a plugin without one sends host-local's files.
+        // Detect a request from `berthctl import`. It asks for specific addresses, but has neither
+        // a session like an agent's request, nor the `host-local` leases that a plugin without an
+        // agent sends.
         let is_import = request.session_epoch == 0
             && request.host_local.is_none()
             && request.main_plugin.is_none()
@@ -84,7 +91,9 @@ impl AllocatorService {
             let mut request = request?;
             let egress_deadline = self.egress_deadline(&request).await?;
             if egress_deadline.is_some() {
-                // The agent would take a refusal to mean that its offer is still its own.
+                // Ignore the addresses that the agent offers. This ADD can still fail after its
+                // allocation, and the agent would then assume that it may use the offered addresses
+                // for another pod.
                 Arc::make_mut(&mut request).offered.clear();
             }
             if !omitted::is_ordered(&request.boot, request.invoked_at_ms) {
@@ -123,7 +132,8 @@ impl AllocatorService {
         }
     }
 
-    /// Until when the ADD may wait for its node's egress rules. None = its namespace has no egress claim.
+    /// Returns the time until which the ADD may wait for its node to apply egress rules, or `None`
+    /// if the pod's namespace has no egress claim.
     async fn egress_deadline(
         &self,
         request: &request::Allocate,
@@ -157,7 +167,7 @@ impl AllocatorService {
         Ok(request)
     }
 
-    /// Serves a CNI DEL.
+    /// Handles a CNI DEL by releasing the attachment's addresses.
     pub(super) async fn del(
         &self,
         caller: &Caller,
@@ -196,20 +206,23 @@ impl AllocatorService {
             .backend
             .reads
             .read_stale(move |ledger, _| omitted::targets(ledger, &request));
-        // If the ledger cannot be read, the DEL itself says why.
+        // Ignore a failed read, which is only needed for tracing. The DEL itself will report the
+        // error.
         if let Some(allocation) = rows.await.unwrap_or_default().first() {
             trace::describe_del(span, allocation);
         }
     }
 
-    /// Whoever asked for a specific address that could not be had is told who has it.
+    /// If an ADD for a specific address failed with `Unavailable`, and that address is in use,
+    /// returns an error that names its user instead.
     async fn explained(&self, failure: Failure, request: Arc<request::Allocate>) -> Failure {
         if request.requested.is_empty() || !matches!(failure, Failure::Unavailable { .. }) {
             return failure;
         }
         let look = move |ledger: &Ledger| {
             let taken = |address: &IpAddr| in_use(ledger, *address, &request);
-            // A lent address is on its way back, so the caller is to ask again.
+            // Skip addresses that are lent to an agent. They are being recalled, so the caller
+            // should get the original error and retry.
             let stays = |address: &&IpAddr| return_of(ledger, **address).is_none();
             request.requested.iter().filter(stays).find_map(taken)
         };
@@ -317,7 +330,7 @@ impl Allocator for AllocatorService {
     }
 }
 
-/// A node speaks for itself only.
+/// Returns an error if the caller is a node and tries to act for a different node.
 pub(super) fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> {
     if caller.speaks_for(node.as_str()) {
         return Ok(());
@@ -328,8 +341,9 @@ pub(super) fn own_node(caller: &Caller, node: &NodeName) -> Result<(), Failure> 
     })
 }
 
-/// A node asks only for pods that are scheduled to it: else one that was broken into could take another's static
-/// address. A pod's uid never moves, so facts that are a little late deny nobody; without facts there is nothing to go by.
+/// Refuses an ADD from a node for a pod that is scheduled on another node. Otherwise a compromised
+/// node could take another pod's static address. A pod never changes its node, so a slightly stale
+/// report from the operator refuses no valid request. Without a report, the ADD is allowed.
 fn pod_of_node(caller: &Caller, request: &request::Allocate, facts: &Facts) -> Result<(), Failure> {
     let pod = &request.pod;
     if caller.role != Role::Node {

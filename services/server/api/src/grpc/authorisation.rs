@@ -1,47 +1,54 @@
-//! One table says which roles may call each method. A method without a row is refused to everybody.
+//! The table that defines which roles may call each gRPC method. A method that is not in the table
+//! is refused for every caller.
 //!
-//! `Own` rows are narrowed by the handlers: a node speaks for itself only (see [`Caller::speaks_for`]).
+//! The handlers restrict nodes further: a node may only act for itself (see
+//! [`Caller::speaks_for`]).
 
 use super::principal::Caller;
 use berth_domain::id::NodeName;
 use std::fmt;
 use std::time::Duration;
 
-/// What kind of caller; taken from the certificate.
+/// The kind of a caller, as determined from its client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// Reaches a listener that has no certificates.
+    /// Any caller on a listener that does not use client certificates.
     Local,
-    /// A node's agent or CNI shim.
+    /// A node's agent or CNI plugin.
     Node,
-    /// The operator: brings facts, registers nodes, applies the configuration objects, and moves the servers' votes.
+    /// The operator. It reports the Kubernetes state, registers nodes, applies Berth's custom
+    /// resources, and promotes and removes raft members.
     Operator,
-    /// A person, or what acts for one.
+    /// An administrator, or a tool that acts on behalf of one.
     Admin,
-    /// Looks, changes nothing.
+    /// A caller with read-only access.
     Observer,
-    /// A replica. On the clients' listener it may read, as it can on its own disk: `kubectl berth check` runs in its pod.
+    /// Another server replica. It has read access on the client listener, because it can read the
+    /// same data from its own disk, and `kubectl berth check` runs in its pod.
     Member,
 }
 
-/// One method's rule.
+/// The access rule and the timeout of one gRPC method.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// "/berth.v1.Allocator/Allocate"
+    /// The method's full gRPC path, such as "/berth.v1.Allocator/Allocate".
     pub method: &'static str,
-    /// Who may.
+    /// The roles that may call the method.
     pub who: &'static [Role],
-    /// Answered within this time, or cut off; where the answer is a stream: its beginning.
-    /// None = the call is a stream that is answered only at its end, and lives as long as both sides want it.
+    /// The time after which the call is aborted if it has no reply. For a streaming reply, this
+    /// only covers the start of the stream. `None` is for a request stream that is only answered
+    /// when it ends, and that may stay open indefinitely.
     pub deadline: Option<Duration>,
 }
 
 use Role::{Admin, Local, Member, Node, Observer, Operator};
 
 const NODES: &[Role] = &[Local, Node];
-/// An administrator takes over for a node what another plugin has given: `berthctl import`.
+/// The roles that may allocate addresses. Administrators are included so that `berthctl import` can
+/// take over the addresses that another plugin assigned on a node.
 const BINDERS: &[Role] = &[Local, Node, Admin];
-/// The handlers of these two admit an administrator only for what a load test simulates.
+/// The roles that may release addresses. The handler only accepts an administrator's DEL for the
+/// simulated pods of a load test.
 const RELEASERS: &[Role] = &[Local, Node, Admin];
 const FACTS: &[Role] = &[Local, Operator, Admin];
 const OPERATORS: &[Role] = &[Local, Operator, Admin];
@@ -50,15 +57,17 @@ const READERS: &[Role] = &[Local, Operator, Admin, Observer, Member];
 const MEMBERS: &[Role] = &[Member];
 const ANYBODY: &[Role] = &[Local, Node, Operator, Admin, Observer, Member];
 
-/// An ADD may wait for an address for as long as its caller does; 120 s is the longest `deadline_ms`.
+/// The timeout for an ADD, which may wait for an address as long as its caller does. It is one
+/// second more than the largest `deadline_ms` of 120 s.
 const ALLOCATE: Option<Duration> = Some(Duration::from_secs(121));
-/// Everything else is one commit or one read.
+/// The timeout for ordinary calls, which need only a single commit or read.
 const USUAL: Option<Duration> = Some(Duration::from_secs(10));
-/// A query for flows may wait twice for the slowest agent.
+/// The timeout for flow queries, which may have to wait twice for the slowest agent.
 const ASKS_AGENTS: Option<Duration> = Some(Duration::from_secs(30));
-/// A past map stops searching after 6 s, but cannot interrupt a step over 65,536 addresses.
+/// The timeout for an address map. A map of a past time stops its search after 6 s, but cannot
+/// interrupt a step that covers 65,536 addresses.
 const MAP: Option<Duration> = Some(Duration::from_secs(30));
-/// A replica's stream to another is kept for as long as both run.
+/// No timeout. A stream from one replica to another stays open for as long as both are running.
 const KEPT: Option<Duration> = None;
 
 const fn row(method: &'static str, who: &'static [Role], deadline: Option<Duration>) -> Row {
@@ -221,7 +230,7 @@ pub(crate) const TABLE: &[Row] = &[
     ),
 ];
 
-/// The method's row; none = there is no such method.
+/// Returns the access rule for a gRPC method, or `None` if the method is unknown.
 pub(crate) fn find(method: &str) -> Option<&'static Row> {
     TABLE.iter().find(|row| row.method == method)
 }
@@ -229,7 +238,7 @@ pub(crate) fn find(method: &str) -> Option<&'static Row> {
 // === impl Row ===
 
 impl Row {
-    /// Whether this role may call it at all.
+    /// Returns true if this role may call the method. The handler may restrict it further.
     pub fn allows(&self, role: Role) -> bool {
         self.who.contains(&role)
     }
@@ -238,7 +247,8 @@ impl Row {
 // === impl Caller ===
 
 impl Caller {
-    /// Whether the caller may act for this node: a node for itself, others for any.
+    /// Returns true if the caller may act for this node. A node may only act for itself, and every
+    /// other role for any node.
     pub(crate) fn speaks_for(&self, node: &str) -> bool {
         self.role != Role::Node || NodeName::said(&self.name).is_ok_and(|own| own.is_said(node))
     }

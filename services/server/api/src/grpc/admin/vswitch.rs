@@ -1,4 +1,4 @@
-//! vSwitches: create, set, delete, show, list.
+//! Handles the admin calls that create, change, delete, show and list vSwitches.
 
 pub(super) mod cloud;
 pub(super) mod outside;
@@ -23,7 +23,7 @@ use berth_proto::v1;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// What a gateway's field says if there is to be none.
+/// The value of a gateway field that requests a subnet without a gateway.
 const NO_GATEWAY: &str = "none";
 
 pub(super) async fn create(
@@ -53,7 +53,8 @@ pub(super) async fn create(
     made.map_err(Failure::after_it_was_done)
 }
 
-/// One command, so that no pod gets an address before the limits hold.
+/// Combines the creation of a vSwitch and its usage restrictions into one command, so that no pod
+/// can get an address before the restrictions apply.
 fn with_limits(create: CreateVSwitch, limits: Vec<Note>) -> Command {
     if limits.is_empty() {
         return Command::CreateVSwitch(create);
@@ -67,7 +68,8 @@ fn with_limits(create: CreateVSwitch, limits: Vec<Note>) -> Command {
     Command::Import(Import { steps })
 }
 
-/// Without a mask what is not said stays, exclusions and gateways aside.
+/// Changes a vSwitch. If the request has no update mask, most omitted fields keep their values, but
+/// exclusions and gateways are taken from the request.
 pub(super) async fn set(
     service: &AdminService,
     caller: &Caller,
@@ -94,7 +96,8 @@ pub(super) async fn set(
         Some(mask) => set::masked(&request, mask.paths, &row, has_pods)?,
         None => whole(&request, &row)?,
     };
-    // The operator always names these settings, also while an upgrade has not raised the cluster version yet.
+    // Drop empty `outside` settings if the cluster version is too low to store them. The operator
+    // always sends them, even during an upgrade that has not raised the version yet.
     command
         .outside
         .take_if(|new| version < AUDIT && !new.is_set());
@@ -143,7 +146,9 @@ fn whole(request: &v1::SetVSwitchRequest, row: &VSwitch) -> Decoded<SetVSwitch> 
     })
 }
 
-/// A CIDR without a gateway keeps the one that pods go by, if that lies in it.
+/// Returns the subnet to store: the requested one, or the current one if none is requested. A
+/// requested CIDR without a gateway keeps the gateway that pods already use, if that lies within
+/// it.
 fn with_gateway(said: Option<Subnet>, own: Option<Subnet>) -> Option<Subnet> {
     let Some(said) = said else { return own };
     let known = own.and_then(|own| own.gateway);
@@ -218,7 +223,8 @@ pub(super) async fn find(
     Ok(found)
 }
 
-/// A pod whose network has no such bridge may have the address.
+/// Filters the warnings about pods that have a bridge's default gateway address. That is no problem
+/// if the pod's network does not use a bridge as its gateway, and a certain one if it does.
 fn judge(service: &AdminService, row: &mut v1::VSwitch) {
     row.gateways_taken.retain_mut(|taken| {
         let key = taken.allocation.as_ref();
@@ -271,7 +277,8 @@ fn said(request: &v1::SetVSwitchRequest) -> Decoded<SetVSwitch> {
     })
 }
 
-/// With the gateway that its field says: none, or without a word the one by the network's rule.
+/// Decodes a subnet and its gateway. The gateway "none" means that there is no gateway. An empty
+/// gateway means the default for this kind of network.
 fn subnet(
     family: Family,
     (cidr, gateway): (&str, &str),

@@ -1,4 +1,5 @@
-//! CHECK and STATUS, which only read the leader's ledger. Also checks that a DEL's caller may end the attachment.
+//! Handles the CNI commands CHECK and STATUS, which only read the leader's ledger. Also checks that
+//! the caller of a DEL is allowed to release the attachment.
 
 use super::encode::held;
 use super::own_node;
@@ -18,7 +19,8 @@ use berthd_replica::request::Release;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// CHECK: whether all that the attachment holds is among these addresses. Others of them are other plugins', unless Berth has given them to
+/// Handles a CNI CHECK. Succeeds if the request lists all addresses allocated to the attachment.
+/// Additional addresses are assumed to come from other plugins, unless Berth has assigned them to
 /// another pod.
 pub(super) async fn check(
     backend: &Backend,
@@ -34,7 +36,8 @@ pub(super) async fn check(
         let node = ledger.node(row.node).map(|node| node.name.clone());
         Ok::<_, Refusal>((compare(ledger, row, &expected), node))
     });
-    // Another node does not even learn whether the addresses match.
+    // Check the caller before returning the result, so that another node cannot even learn whether
+    // the addresses match.
     let (response, node) = look.await??;
     match node {
         Some(node) => own_node(caller, &node)?,
@@ -43,7 +46,8 @@ pub(super) async fn check(
     Ok(response?)
 }
 
-/// Any number per family: a plugin behind ours may add some.
+/// Parses the addresses of a CHECK. There may be several per IP family, because a later plugin in
+/// the chain can add its own.
 fn listed(texts: &[String]) -> Result<Vec<IpAddr>, Failure> {
     let listed = texts.iter().map(|text| decode::address("addresses", text));
     Ok(listed.collect::<Result<_, _>>()?)
@@ -80,7 +84,8 @@ fn compare(
     })
 }
 
-/// A node may end its own attachments only: not even with another's key does it free another's address.
+/// Checks that the caller may send this DEL. A node may only release its own attachments, even if
+/// it knows the key of another node's attachment.
 pub(super) async fn own_attachment(
     backend: &Backend,
     caller: &Caller,
@@ -99,7 +104,8 @@ pub(super) async fn own_attachment(
         own_node(caller, node)?;
     }
     let Some(key) = request.named.key() else {
-        // Found among its own only.
+        // Without a complete key, the attachment is only searched for on the caller's own node, so
+        // no further check is needed.
         return Ok(());
     };
     let node = backend.reads.read_stale(move |ledger, _| {
@@ -118,7 +124,8 @@ fn is_of_load_test(request: &Release) -> bool {
     names.is_some_and(|(node, cluster)| node.is_load_test() && cluster.is_load_test())
 }
 
-/// Of a node that was removed nobody but an administrator speaks any more.
+/// Refuses a call about an attachment whose node has been removed, if the caller is a node. Only
+/// other roles, such as administrators, may act for a removed node.
 fn decline(caller: &Caller) -> Result<(), Failure> {
     if caller.role != Role::Node {
         return Ok(());
@@ -129,7 +136,7 @@ fn decline(caller: &Caller) -> Result<(), Failure> {
     })
 }
 
-/// STATUS: whether an ADD would be served now.
+/// Handles a CNI STATUS, which reports whether an ADD would currently succeed.
 pub(super) async fn status(
     backend: &Backend,
     caller: &Caller,
@@ -176,7 +183,8 @@ pub(super) async fn status(
         .await
 }
 
-/// The node's zone, or the one that its first ADD would give it: a runtime sends no ADD until STATUS succeeds.
+/// Returns the node's zone. For an unregistered node, returns the zone that its first ADD would
+/// register it in, because a container runtime sends no ADD until STATUS succeeds.
 async fn zone_of(backend: &Backend, node: &NodeName) -> Result<Result<Zone, Obstacle>, Failure> {
     let name = node.clone();
     let registered = backend
@@ -196,13 +204,15 @@ async fn zone_of(backend: &Backend, node: &NodeName) -> Result<Result<Zone, Obst
     }
 }
 
-/// What an ADD would fail of. A runtime may want to tell the two apart: a node whose vSwitch is full still runs its pods.
+/// The reason why an ADD would fail. A container runtime may treat the two cases differently,
+/// because a node whose vSwitch is exhausted can still run its existing pods.
 enum Obstacle {
     Missing(String),
     Exhausted(String),
 }
 
-/// The vSwitches that an ADD in this zone chooses from.
+/// Returns the vSwitches that an ADD in this zone can choose from: only the named one, if `vswitch`
+/// is given.
 fn usable<'a>(
     ledger: &'a Ledger,
     zone: &Zone,
@@ -219,7 +229,7 @@ fn usable<'a>(
     }
 }
 
-/// The reason why an ADD would fail; none = it would be served.
+/// Returns the reason why an ADD on this node would fail, or `None` if it would succeed.
 fn obstacle(
     ledger: &Ledger,
     node: &NodeName,
@@ -249,7 +259,8 @@ fn obstacle(
     )))
 }
 
-/// In every family: free, cooling for a while only, or warm on this node.
+/// Returns true if the node could get an address of every IP family of the vSwitch. An address
+/// counts if it is free, in its cooling period, or already pre-allocated to this node.
 fn has_room(ledger: &Ledger, vswitch: &VSwitch, node: &NodeName) -> bool {
     let Some(counts) = ledger.counts(vswitch.id) else {
         return false;

@@ -1,4 +1,5 @@
-//! Decodes a network's definition.
+//! Decodes the IPAM settings (subnets and ranges) from a network's CNI configuration, which are
+//! sent with an ADD.
 
 use crate::grpc::decode::{self, Decoded, SubnetFields};
 use berth_domain::address::{AddressRange, merge};
@@ -8,8 +9,11 @@ use std::sync::Arc;
 
 const SUBNETS: &str = "definition.subnets";
 const RANGES: &str = "definition.subnets.ranges";
-/// The leader remembers definitions, so their texts are bounded.
+/// The maximum number of messages about refused or unknown configuration keys that are kept. The
+/// leader caches these settings, so their size must be limited.
 const SENTENCES_MAX: usize = 8;
+/// The number of characters at which each text in a network's settings is truncated, to limit the
+/// size of the leader's cache.
 const TEXT_CHARS_MAX: usize = 400;
 
 pub(super) fn decode(said: &v1::NetworkDefinition) -> Decoded<Arc<Definition>> {

@@ -1,4 +1,4 @@
-//! Encodes an attachment's addresses, each with its prefix length and gateway.
+//! Encodes an attachment's addresses for a reply, each with its prefix length and gateway.
 
 use crate::grpc::encode::told;
 use berth_domain::address::{NetworkKind, Subnet};
@@ -38,12 +38,15 @@ pub(super) fn allocated(allocated: &Allocated, facts: &Facts) -> AllocateRespons
     }
 }
 
-/// How a hand-over of these addresses is made safe. Nobody gets a dynamic one by a session's end, so it is never fenced.
+/// Returns the name of the fencing mode that protects this allocation when its addresses move to
+/// another pod. Dynamic addresses are never reassigned because a session ends, so lease and overlay
+/// fencing do not apply to them.
 pub(in crate::grpc) fn fencing(allocation: &Allocation, vswitch: &VSwitch) -> &'static str {
     fencing_of(allocation.claim, vswitch)
 }
 
-/// The same of an address that has this claim.
+/// Returns the name of the fencing mode for an address of this vSwitch, given its claim. Without a
+/// claim, lease and overlay fencing are reported as manual.
 pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> &'static str {
     match (vswitch.fencing(), claim) {
         (Fencing::Lease | Fencing::Overlay, None) => Fencing::Manual.name(),
@@ -51,7 +54,7 @@ pub(in crate::grpc) fn fencing_of(claim: Option<ClaimId>, vswitch: &VSwitch) -> 
     }
 }
 
-/// All addresses of an allocation, IPv4 first.
+/// Encodes all addresses of an allocation, IPv4 first.
 pub(super) fn held(allocation: &Allocation, vswitch: &VSwitch) -> Vec<AssignedAddress> {
     assigned(
         &allocation.addresses,
@@ -61,7 +64,8 @@ pub(super) fn held(allocation: &Allocation, vswitch: &VSwitch) -> Vec<AssignedAd
     )
 }
 
-/// Addresses of one vSwitch, on one ENI.
+/// Encodes addresses that belong to the same vSwitch and the same ENI, each with its prefix length
+/// and gateway.
 pub(in crate::grpc) fn assigned(
     addresses: &[IpAddr],
     eni: Option<&EniId>,
@@ -99,7 +103,8 @@ fn on_the_wire(carrier: &Carrier) -> v1::Carrier {
     }
 }
 
-/// The configured gateway; on a VPC without one, the third address from the end.
+/// Returns the subnet's configured gateway. In a VPC, the default is the third address from the end
+/// of the subnet.
 pub(in crate::grpc) fn gateway(subnet: Option<Subnet>, kind: NetworkKind) -> Option<IpAddr> {
     let subnet = subnet?;
     match (subnet.gateway, kind) {

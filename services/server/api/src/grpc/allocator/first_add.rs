@@ -1,4 +1,5 @@
-//! Calls of a node that the operator reports, and that no agent has registered.
+//! Handles calls from a node that exists in Kubernetes but is not registered yet, because it has no
+//! agent.
 
 use berth_domain::Ledger;
 use berth_domain::row::Certificate;
@@ -8,7 +9,7 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::{Allocate, Allocated, Collect, Collected};
 use std::sync::Arc;
 
-/// Registers the node, and repeats its ADD.
+/// Registers the ADD's node, and then retries the ADD with the remaining time.
 pub(super) async fn allocate(
     backend: &Backend,
     request: &Allocate,
@@ -21,7 +22,8 @@ pub(super) async fn allocate(
     backend.admission.allocate(request).await
 }
 
-/// The same for several interfaces, whose shortest deadline counts.
+/// Registers the node, and then retries an ADD for several interfaces. The registration must finish
+/// within the shortest of their deadlines.
 pub(super) async fn allocate_all(
     backend: &Backend,
     requests: &[Allocate],
@@ -34,7 +36,8 @@ pub(super) async fn allocate_all(
     backend.admission.allocate_all(requests).await
 }
 
-/// A runtime sends a GC when it starts, which is before the node's first ADD.
+/// Handles a CNI GC, which succeeds without doing anything if the node exists in Kubernetes but is
+/// not registered yet. A container runtime sends a GC when it starts, before the node's first ADD.
 pub(super) async fn collect(backend: &Backend, request: Collect) -> Result<Collected, Failure> {
     let node = request.node.clone();
     match backend.admission.collect(request).await {
@@ -50,7 +53,8 @@ pub(super) async fn collect(backend: &Backend, request: Collect) -> Result<Colle
     }
 }
 
-/// Also records the node's certificate, so that its removal revokes that. Returns what is left of the deadline, in ms.
+/// Registers the ADD's node, and records its certificate so that removing the node revokes it.
+/// Returns the time left until the ADD's deadline, in milliseconds.
 async fn join(
     backend: &Backend,
     request: &Allocate,

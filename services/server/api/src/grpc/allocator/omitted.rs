@@ -1,7 +1,8 @@
-//! Calls that leave out `invoked_at_ms`, `boot_id`, the cluster or a DEL's `node`.
+//! Handles calls that omit `invoked_at_ms`, `boot_id`, the cluster, or the `node` of a DEL.
 //!
-//! A shim that never sends them works with every release, so they cannot be required. A call is refused only where the omission would
-//! give a wrong result. That takes a read of the ledger, which complete calls skip.
+//! These fields cannot be made mandatory, because every earlier release accepts a CNI plugin that
+//! never sends them. A call is only refused if the omission would lead to a wrong result. Checking
+//! that needs a read of the ledger, which complete calls skip.
 
 use crate::grpc::decode::{DEFAULT_CLUSTER, Decoded, invalid};
 use berth_domain::Ledger;
@@ -32,12 +33,14 @@ fn needs_boot() -> Refusal {
     )
 }
 
-/// Whether a call has all that puts it in order with the node's other calls.
+/// Returns true if a call has both a boot ID and an invocation time, which are needed to order it
+/// relative to the node's other calls.
 pub(super) fn is_ordered(boot: &BootId, invoked_at_ms: u64) -> bool {
     !boot.as_bytes().is_empty() && invoked_at_ms > 0
 }
 
-/// A repeated ADD that drops its boot id would pass for a reboot, and replace the addresses of a running pod.
+/// Refuses an ADD without a boot ID if the attachment's existing allocation has one. The ADD would
+/// otherwise look like a reboot, and replace the addresses of a running pod.
 pub(super) async fn check_add(backend: &Backend, request: &Allocate) -> Result<(), Failure> {
     if !request.boot.as_bytes().is_empty() {
         return Ok(());
@@ -53,7 +56,8 @@ pub(super) async fn check_add(backend: &Backend, request: &Allocate) -> Result<(
     }
 }
 
-/// The interfaces of `AllocateAll` inherit nothing from each other.
+/// Checks that each optional field is set either on all interfaces of an `AllocateAll` or on none,
+/// because the interfaces do not inherit values from each other.
 pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
     let check = |field, is_missing: fn(&Allocate) -> bool| match requests.iter().any(is_missing)
         && !requests.iter().all(is_missing)
@@ -69,7 +73,8 @@ pub(super) fn check_interfaces(requests: &[Allocate]) -> Decoded<()> {
     check("pod", |one| one.pod.name.as_bytes().is_empty())
 }
 
-/// An interface without a cluster must not fall into the default one while the others name another.
+/// Refuses an `AllocateAll` in which one interface omits the cluster while another names a
+/// non-default cluster. The first would otherwise end up in the default cluster.
 pub(super) fn check_clusters(interfaces: &[AllocateRequest]) -> Decoded<()> {
     let keys = interfaces.iter().flat_map(|request| &request.attachment);
     let mut clusters = keys.map(|key| key.cluster.as_str());
@@ -82,7 +87,8 @@ pub(super) fn check_clusters(interfaces: &[AllocateRequest]) -> Decoded<()> {
     Ok(())
 }
 
-/// Names the missing field if that is why an ADD counts as outdated. Agents leave the time out on purpose.
+/// If an ADD was refused as outdated and lacks its time or boot ID, returns an error that names the
+/// missing field. Requests from agents are left alone, because agents omit the time on purpose.
 pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
     let refusal = match &failure {
         Failure::Interface { why, .. } => why,
@@ -96,7 +102,9 @@ pub(super) fn explain_add(failure: Failure, request: &Allocate) -> Failure {
     }
 }
 
-/// Refuses a DEL that would miss its allocation. One without a boot id takes its ADD's, so that its tombstone stops a copy of that ADD.
+/// Fills in the fields that a DEL has omitted, or refuses it if it would miss its allocation. A DEL
+/// without a boot ID gets that of its ADD, so that the tombstone it leaves also rejects a delayed
+/// copy of that ADD.
 pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
     let asked = request.clone();
     let rows = backend.reads.read(move |ledger| targets(ledger, &asked));
@@ -119,14 +127,17 @@ pub(super) async fn complete_del(backend: &Backend, request: &mut Release) -> Re
     Ok(())
 }
 
-/// Lets a DEL that found nothing stop a late ADD without a cluster: only a complete key leaves a tombstone.
+/// Assigns the default cluster to a DEL that has no cluster and matches no allocation. Only a DEL
+/// with a complete key leaves a tombstone, which is needed to reject a delayed ADD that also omits
+/// the cluster.
 async fn assume_default_cluster(backend: &Backend, request: &mut Release) -> Result<(), Failure> {
     let mut named = request.named.clone();
     named.cluster = ClusterName::new(DEFAULT_CLUSTER).ok();
     let Some(key) = named.key() else {
         return Ok(());
     };
-    // An allocation with this key is another node's, and the DEL must not reach it.
+    // Do not complete the key if an allocation has it. That allocation must be on another node, so
+    // this DEL must not release it.
     let is_free = move |ledger: &Ledger| ledger.allocation(&key).is_none();
     if backend.reads.read(is_free).await? {
         request.named = named;
@@ -134,7 +145,8 @@ async fn assume_default_cluster(backend: &Backend, request: &mut Release) -> Res
     Ok(())
 }
 
-/// Refuses a GC without a cluster if the node's pods in its network are of another cluster than the default one.
+/// Refuses a GC that omits the cluster if the node has allocations in this network that belong to a
+/// cluster other than the default one.
 pub(super) async fn check_gc_cluster(backend: &Backend, request: &Collect) -> Result<(), Failure> {
     let node = request.node.clone();
     let rows = backend.reads.read(move |ledger| on_node(ledger, &node));
@@ -150,7 +162,8 @@ pub(super) async fn check_gc_cluster(backend: &Backend, request: &Collect) -> Re
     Err(invalid("cluster", reason).into())
 }
 
-/// Refuses a GC that would keep a stale allocation, or release one that is newer than its list.
+/// Refuses a GC that omits its time or boot ID, if the omission could make it keep a stale
+/// allocation or release one that is newer than its list.
 pub(super) async fn check_gc(backend: &Backend, request: &Collect) -> Result<(), Failure> {
     if is_ordered(&request.boot, request.invoked_at_ms) {
         return Ok(());
@@ -168,7 +181,8 @@ pub(super) async fn check_gc(backend: &Backend, request: &Collect) -> Result<(),
     Ok(check_order(&rows, &request.boot, request.invoked_at_ms)?)
 }
 
-/// Refuses a call that seems older than one of these ADDs, if a missing field may be the reason.
+/// Refuses a call that appears to be older than the ADD of one of these allocations, if its missing
+/// time or boot ID may be the reason.
 fn check_order(rows: &[Arc<Allocation>], boot: &BootId, invoked_at_ms: u64) -> Decoded<()> {
     let mut later = rows.iter().filter(|row| row.invoked_at_ms > invoked_at_ms);
     match invoked_at_ms {
@@ -178,13 +192,14 @@ fn check_order(rows: &[Arc<Allocation>], boot: &BootId, invoked_at_ms: u64) -> D
     }
 }
 
-/// None if the node is unknown.
+/// Returns the allocations on the named node, or `None` if the node is not registered.
 fn on_node(ledger: &Ledger, name: &NodeName) -> Option<Rows> {
     let node = ledger.node_named(name)?;
     Some(ledger.node_allocations(node.id).cloned().collect())
 }
 
-/// What a DEL means: the allocation with its key, or else what its container has on its node.
+/// Returns the allocations that a DEL refers to: the one with exactly its key, or else those of its
+/// container on its node.
 pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
     let exact = request.named.key();
     let exact = exact.and_then(|key| ledger.allocation(&key).cloned());
@@ -196,7 +211,8 @@ pub(super) fn targets(ledger: &Ledger, request: &Release) -> Rows {
     exact.map_or(rows, |row| vec![row])
 }
 
-/// Container ids are unique only on their node, so without its name only the boot id says which container is meant.
+/// Finds the allocations for a DEL that does not name its node. Container IDs are only unique
+/// within a node, so the boot ID must identify which container is meant.
 async fn targets_by_boot(backend: &Backend, request: &Release) -> Result<Rows, Failure> {
     let (ledger, _) = backend.reads.freeze().await?;
     let named = request.named.clone();

@@ -1,4 +1,4 @@
-//! Decodes the calls of shims and agents.
+//! Decodes and validates the ADD, DEL and GC requests of CNI plugins and agents.
 
 use crate::grpc::authorisation::Role;
 use crate::grpc::decode::{self, Decoded, name, number, optional_name};
@@ -48,7 +48,8 @@ fn deadline(said_ms: u64, default_ms: u64) -> Decoded<u64> {
     }
 }
 
-/// What is not understood says nothing: the node's links are only looked at to choose better.
+/// Decodes the description of the node's main CNI plugin. Addresses that do not parse are ignored,
+/// because they are only a hint for choosing a vSwitch.
 fn plugin(said: MainPlugin) -> request::MainPlugin {
     let addresses = said.addresses.iter().take(limits::LINK_ADDRESSES_MAX);
     request::MainPlugin {
@@ -58,7 +59,8 @@ fn plugin(said: MainPlugin) -> request::MainPlugin {
     }
 }
 
-/// At least one, of one node.
+/// Decodes an ADD for several interfaces. It must have between one and `INTERFACES_MAX` interfaces,
+/// all on the same node.
 pub(super) fn allocate_all(
     caller: &Caller,
     request: AllocateAllRequest,
@@ -105,13 +107,14 @@ pub(super) fn release(caller: &Caller, request: ReleaseRequest) -> Decoded<reque
     })
 }
 
-/// A machine id only says whose boot it is, so it means nothing without one.
+/// Decodes the machine ID. It is ignored without a boot ID, because its only purpose is to identify
+/// the machine that a boot belongs to.
 fn machine(machine_id: &str, boot_id: &str) -> Decoded<Option<MachineId>> {
     let machine = optional_name("machine_id", machine_id, MachineId::new)?;
     Ok(machine.filter(|_| !boot_id.is_empty()))
 }
 
-/// 0 = none.
+/// Decodes a session epoch, where 0 means that the caller has no session.
 fn session(epoch: u64) -> Option<SessionEpoch> {
     (epoch > 0).then_some(SessionEpoch(epoch))
 }

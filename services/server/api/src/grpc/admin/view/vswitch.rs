@@ -1,4 +1,4 @@
-//! vSwitches, every state counted.
+//! Converts vSwitches to API messages, including the number of addresses in each state.
 
 use super::allocation::allocation;
 use super::{Page, page};
@@ -11,9 +11,11 @@ use berth_domain::row::{Reservation, VSwitch};
 use berth_proto::v1;
 use std::net::IpAddr;
 
-/// In one answer; see admin.proto.
+/// The maximum number of addresses used by hosts outside Berth that one reply lists. It is
+/// documented in admin.proto.
 const STRANGERS_MAX: usize = 64;
-/// A page ends with the vSwitch that brings it to so many reservations, so that it fits an answer.
+/// A page of vSwitches ends once it contains this many reservations, so that it fits into one
+/// reply.
 const PAGE_RESERVATIONS: usize = 2_048;
 
 pub(in crate::grpc::admin) fn vswitch_named(
@@ -27,7 +29,8 @@ pub(in crate::grpc::admin) fn vswitch_named(
     })
 }
 
-/// Of nothing that is foreign nobody looks for who has it.
+/// Lists the vSwitch's addresses that a host outside Berth was found to use, each with that host.
+/// The search is limited to the number of foreign addresses, so it costs nothing if there are none.
 fn strangers(ledger: &Ledger, row: &VSwitch) -> Vec<v1::Stranger> {
     let counts = ledger.counts(row.id);
     let families = counts.iter().flat_map(|counts| counts.families());
@@ -106,7 +109,8 @@ fn vswitch(ledger: &Ledger, row: &VSwitch) -> v1::VSwitch {
     }
 }
 
-/// Whether pods of the vSwitch's zone that name none get its addresses.
+/// Returns true if pods in the vSwitch's zone can get its addresses without asking for this vSwitch
+/// by name.
 pub(in crate::grpc::admin) fn is_auto_assigned(ledger: &Ledger, row: &VSwitch) -> bool {
     let zone = ledger.vswitches().filter(|other| other.zone == row.zone);
     !row.is_opt_in(ledger.version(), zone)

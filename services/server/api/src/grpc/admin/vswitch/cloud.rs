@@ -1,4 +1,5 @@
-//! Completes a vSwitch with the cloud's zone and CIDRs, and refuses values that differ from them. The gateway follows from the CIDR.
+//! Completes a cloud vSwitch with the zone and CIDRs that the cloud reports, and refuses values
+//! that differ from those. The gateway is derived from the CIDR.
 
 use super::super::AdminService;
 use super::command;
@@ -11,7 +12,9 @@ use berth_domain::row::VSwitch;
 use berth_proto::v1::CreateVSwitchRequest;
 use berthd_replica::failure::Failure;
 
-/// IPv6 is used only on request: pods of an IPv4 cluster must not get it just because their vSwitch has it.
+/// Returns true if the IPv6 CIDR is "auto", which asks for the one that the cloud reports. IPv6
+/// must be requested explicitly, so that pods of an IPv4 cluster do not get it just because their
+/// vSwitch has it.
 fn is_auto(ipv6_cidr: &str) -> bool {
     ipv6_cidr.trim().eq_ignore_ascii_case("auto")
 }
@@ -63,7 +66,8 @@ fn fill(field: &mut String, value: &str) {
     }
 }
 
-/// For an existing vSwitch, "auto" is the IPv6 CIDR that it has.
+/// Replaces the IPv6 CIDR "auto" with the existing vSwitch's own IPv6 CIDR. Fails if the vSwitch
+/// has none.
 pub(super) fn keep_ipv6(ipv6_cidr: &mut String, row: &VSwitch) -> Decoded<()> {
     if is_auto(ipv6_cidr) {
         let reason = "this vSwitch was created without IPv6; create another one for dual stack";
@@ -76,7 +80,8 @@ pub(super) fn keep_ipv6(ipv6_cidr: &mut String, row: &VSwitch) -> Decoded<()> {
     Ok(())
 }
 
-/// Compares only CIDRs that change, so that a vSwitch which differs already can still be managed.
+/// Checks a vSwitch's new CIDRs against the cloud. Unchanged CIDRs are not checked, so that a
+/// vSwitch which already differs from the cloud can still be changed in other ways.
 pub(super) async fn check_change(
     service: &AdminService,
     row: &VSwitch,

@@ -1,4 +1,5 @@
-//! Decodes how a vSwitch meets hosts outside the cluster. The ledger checks whether the settings go together.
+//! Decodes a vSwitch's settings for traffic with hosts outside the cluster: masquerading,
+//! announcements and routers. The ledger later checks that they are consistent.
 
 use super::super::mask::Mask;
 use crate::grpc::decode::{self, Decoded, invalid, optional_name};
@@ -11,7 +12,7 @@ use ipnet::IpNet;
 const EXEMPT: &str = "outside.masquerade_exempt";
 pub(super) const ROUTERS: &str = "outside.routers";
 
-/// What an update mask may name.
+/// The field paths of these settings that an update mask may name.
 pub(super) const FIELDS: [&str; 6] = [
     "outside",
     "outside.masquerade",
@@ -25,7 +26,8 @@ pub(super) fn decoded(said: &v1::Outside) -> Decoded<Outside> {
     merged(said, &Outside::default(), |_| true)
 }
 
-/// None = the mask names none of the settings.
+/// Applies the settings that the update mask names to `old`, and returns the result. Returns `None`
+/// if the mask names none of them.
 pub(super) fn masked(
     said: Option<&v1::Outside>,
     mask: &Mask,
@@ -71,7 +73,8 @@ fn merged(said: &v1::Outside, old: &Outside, is_named: impl Fn(&str) -> bool) ->
     Ok(new)
 }
 
-/// Also under the names that MetalLB, Cilium and kube-vip use.
+/// Parses an announcement mode. Also accepts the names that MetalLB, Cilium and kube-vip use, such
+/// as "l2" and "arp".
 pub(super) fn announce(text: &str) -> Decoded<Announce> {
     match text
         .trim()
@@ -85,7 +88,7 @@ pub(super) fn announce(text: &str) -> Decoded<Announce> {
     }
 }
 
-/// A CIDR, or one address.
+/// Parses a destination, which is either a CIDR or a single address.
 pub(in crate::grpc::admin) fn destination(field: &'static str, text: &str) -> Decoded<IpNet> {
     let network = match parse::network(text) {
         Err(parse::Error::NoLength(_)) => decode::address(field, text)?.into(),

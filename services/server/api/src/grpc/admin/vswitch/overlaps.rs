@@ -1,4 +1,6 @@
-//! Refuses a CIDR that overlaps what a cluster uses. The facts are not in the log, so the ledger cannot decide this.
+//! Refuses a vSwitch whose CIDR overlaps addresses that a Kubernetes cluster already uses. The
+//! ledger cannot check this, because the operator's reports about Kubernetes are not in the raft
+//! log.
 
 use super::AdminService;
 use crate::grpc::decode::{Decoded, invalid};
@@ -13,11 +15,13 @@ use berthd_replica::failure::Failure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A new leader has the operator's list by then. An operator that is down must not block administrators.
+/// How long to wait for the operator's first report. That is enough after an election, and short
+/// enough that a failed operator does not block administrators.
 const FACTS_WITHIN: Duration = Duration::from_secs(2);
+/// How often to check whether the operator's report has arrived.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// What all clusters use.
+/// The address ranges that are already in use in each Kubernetes cluster.
 pub(in crate::grpc::admin) struct InUse(Vec<Surroundings>);
 
 pub(in crate::grpc::admin) fn names_gateway(request: &CreateVSwitchRequest) -> bool {
@@ -46,7 +50,8 @@ impl InUse {
         command: &CreateVSwitch,
         names_gateway: bool,
     ) -> Decoded<()> {
-        // After a restore, pods may run in the subnet already.
+        // Skip the check during a recovery, because Berth's own pods may already be running in this
+        // subnet. Also skip it for an existing name, which the ledger handles.
         if ledger.is_recovering() || ledger.vswitch_named(&command.name).is_some() {
             return Ok(());
         }
@@ -68,7 +73,8 @@ impl InUse {
         self.check(ledger, row, names_gateway)
     }
 
-    /// An overlap that the stored vSwitch has already is no reason to refuse a change.
+    /// Refuses `row` if it overlaps addresses that a cluster uses. Overlaps that the stored version
+    /// of the vSwitch already has are accepted.
     fn check(&self, ledger: &Ledger, mut row: VSwitch, names_gateway: bool) -> Decoded<()> {
         let by_rule = row
             .subnets()

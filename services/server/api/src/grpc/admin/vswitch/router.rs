@@ -1,7 +1,10 @@
-//! Rewrites a request that states an announced vSwitch's gateway, so that it names a router.
+//! Rewrites a request that gives a gateway for an announced vSwitch, so that it also names this
+//! address as a router.
 //!
-//! The ledger cannot tell a stated gateway from the default one, which may not exist. So nodes use only `Outside::routers`. A range's
-//! router is often outside the range, where it cannot also be the gateway. What does not parse is left to the decoders to refuse.
+//! The ledger cannot distinguish an explicit gateway from the default one, which may not really
+//! exist. So nodes only use `Outside::routers`. The router is often outside the vSwitch's range,
+//! and is then removed from the gateway field. Values that do not parse are left unchanged, for the
+//! decoders to refuse.
 
 use super::outside::{self, ROUTERS};
 use berth_domain::address::{Family, parse};
@@ -32,7 +35,8 @@ pub(super) fn at_create(request: &mut v1::CreateVSwitchRequest) {
 }
 
 pub(super) fn at_set(request: &mut v1::SetVSwitchRequest, row: &VSwitch) {
-    // A request without a mask repeats what its client has read.
+    // Leave a request without an update mask unchanged, because its gateway only repeats what the
+    // client has read.
     let Some(mask) = &mut request.update_mask else {
         return;
     };
@@ -58,7 +62,7 @@ pub(super) fn at_set(request: &mut v1::SetVSwitchRequest, row: &VSwitch) {
             Family::V6 => ("ipv6_gateway", &request.ipv6_gateway),
         };
         let before = row.subnet(family);
-        // The same request may resize the range.
+        // Prefer the CIDR from the request, because the same request may resize the subnet.
         let cidr = parse::network(cidr_text).ok().filter(|_| names(cidr_field));
         let Some(cidr) = cidr.or(before.map(|subnet| subnet.cidr)) else {
             continue;
@@ -90,7 +94,8 @@ fn is_router(gateway: IpAddr, cidr: IpNet, announce: Announce) -> bool {
         && match announce {
             Announce::None => false,
             Announce::Link => true,
-            // Such a subnet is on no link, so no router is in it.
+            // A subnet that is announced by BGP is not on any link, so a router cannot be inside
+            // it.
             Announce::Bgp => !cidr.contains(&gateway),
         }
 }

@@ -1,4 +1,4 @@
-//! Applies a request's named fields to an existing vSwitch.
+//! Applies the fields that a request's update mask names to an existing vSwitch.
 
 use super::super::mask::Mask;
 use super::{outside, subnet};
@@ -23,7 +23,8 @@ const FIELDS: [&str; 8] = [
     "fencing",
 ];
 
-/// The row's own where the mask names nothing else.
+/// Builds the command for a partial update of a vSwitch. Fields that the mask does not name keep
+/// the values from `row`.
 pub(super) fn masked(
     request: &SetVSwitchRequest,
     paths: Vec<String>,
@@ -60,7 +61,9 @@ pub(super) fn masked(
     })
 }
 
-/// A CIDR keeps its gateway, and a gateway its CIDR. A CIDR that leaves its gateway behind gets the default one, unless pods stay in it.
+/// Returns the new subnet of one IP family. Changing only the CIDR keeps the gateway, and changing
+/// only the gateway keeps the CIDR. If the new CIDR no longer contains the gateway, it gets the
+/// default one, unless it is a part of the old CIDR and the vSwitch has pods.
 fn family(
     mask: &Mask,
     request: &SetVSwitchRequest,
@@ -101,8 +104,9 @@ fn family(
     subnet(family, (&cidr, &gateway), row.kind)
 }
 
-/// What an administrator has excluded, as far as it lies in what the subnets are to be. What is excluded by rule is made anew, and a gateway that
-/// another one follows stays excluded: a router may have it still.
+/// Returns the exclusions that an administrator has set, clipped to the new subnets in `after`.
+/// Automatic exclusions are dropped, because they are computed again. A gateway that is replaced
+/// stays excluded, because a router may still use that address.
 fn own_exclusions(row: &VSwitch, after: [Option<Subnet>; 2]) -> Vec<AddressRange> {
     let by_rule = row.subnets();
     let by_rule = merge(
