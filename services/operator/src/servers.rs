@@ -1,5 +1,6 @@
-//! Looks after the chart's servers while nodes come and go: chooses the first one, says where they are, moves their votes, keeps a copy
-//! of their claims, and rebuilds the cluster when their nodes are gone.
+//! Manages the chart's server pods as nodes come and go. It chooses the server that creates the
+//! cluster, publishes the servers' addresses, moves raft votes between nodes, and keeps a copy of
+//! the ledger's claims in Kubernetes. It also rebuilds the cluster if the servers' nodes are lost.
 
 mod apis;
 mod budget;
@@ -46,10 +47,12 @@ use crate::runner::Runner;
 use apis::Apis;
 use isolation::Isolation;
 
-/// A starting pod changes several times a second.
+/// The shortest pause between two rounds of the tasks that watch the server pods. A starting pod
+/// changes several times a second, and one round should cover those changes.
 const GATHER: Duration = Duration::from_millis(500);
 
-/// Runs the tasks that need no answer from Berth, whose servers may be waiting for them.
+/// Runs the tasks that do not call Berth's servers: provisioning volumes, publishing addresses and
+/// assisting rollouts. The servers may need these in order to start.
 pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runner) -> Infallible {
     let apis = &Apis::new(arguments, kubernetes);
     let pods = arguments
@@ -76,8 +79,9 @@ pub async fn run(arguments: &Arguments, kubernetes: &kube::Client, runner: &Runn
     }
 }
 
-/// Runs the tasks that ask the servers. `restores` changes when Kubernetes' own data have gone back.
-/// Returns when another operator should take over.
+/// Runs the tasks that call Berth's servers: managing the raft membership and copying the ledger.
+/// `restores` is notified when Kubernetes' etcd was restored. Returns only if this operator cannot
+/// reach the servers and another one should take over.
 pub async fn manage(
     arguments: &Arguments,
     kubernetes: &kube::Client,
@@ -109,7 +113,7 @@ fn follow_pods(apis: &Apis, runner: &Runner, selector: &str) -> Cache<Pod> {
     )
 }
 
-/// The pod's node. None = it waits for one.
+/// Returns the name of the pod's node, or `None` if the pod is not scheduled yet.
 fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }

@@ -1,4 +1,4 @@
-//! Reads and writes the objects of the servers' namespace.
+//! Provides Kubernetes API clients and helpers for the objects in the servers' namespace.
 
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -17,15 +17,17 @@ use crate::arguments::Arguments;
 use crate::events::{warn_once, warning};
 use crate::failure::{FORBIDDEN, Failure, within};
 
+/// The Kubernetes API clients that the tasks for managing the servers share.
 pub struct Apis {
     pub kubernetes: kube::Client,
     namespace: String,
-    /// Selects the servers' StatefulSet and pods.
+    /// The label selector for the servers' StatefulSet and pods.
     pub selector: ListParams,
     pub pods: Api<Pod>,
     pub claims: Api<PersistentVolumeClaim>,
     pub volumes: Api<PersistentVolume>,
-    /// The folder on the nodes in which the operator makes volumes. None = they are of another class.
+    /// The folder on the nodes in which the operator creates the servers' volumes. `None` if
+    /// another StorageClass provides the volumes.
     pub volumes_folder: Option<PathBuf>,
     pub nodes: Api<Node>,
     pub maps: Api<ConfigMap>,
@@ -56,7 +58,8 @@ impl Apis {
         Ok(within(self.of().list(&self.selector)).await?.items.pop())
     }
 
-    /// Returns an empty ConfigMap if there is none, or if a role that was written for an earlier release cannot read it.
+    /// Fetches the named ConfigMap. Returns an empty one if it does not exist, or if the operator's
+    /// role comes from an earlier release and may not read it.
     pub async fn map(&self, name: &str) -> Result<ConfigMap, Failure> {
         match within(self.maps.get_opt(name)).await {
             Err(failure) if failure.is(FORBIDDEN) => Ok(ConfigMap::default()),
@@ -64,13 +67,13 @@ impl Apis {
         }
     }
 
-    /// Logs a note about the servers, and writes it as an event.
+    /// Logs a message about the servers, and records it as a warning event on the given object.
     pub async fn report(&self, regarding: ObjectReference, reason: &str, note: &str) {
         warn_once(&self.kubernetes, warning(regarding, ("Move", reason), note)).await;
     }
 }
 
-/// The text under one of a ConfigMap's keys; empty if there is none.
+/// Returns the value of a ConfigMap's key, or an empty string if the key is missing.
 pub fn value<'a>(map: &'a ConfigMap, key: &str) -> &'a str {
     map.data
         .as_ref()
@@ -78,7 +81,8 @@ pub fn value<'a>(map: &'a ConfigMap, key: &str) -> &'a str {
         .map_or("", String::as_str)
 }
 
-/// Creates or replaces the object. Fails if it has changed since it was read, so two operators never both succeed.
+/// Creates the object if it has no name yet, and otherwise replaces it. Fails if another client has
+/// written it since it was read, so two operators never both succeed.
 pub async fn save<K>(api: &Api<K>, name: &str, mut object: K) -> Result<K, Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned + Serialize,
@@ -90,7 +94,8 @@ where
     }
 }
 
-/// Deletes this very object, and no later one of its name.
+/// Deletes the object with a uid precondition, so that a newer object with the same name is not
+/// deleted by mistake.
 pub async fn delete<K>(api: &Api<K>, object: &K) -> Result<(), Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned,

@@ -1,4 +1,5 @@
-//! Keeps one operator running while a server's eviction would wait for it. Otherwise a drain of all nodes could never end.
+//! Manages a PodDisruptionBudget that keeps one operator running while a server's eviction depends
+//! on the operator. Without it, a drain of all nodes might never finish.
 
 use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
@@ -13,7 +14,8 @@ use crate::failure::{Failure, within};
 const NAME: &str = "berth-operator";
 pub const OPERATORS: &str = "app.kubernetes.io/name=berth,app.kubernetes.io/component=operator";
 
-/// Whether an operator can run wherever a server does. If not, the budget could hold a drain that no step would end.
+/// Returns true if there is a second operator pod, and operators can run on every node that has a
+/// server. Otherwise the budget could block a drain indefinitely.
 pub fn is_possible(snapshot: &Snapshot) -> bool {
     let mut nodes = snapshot
         .servers
@@ -23,7 +25,8 @@ pub fn is_possible(snapshot: &Snapshot) -> bool {
     second.is_some_and(|spec| nodes.all(|node| is_selected(node, spec)))
 }
 
-/// Creates or deletes the budget. It belongs to the servers' StatefulSet, so an uninstall deletes it too.
+/// Creates or deletes the operator's PodDisruptionBudget. The servers' StatefulSet owns it, so an
+/// uninstall deletes it too.
 pub async fn set(apis: &Apis, snapshot: &Snapshot, is_needed: bool) -> Result<(), Failure> {
     let budgets = apis.of::<PodDisruptionBudget>();
     match within(budgets.get_opt(NAME)).await? {

@@ -1,6 +1,8 @@
-//! Keeps a copy of the claims and settings in Kubernetes. The leader makes it; this module only stores it.
+//! Stores a copy of the ledger's claims and settings in Kubernetes, for rebuilding the cluster. The
+//! leader produces the copy, and this module only stores it.
 //!
-//! The parts are Secrets in one of three slots. A new copy goes into a slot that the ConfigMap does not name, and counts once it does.
+//! The copy is split across Secrets in one of three slots. A new copy is written to a slot that the
+//! ConfigMap `berth-copy` does not reference, and takes effect when that ConfigMap is updated.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,17 +26,23 @@ use crate::chain;
 use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError, is_outage};
 
+/// The slots that can hold a copy: one for the current copy, one for the previous copy, and one for
+/// the copy being written.
 const SLOTS: [&str; 3] = ["a", "b", "c"];
-/// Kubernetes' limit for a Secret's data.
+/// The most data that Kubernetes allows in one Secret.
 const SECRET_BYTES_MAX: usize = 1 << 20;
+/// How often the leader is asked whether the claims or settings have changed.
 const ASK_EVERY: Duration = Duration::from_secs(2);
+/// The longest wait for each message of the leader's stream of the copy.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// The Secrets are compared with the ledger this often, because somebody may have deleted one.
+/// How often the Secrets are rewritten if they differ from the ledger, even without a ledger
+/// change. This restores a Secret that was deleted.
 const VERIFY_EVERY: Duration = Duration::from_secs(300);
+/// How long updates may fail before the stored copy is treated as out of date.
 const STALE_AFTER: Duration = Duration::from_secs(30);
-/// The ConfigMap's key that says why the ledger has moved on without the copy.
+/// The key in the ConfigMap `berth-copy` that explains why the stored copy is out of date.
 const PROBLEM: &str = "problem";
-/// The first Secret's key with the nodes' last addresses.
+/// The key, in the copy's first Secret, that holds the last known addresses of the nodes.
 const NODES: &str = "nodes";
 const IS_BEHIND: &str = "the servers' ledger lacks changes that Kubernetes' copy of the claims and settings has, so the operator \
     neither updates that copy nor rebuilds from it. To go back to the copy, run `kubectl berth restore --force --copy only`; to keep the \
@@ -45,7 +53,8 @@ const IS_TOO_LARGE: &str = "the claims and settings no longer fit into Kubernete
 
 type Part = BTreeMap<String, ByteString>;
 
-/// The ConfigMap that describes the copies.
+/// The ConfigMap `berth-copy`, which describes the current and previous copies of the ledger and
+/// names their slots.
 pub struct Manifest(ConfigMap);
 
 impl Manifest {
@@ -57,7 +66,7 @@ impl Manifest {
         LedgerCopy::decode(&self.0.binary_data.as_ref()?.get(key)?.0[..]).ok()
     }
 
-    /// Why the copy is out of date; empty if it is not.
+    /// Returns the reason why the stored copy is out of date, or an empty string if it is current.
     pub fn problem(&self) -> &str {
         value(&self.0, PROBLEM)
     }
@@ -81,7 +90,8 @@ impl Manifest {
             .unwrap_or_default()
     }
 
-    /// The last copy from before a recovery stays as the previous one.
+    /// Makes `copy` the current copy. If the cluster was recovered since the old copy was made, the
+    /// old one is kept as the previous copy.
     fn replace(&mut self, copy: &LedgerCopy) {
         let position = copy.position.clone().unwrap_or_default();
         let former = self.copy(CURRENT).filter(|old| {
@@ -100,15 +110,16 @@ impl Manifest {
     }
 }
 
+/// The state of the task that keeps the copy of the ledger in Kubernetes current.
 struct Keeper<'a> {
     apis: &'a Apis,
     berth: &'a Client,
-    /// The last revision at which the copy was current.
+    /// The last ledger revision at which the stored copy was known to be current.
     checked_revision: u64,
-    /// The ConfigMap's version at that time.
+    /// The resource version of the ConfigMap `berth-copy` when `checked_revision` was set.
     version: Option<String>,
     verified_at: Instant,
-    /// Since when every write of a new copy has failed.
+    /// The time since which every attempt to store a new copy has failed.
     unstored_since: Option<Instant>,
 }
 
@@ -144,7 +155,8 @@ pub async fn keep(
                 if is_cut_off {
                     mark_stale(apis).await?;
                 }
-                // Without a leader the ledger stands still.
+                // The ledger cannot change without a leader, so an outage does not make the copy
+                // stale.
                 if is_outage(&*error) {
                     worked_at = Instant::now();
                 } else if worked_at.elapsed() > STALE_AFTER {
@@ -158,7 +170,8 @@ pub async fn keep(
     .await
 }
 
-/// Keeps the operator from rebuilding with a copy that the ledger has left behind. The next stored copy ends that.
+/// Marks the stored copy as out of date, so that no operator rebuilds the cluster from it. Storing
+/// the next copy clears the mark.
 async fn mark_stale(apis: &Apis) -> Result<(), Failure> {
     let mut manifest = Manifest::read(apis).await?;
     if manifest.problem().is_empty() {
@@ -169,7 +182,8 @@ async fn mark_stale(apis: &Apis) -> Result<(), Failure> {
 }
 
 impl Keeper<'_> {
-    /// Returns the manifest's problem.
+    /// Fetches a new copy from the leader if the ledger has changed, and stores it. Returns the
+    /// reason why the stored copy is out of date, or an empty string.
     async fn reconcile(&mut self) -> Result<String, TaskError> {
         let mut manifest = Manifest::read(self.apis).await?;
         if manifest.0.resource_version() != self.version
@@ -215,7 +229,8 @@ impl Keeper<'_> {
         self.unstored_since = stored
             .is_err()
             .then(|| self.unstored_since.unwrap_or_else(Instant::now));
-        // The next operator must not take this copy for current.
+        // Record the lasting failure in the ConfigMap, so that another operator does not treat the
+        // old copy as current.
         if self
             .unstored_since
             .is_some_and(|since| since.elapsed() > STALE_AFTER)
@@ -231,7 +246,8 @@ impl Keeper<'_> {
         Ok(manifest.problem().to_owned())
     }
 
-    /// Writes only the parts that the slot lacks.
+    /// Writes the parts of `copy` to Secrets, and records it in `manifest`. Secrets that already
+    /// have the right data are skipped.
     async fn store(
         &self,
         manifest: &mut Manifest,
@@ -272,7 +288,7 @@ fn encode_nodes(nodes: &[CopiedNode]) -> ByteString {
     ByteString(json!(by_name).to_string().into_bytes())
 }
 
-/// The last addresses of the ledger's nodes, by their names.
+/// Reads the last known addresses of the ledger's nodes from the stored copy, keyed by node name.
 pub async fn nodes(
     apis: &Apis,
     copy: &LedgerCopy,

@@ -1,4 +1,5 @@
-//! Gathers what the servers and the nodes say of their disks, and publishes it for berthctl.
+//! Collects the servers' and nodes' reports about the Berth data on their disks, and publishes the
+//! result for berthctl.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,36 +22,44 @@ use super::snapshot::Snapshot;
 use super::survey::Folders;
 use crate::failure::Failure;
 
+/// The timeout for asking a server about its disk.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-/// berthctl starts a pod for each published folder.
+/// The most data folders to publish. The number is limited because berthctl starts a pod for each
+/// of them.
 const PUBLISHED_MAX: usize = 12;
 
-/// One folder with data.
+/// A folder with server data on one node.
 #[derive(Clone, Debug, Default)]
 pub struct Data {
     pub node: String,
-    /// It has no name if it is a volume of another class.
+    /// The folder's name and summary. The name is empty if another StorageClass provides the
+    /// volume.
     pub folder: Folder,
-    /// The server whose claim has it.
+    /// The name of the server whose PVC is bound to this folder, if there is one.
     pub server: Option<String>,
-    /// The word for its ledger, if that is an earlier installation's or has replaced the running one.
+    /// An identifier for the folder's ledger, if that ledger belongs to an earlier installation or
+    /// has replaced the running one.
     pub other_ledger: Option<String>,
 }
 
-/// All data that are known in one round.
+/// All server data that the operator has found on the nodes in one round.
 #[derive(Default)]
 pub struct Inventory {
     pub data: Vec<Data>,
-    /// The installation that goes on. None = Kubernetes has no copy.
+    /// Identifies the current installation, according to the copy of the ledger in Kubernetes.
+    /// `None` if there is no such copy.
     pub lineage: Option<Lineage>,
-    /// Whether the nodes can be asked. If not, the role is that of an earlier chart.
+    /// True if the operator can ask the nodes for their folders. It cannot if its role comes from
+    /// an earlier chart.
     pub is_surveyed: bool,
-    /// Before a cluster has begun, the retained volumes of other classes. Only a pod could read them.
+    /// The PersistentVolumes of other StorageClasses that earlier servers left behind. Only a pod
+    /// could read their contents. This is filled only before a cluster has been created.
     pub retained_volumes: Vec<String>,
     pub published: ConfigMap,
 }
 
-/// Asks each server that may have no cluster.
+/// Asks the running servers about their disks, and stores the answers in `snapshot`. While there is
+/// a leader, ready servers are skipped because they are known to be in the cluster.
 pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bool) {
     let clients = berth.within(ANSWER_WITHIN).each();
     let asked = snapshot.servers.iter_mut();
@@ -61,7 +70,8 @@ pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bo
         let (_, client) = clients.get(super::record::ordinal(&name)?)?;
         let answer = client.get_disk(Default::default()).await.ok()?;
         let disk: Disk = serde_json::from_str(&answer.json).ok()?;
-        // After a restore of etcd, a forgotten pod of this name may still answer.
+        // Check that the answer comes from this pod. After a restore of etcd, a pod with the same
+        // name that Kubernetes has forgotten may still be running.
         let is_this_pod =
             disk.server == name && (disk.own.name.is_empty() || disk.own.name == server.folder);
         server.disk = is_this_pod.then_some(disk);
@@ -70,7 +80,8 @@ pub async fn ask_servers(berth: &Client, snapshot: &mut Snapshot, has_leader: bo
     .await;
 }
 
-/// Joins the answers. A server's word about its node is newer than the node's own.
+/// Merges the nodes' folder lists with the servers' answers, most recently changed first. A
+/// server's answer replaces its node's list, because it is more recent.
 pub fn gather(snapshot: &Snapshot, mut folders: Folders) -> Vec<Data> {
     let mut mounts = BTreeMap::new();
     for server in &snapshot.servers {
@@ -108,7 +119,9 @@ impl Data {
         }
     }
 
-    /// Names the ledger if the cluster must not pass it in silence. `running` is none before a cluster has begun.
+    /// Returns an identifier for this folder's ledger if it is a different ledger that an
+    /// administrator must be told about. `running` describes the running cluster, and is `None`
+    /// before one has been created.
     fn other_ledger(&self, running: Option<&Summary>) -> Option<String> {
         let Some(own) = &self.folder.summary else {
             return (running.is_none() && self.server.is_none()).then(|| self.folder.name.clone());
@@ -141,7 +154,9 @@ impl Inventory {
         })
     }
 
-    /// Marks the data of other ledgers, beside this leader or before a cluster has begun.
+    /// Marks the folders that hold a different ledger than the running cluster's. This is only
+    /// possible if the leader's member `list` matches the copy in Kubernetes, or if no cluster has
+    /// been created yet.
     pub fn mark_other_ledgers(&mut self, list: Option<&ListMembersResponse>, has_begun: bool) {
         let running = self.lineage.as_ref().zip(list);
         let running = running.filter(|(copy, list)| copy.summary.cluster_id == list.cluster_id);
@@ -162,7 +177,8 @@ impl Inventory {
             .any(|decided| decided == word)
     }
 
-    /// The other ledgers that no person has decided about, each with its word and in a sentence.
+    /// Returns the other ledgers on disk that no administrator has decided about yet. Each entry
+    /// has the ledger's identifier and a description.
     fn undecided(&self) -> Vec<(&str, String)> {
         let mut all = Vec::new();
         for data in self
@@ -188,7 +204,8 @@ impl Inventory {
         all
     }
 
-    /// Asks a person to decide about another ledger, if there is one.
+    /// Returns a message that asks an administrator to continue with or dismiss another ledger, if
+    /// one was found on disk.
     pub fn other_ledger(&self) -> Option<String> {
         let (_, found) = self.undecided().into_iter().next()?;
         Some(format!(
@@ -197,7 +214,8 @@ impl Inventory {
         ))
     }
 
-    /// Chooses among the data that have a summary, and returns those too. `obstacle` says why the caller cannot use some.
+    /// Chooses the data to restore the cluster from. Returns the plan, and the folders that its
+    /// indexes refer to. `obstacle` returns the reason if the caller cannot use a folder.
     pub fn choose(
         &self,
         obstacle: impl Fn(&Data, &Summary) -> Option<&'static str>,
@@ -218,7 +236,9 @@ impl Inventory {
         (choose(&candidates, self.lineage.as_ref()), described)
     }
 
-    /// `waiting` says why there is no leader. Beside a leader, the servers' own folders are left out, because they keep changing.
+    /// Writes the folders that were found to the ConfigMap `berth-disks`. `waiting` explains why
+    /// there is no leader. While there is a leader, the running servers' own folders are omitted,
+    /// because they change constantly.
     pub async fn publish(
         &self,
         apis: &Apis,

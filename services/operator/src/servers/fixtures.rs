@@ -1,4 +1,4 @@
-//! Snapshots of small clusters, for the tests.
+//! Builds snapshots of small clusters for tests.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ fn object<K: DeserializeOwned>(value: Value) -> K {
     serde_json::from_value(value).expect("an object")
 }
 
-/// `ready` is the status of the condition Ready.
+/// Builds the Node `n{number}`, whose `Ready` condition has the status `ready`.
 pub fn node(number: u64, ready: &str) -> Arc<Node> {
     let name = format!("n{number}");
     Arc::new(object(json!({
@@ -26,7 +26,8 @@ pub fn node(number: u64, ready: &str) -> Arc<Node> {
     })))
 }
 
-/// The folder of a member. The last digit of its id is its server's number.
+/// Builds the data folder of a raft member. The last digit of `member_id` is used as its server's
+/// number.
 pub fn folder(member_id: u64, voters: &[u64], revision: u64) -> Folder {
     let summary = Summary {
         cluster_id: "first".into(),
@@ -45,7 +46,7 @@ pub fn folder(member_id: u64, voters: &[u64], revision: u64) -> Folder {
     }
 }
 
-/// A server that runs on the node of its number, and is not ready.
+/// Builds the server `berth-{number}`, which runs on the node `n{number}` and is not ready.
 pub fn server(number: u64, state: State, own: Folder) -> Server {
     let node = format!("n{number}");
     Server {
@@ -66,7 +67,8 @@ pub fn server(number: u64, state: State, own: Folder) -> Server {
     }
 }
 
-/// The ready nodes n0 to n4. `reported` has the folders of n3 and n4.
+/// Builds a snapshot with the ready nodes n0 to n4. `reported` holds the folders that n3 and n4
+/// report, in that order.
 pub fn snapshot(servers: Vec<Server>, reported: &[Folder]) -> Snapshot {
     let mut snapshot = Snapshot {
         set: object(json!({"metadata": {"annotations": {"berth.io/replicas": "3"}}})),

@@ -1,4 +1,5 @@
-//! Chooses the server that creates a new cluster, unless an earlier installation has left its ledger.
+//! Chooses the server that creates a new cluster. No server is chosen while an earlier
+//! installation's ledger is on disk and awaits a decision.
 
 use std::time::Duration;
 
@@ -14,19 +15,23 @@ use super::snapshot::{Snapshot, Timers};
 use super::{nodes, volumes};
 use crate::failure::{Failure, within};
 
-/// A node with a retained volume gets this time to start its agent, and to say what is left of the volume.
+/// How long to wait for a node that has an earlier server's volume to start its agent and report
+/// the volume's contents.
 const REPORTED_WITHIN: Duration = Duration::from_secs(90);
+/// How often the PersistentVolumes are listed again while no cluster has been created.
 const LIST_EVERY: Duration = Duration::from_secs(20);
 
+/// The state for choosing the server that creates a new cluster.
 #[derive(Default)]
 pub struct Founding {
-    /// The volumes that earlier servers have left.
+    /// The PersistentVolumes that earlier servers have left behind.
     retained: Vec<PersistentVolume>,
     listed_at: Option<Instant>,
 }
 
 impl Founding {
-    /// The members of the new cluster. It has none while it must wait.
+    /// Returns the initial members of the new cluster. The result is empty while cluster creation
+    /// has to wait.
     pub async fn members(
         &mut self,
         apis: &Apis,
@@ -68,7 +73,8 @@ impl Founding {
     }
 }
 
-/// `kubectl berth recover` binds a volume to the claim berth-survivor while it reads it.
+/// Returns true if the volume was left behind by an earlier server. That includes a volume bound to
+/// the PVC `berth-survivor`, which `kubectl berth recover` uses while reading it.
 fn is_retained(volume: &PersistentVolume) -> bool {
     let volume = serde_json::json!(volume);
     let claim = volume["spec"]["claimRef"]["name"]
@@ -81,7 +87,8 @@ fn is_retained(volume: &PersistentVolume) -> bool {
     claim == "berth-survivor" || was_a_servers && volume["status"]["phase"] == "Released"
 }
 
-/// The choice of the first server stands for as long as its claim exists, which may hold a cluster already.
+/// Returns true if the PVC of the server that was chosen to create the cluster still exists. The
+/// choice must not change while it does, because the volume may already hold a cluster.
 async fn has_first_claim(apis: &Apis, members: &Members) -> Result<bool, Failure> {
     let Some(name) = members
         .voters

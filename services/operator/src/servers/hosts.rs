@@ -1,7 +1,8 @@
-//! Publishes on which node's address each server is, as a hosts file in a ConfigMap.
+//! Publishes the node address of each server as a hosts file in a ConfigMap.
 //!
-//! Servers are known by the addresses of their Services, which never change. But those lead nowhere without kube-proxy, and to a
-//! node's old address for as long as the pod's status has that.
+//! Clients know the servers by their Services' addresses, which never change. But those addresses
+//! do not work without kube-proxy, and they lead to a node's old address as long as the pod's
+//! status still shows it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -19,28 +20,30 @@ use crate::failure::{Failure, within};
 
 pub const CONFIG_MAP: &str = "berth-hosts";
 const KEY: &str = "hosts";
-/// The last word of the collector's line.
+/// The name that ends the trace collector's line in the hosts file.
 const COLLECTOR: &str = "berth-trace-collector";
 /// Set by the operator on the servers' pods: the version of the ConfigMap berth-hosts.
 const VERSION: &str = "berth.io/hosts-version";
 
+/// Keeps the ConfigMap `berth-hosts`, which maps the servers to their nodes' addresses, up to date.
 pub struct Publisher<'a> {
     apis: &'a Apis,
     services: Api<Service>,
-    /// The host name of the traces' collector, if that may be a Service's.
+    /// The host name of the trace collector, if it may be the name of a Service.
     collector: Option<String>,
 }
 
-/// Where one server is, or the collector.
+/// The hosts file entry for one server or for the trace collector.
 #[derive(Default)]
 struct Location {
-    /// Of its endpoints.
+    /// The host that clients have in their URLs. For a server, this is its Service's cluster IP.
     host: String,
     addresses: Vec<String>,
 }
 
 impl<'a> Publisher<'a> {
-    /// A collector without a namespace in its name is in the servers' namespace.
+    /// Creates the publisher. If the `collector` host name has no namespace, its Service is looked
+    /// up in the servers' namespace.
     pub fn new(apis: &'a Apis, collector: Option<String>) -> Self {
         Self {
             apis,
@@ -49,19 +52,22 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    /// Each pod has a Service of its name.
+    /// Updates the hosts file with the locations of the server `pods`. Each pod has a Service with
+    /// the same name.
     pub async fn reconcile(&self, pods: &[Pod]) -> Result<(), Failure> {
         let mut found = BTreeMap::new();
         for pod in pods {
             found.extend(self.locate(pod).await?.map(|place| (pod.name_any(), place)));
         }
-        // The servers must find each other also if the collector's Service cannot be read.
+        // Return a collector error only at the end, so that the servers' addresses are published
+        // even if its Service cannot be read.
         let mut collector = self.locate_collector().await;
         if let Ok(location) = &mut collector {
             found.insert(COLLECTOR.to_owned(), std::mem::take(location));
         }
         let version = self.publish(&found).await?.resource_version();
-        // A kubelet renews a pod's files every minute or so, and at once when the pod changes.
+        // Annotate each pod with the ConfigMap's version. A kubelet refreshes mounted files only
+        // about once a minute, but does so immediately when the pod changes.
         for pod in pods {
             if node_of(pod).is_some() && pod.annotations().get(VERSION) != version.as_ref() {
                 let patch = Patch::Merge(json!({"metadata": {"annotations": {VERSION: version}}}));
@@ -76,7 +82,8 @@ impl<'a> Publisher<'a> {
         collector.map(drop)
     }
 
-    /// The collector's location, which has no address if its Service is missing or headless.
+    /// Looks up the trace collector's Service. The result has no address if the Service is missing
+    /// or headless.
     async fn locate_collector(&self) -> Result<Location, Failure> {
         let Some(host) = &self.collector else {
             return Ok(Location::default());
@@ -123,12 +130,14 @@ impl<'a> Publisher<'a> {
     }
 }
 
-/// The hosts file in the ConfigMap.
+/// Returns the text of the hosts file in the ConfigMap.
 pub fn text(map: &ConfigMap) -> &str {
     value(map, KEY)
 }
 
-/// A server that is nowhere keeps its lines until another has its node. Most come back, and every change goes to all nodes.
+/// Returns the hosts file `before`, updated with the locations in `found`. A server without a
+/// location keeps its old lines until another server takes its node. Most servers come back, and
+/// every change is sent to all nodes.
 fn updated(before: &str, found: &BTreeMap<String, Location>) -> String {
     let mut lines: BTreeMap<&str, String> = BTreeMap::new();
     let taken = Vec::from_iter(found.values().flat_map(|location| &location.addresses));

@@ -1,4 +1,5 @@
-//! Tells an operator that cannot reach the servers from servers that have no leader. Pure.
+//! Distinguishes an operator that cannot reach the servers from servers that have no leader. This
+//! module does no I/O.
 
 use std::time::Duration;
 
@@ -7,23 +8,28 @@ use k8s_openapi::api::core::v1::Pod;
 use super::snapshot::{Snapshot, Timers};
 use super::{is_ready, node_of, nodes};
 
-/// Longer than Kubernetes needs to notice a dead node, whose pods look ready until then.
+/// How long the leader must be unreachable, while servers look ready, before the operator considers
+/// itself cut off. It is longer than Kubernetes needs to detect a dead node, whose pods look ready
+/// until then.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(60);
 
-/// Whether the leader can be reached from this operator's node.
+/// Whether this operator is cut off from the servers' leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Isolation {
-    /// A leader answers, or there is none.
+    /// The operator is not cut off: either the leader answers, or the servers have no leader.
     #[default]
     None,
-    /// The servers go on without this operator, and no other operator runs.
+    /// The servers have a leader that this operator cannot reach, and no other operator is running.
     Alone,
-    /// The servers go on without this operator, and another one may reach them.
+    /// The servers have a leader that this operator cannot reach, and another running operator may
+    /// be able to.
     Replaceable,
 }
 
 impl Isolation {
-    /// A server is ready only while it reaches a leader.
+    /// Determines whether the operator is cut off. `has_answer` is true if the leader answered in
+    /// this round. A ready server pod shows that a leader exists, because a server is ready only
+    /// while it reaches one.
     pub fn of(snapshot: &Snapshot, has_answer: bool, timers: &mut Timers) -> Self {
         let works = |pod: &&Pod| {
             let node = snapshot.node(|node| node.metadata.name.as_deref() == node_of(pod));

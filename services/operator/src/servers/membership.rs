@@ -1,4 +1,5 @@
-//! Records the cluster's members, or chooses the first one, and carries out what `plan` and `votes` derive from them.
+//! Runs the controller for the servers' raft membership. It records the members or chooses the
+//! first one, and carries out the steps that the modules `plan` and `votes` compute.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -30,13 +31,17 @@ use crate::failure::{Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::subnets;
 
+/// How long each round waits for the leader's member list before it continues without one.
 const LEADER_WITHIN: Duration = Duration::from_secs(2);
-/// Pods wait for each step of a rebuild, so its rounds have no pause for this long.
+/// For this long after a rebuild starts, rounds follow each other without waiting for a trigger,
+/// because new pods are waiting for the rebuild.
 const REBUILT_WITHIN: Duration = Duration::from_secs(60);
-/// Longer than the scheduler's backoff, so that a waiting voter is next in its queue.
+/// How long a non-voting server must occupy a node that a voter needs before its pod is deleted. It
+/// is longer than the scheduler's backoff, so that the waiting voter is next in the scheduler's
+/// queue.
 const IN_THE_WAY_FOR: Duration = Duration::from_secs(20);
 
-/// The controller for the servers of one namespace.
+/// The controller that matches the servers and their raft membership to the cluster's nodes.
 pub struct Membership<'a> {
     apis: &'a Apis,
     berth: &'a Client,
@@ -48,7 +53,7 @@ pub struct Membership<'a> {
     timers: Timers,
     survey: Survey,
     founding: Founding,
-    /// Starts the next round at once.
+    /// Sending on this channel triggers the next round immediately.
     again: watch::Sender<()>,
     pub isolation: watch::Sender<Isolation>,
 }
@@ -106,7 +111,8 @@ impl<'a> Membership<'a> {
         else {
             return Ok(());
         };
-        // A new leader lists itself without a name until it has registered.
+        // Ignore a member list in which the leader has no name. A new leader lists itself that way
+        // until it has registered.
         let is_whole = |list: &ListMembersResponse| {
             list.members
                 .iter()
@@ -156,7 +162,8 @@ impl<'a> Membership<'a> {
             layout = snapshot.layout(&members, list.as_ref(), &mut self.timers);
         }
         let step = next_step(&layout).filter(|_| may_act);
-        // The record and the marks come before the step, so that neither a crash nor an eviction can come in between.
+        // Save the members and update the pods' labels before taking the step, so that a crash or
+        // an eviction cannot come between the step and its record.
         if let Some(Step::Remove(name) | Step::Discard(name)) = &step {
             members
                 .retiring
@@ -180,7 +187,8 @@ impl<'a> Membership<'a> {
             rebuild: self.rebuilder.lock.as_ref(),
             declared: &json!(snapshot.set.spec)["template"]["metadata"]["annotations"],
         };
-        // The proof's times must not depend on the writes below.
+        // Check this result only after the rebuilder has run. A failed write must not reset the
+        // timers with which the rebuilder confirms a loss of data.
         let pods_kept = pods::keep(self.apis, &snapshot, &state).await;
         let mut progress = Progress::Idle;
         if has_begun && members.placements.is_empty() {
@@ -211,7 +219,8 @@ impl<'a> Membership<'a> {
             steps::report_stranded(self.apis, &snapshot, &layout).await;
         }
         let is_crowded = list.is_none() && snapshot.free_nodes().count() == 0;
-        // A new pod may win the node again, so this is repeated.
+        // Delete the pod of a non-voting server that occupies a node that a voter needs. Its
+        // replacement may get the node again, so this can repeat.
         if let Some(server) = in_a_voters_way(&snapshot.servers, &members).filter(|_| is_crowded)
             && self
                 .timers
@@ -268,7 +277,8 @@ impl<'a> Membership<'a> {
         }
     }
 
-    /// Tells people what the servers wait for: in an event, to berthctl, and as a finding.
+    /// Reports what the servers are waiting for: as a Kubernetes event, in the ConfigMap that
+    /// berthctl reads, and as a problem in `berthctl status`.
     async fn report(
         &self,
         snapshot: &Snapshot,
@@ -307,7 +317,8 @@ impl<'a> Membership<'a> {
         if has_leader {
             subnets::record_begun(&self.apis.maps).await?;
         }
-        // The first pods wait for the next round.
+        // Start the next round immediately, because the first pods are waiting for the cluster to
+        // be created.
         self.again.send_replace(());
         Ok(has_leader)
     }
@@ -320,7 +331,8 @@ impl<'a> Membership<'a> {
         has_begun: bool,
     ) -> Result<Members, Failure> {
         let mut recorded = record.members();
-        // After a restore of Kubernetes, the votes may have left the recorded nodes long ago.
+        // Forget the members' recorded nodes if Kubernetes' etcd was restored, because the voters
+        // may have moved to other nodes since that backup.
         if self.restores.has_changed().unwrap_or(false) {
             recorded.hosts.clear();
         }
@@ -340,7 +352,8 @@ impl<'a> Membership<'a> {
                 .iter()
                 .flat_map(|lock| lock.outdated_claims.clone()),
         );
-        // Only a server that has a pod shows its claim.
+        // Drop retiring PVCs that no longer exist, but only if every server has a pod. A server's
+        // PVC is not in the snapshot while its pod is missing.
         if snapshot.set.spec.as_ref().and_then(|spec| spec.replicas)
             == Some(snapshot.servers.len() as i32)
             && snapshot.unclaimed.is_empty()
@@ -356,7 +369,8 @@ impl<'a> Membership<'a> {
     }
 }
 
-/// Before a cluster has begun, no server has data to lose.
+/// Returns a step that discards the PVC of a server whose node was deleted. This is safe before a
+/// cluster has been created, because no server has data to lose.
 fn clear_for_new_cluster(layout: &Layout) -> Option<Step> {
     let stranded = layout
         .replicas

@@ -1,5 +1,6 @@
-//! Copies the servers' addresses into the hosts file of an agent or an operator. A mounted ConfigMap lags by up to a minute and a
-//! half, and an agent that cannot reach a new leader for so long loses its session.
+//! Copies the servers' addresses from a ConfigMap into the hosts file of an agent or operator.
+//! Mounting the ConfigMap is not enough: a mount lags by up to 90 seconds, and an agent that cannot
+//! reach a new leader for that long loses its session.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,13 +17,16 @@ use crate::certificates::Trouble;
 use crate::runner::{Runner, TaskError};
 use crate::{cluster, files};
 
-/// Watches are long, because every node has one.
+/// The timeout of the ConfigMap watch. It is long to limit the load on the API server, because
+/// every node has such a watch.
 const WATCH_SECONDS: u32 = 85;
-/// Only the Lease's holder learns of a restore of etcd, so the others start over this often.
+/// How long a watch may go without changes before it is restarted with a new list. Only the leading
+/// operator detects a restore of etcd, so the other processes rely on this.
 const RESTART_EVERY: Duration = Duration::from_secs(290);
 
-/// Keeps `--hosts-file`, if there is one, like the ConfigMap in this namespace; none = in the pod's own.
-/// `on_change` gets each version of the ConfigMap, and may get one twice.
+/// Keeps `--hosts-file`, if that flag is set, in sync with the ConfigMap `berth-hosts`. A
+/// `namespace` of `None` means the pod's own. `on_change` is called with each version of the
+/// ConfigMap, possibly more than once.
 pub async fn mirror(
     arguments: &Arguments,
     namespace: Option<&str>,
@@ -38,7 +42,8 @@ pub async fn mirror(
     watch_config_map(arguments, namespace, CONFIG_MAP, copy).await
 }
 
-/// Calls `copy` with the ConfigMap once it exists, and after each change.
+/// Watches the named ConfigMap forever, and calls `copy` when it first appears and after each
+/// change.
 pub async fn watch_config_map(
     arguments: &Arguments,
     namespace: Option<&str>,

@@ -1,4 +1,4 @@
-//! What a Node says about the pods that it can take.
+//! Inspects Node objects, mainly to decide whether a server pod can run on them.
 
 use std::sync::Arc;
 
@@ -12,15 +12,16 @@ use kube::{Api, ResourceExt};
 use super::volumes::HOSTNAME;
 use crate::failure::{Failure, within};
 
-/// Autoscalers set these in place of a cordon.
+/// The taints that autoscalers set, instead of cordoning, on a node that they are about to remove.
 const REMOVAL_TAINTS: [&str; 3] = [
     "ToBeDeletedByClusterAutoscaler",
     "karpenter.sh/disrupted",
     "karpenter.sh/disruption",
 ];
+/// The number of Nodes to request per page of a list.
 const PAGE_SIZE: u32 = 200;
 
-/// Removes what no decision about the servers reads.
+/// Removes the Node's fields that are not needed for managing the servers.
 pub fn trim(node: &mut Node) {
     let ready = NodeCondition {
         type_: "Ready".to_owned(),
@@ -38,7 +39,7 @@ pub fn trim(node: &mut Node) {
     node.metadata.managed_fields = None;
 }
 
-/// Asks the API server, and no cache.
+/// Lists all Nodes directly from the API server, bypassing the cache.
 pub async fn list(api: &Api<Node>) -> Result<Vec<Arc<Node>>, Failure> {
     let mut parameters = ListParams::default().limit(PAGE_SIZE);
     let mut nodes = Vec::new();
@@ -64,7 +65,8 @@ fn readiness(node: &Node) -> &str {
         .map_or("Unknown", |one| &one.status)
 }
 
-/// A node that is only not ready is not silent: it may be waiting for Berth.
+/// Returns true if the node's kubelet has stopped reporting, so that its `Ready` condition is
+/// `Unknown`. A node that reports `False` does not count, because it may just be waiting for Berth.
 pub fn is_silent(node: &Node) -> bool {
     readiness(node) == "Unknown"
 }
@@ -79,7 +81,8 @@ pub fn is_cordoned(node: &Node) -> bool {
         || taints(node).any(|taint| REMOVAL_TAINTS.contains(&taint.key.as_str()))
 }
 
-/// Whether the pod could start on the node, if there is room.
+/// Returns true if the pod could be scheduled on the node and start there, assuming that the node
+/// has enough free resources.
 pub fn is_usable(node: &Node, pod: &PodSpec) -> bool {
     let is_tolerated = |taint: &Taint| {
         pod.tolerations
@@ -93,7 +96,7 @@ pub fn is_usable(node: &Node, pod: &PodSpec) -> bool {
         && taints(node).all(|taint| taint.effect == "PreferNoSchedule" || is_tolerated(taint))
 }
 
-/// Whether the pod's node selector and required affinity match the node.
+/// Returns true if the node matches the pod's node selector and required node affinity.
 pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
     let labels = node.labels();
     let matches = |term: &NodeSelectorTerm| {
@@ -107,7 +110,8 @@ pub fn is_selected(node: &Node, pod: &PodSpec) -> bool {
             .iter()
             .flatten()
             .map(|one| holds(one, node.metadata.name.as_ref()));
-        // An empty term matches no node.
+        // All requirements must hold. An empty term matches no node, and `min` returns `None` for
+        // it.
         by_label.chain(by_name).min() == Some(true)
     };
     let affinity = pod
@@ -156,7 +160,8 @@ pub fn hostname(node: &Node) -> &str {
     node.labels().get(HOSTNAME).map_or("", String::as_str)
 }
 
-/// The node's internal addresses, or else its external ones, as the kubelet chooses.
+/// Returns the node's internal addresses, or its external ones if it has none. The kubelet uses the
+/// same order of preference.
 pub fn addresses(node: &Node) -> Vec<String> {
     let of_type = |wanted: &str| -> Vec<String> {
         let all = node
@@ -176,7 +181,8 @@ pub fn addresses(node: &Node) -> Vec<String> {
     }
 }
 
-/// Tells a machine that has registered again from a new one with its name.
+/// Returns the node's machine id and system UUID. They distinguish a machine that has registered
+/// again from a new machine with the same name.
 pub fn machine(node: &Node) -> String {
     let info = node
         .status

@@ -1,6 +1,8 @@
-//! Decides when a server must run on a certain node and folder, and which claims are in the way. Pure.
+//! Decides when a server must run on a specific node and data folder (a placement), and which PVCs
+//! must be deleted for that. This module does no I/O.
 //!
-//! A placement moves no data and changes no vote. Raft alone decides whether the placed servers are a cluster.
+//! A placement does not move data or change raft votes. Only raft decides whether the placed
+//! servers form a cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,21 +20,23 @@ use super::volumes::is_bound;
 use super::votes::Layout;
 use super::{is_ready, node_of, nodes, survey};
 
-/// Placements hold up moves and rebuilds, so they end after this time whatever has come of them.
+/// How long placements stay in effect if they do not succeed. They block other server moves and
+/// rebuilds, so they must not last forever.
 const PLACED_WITHIN: Duration = Duration::from_secs(180);
-/// A new server that has not even begun to copy the data after this time is on a broken node.
+/// How long a new server may take to start copying the cluster's data. After that, its node is
+/// considered broken and the server is moved.
 const JOINED_WITHIN: Duration = Duration::from_secs(120);
 
-/// The volume that a server's next claim gets.
+/// The node and folder on which a server's next volume must be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Placement {
     pub node: String,
-    /// Empty = a new one.
+    /// The name of an existing data folder to reuse. Empty if a new folder is to be created.
     pub folder: String,
 }
 
-/// The placements by their servers' names.
+/// Maps each server's name to the node and folder on which it must run.
 pub type Placements = BTreeMap<String, Placement>;
 
 impl Placement {
@@ -54,7 +58,8 @@ fn are_met(placements: &Placements, snapshot: &Snapshot) -> bool {
         .all(|(name, placement)| is_met(name, placement))
 }
 
-/// Ends or begins placements. Returns the reason for new ones.
+/// Clears the placements in `members` once they are done or have expired, or starts new ones if
+/// servers must be moved to specific nodes. Returns the reason if it started new ones.
 pub fn update(
     snapshot: &Snapshot,
     members: &mut Members,
@@ -94,12 +99,15 @@ pub fn update(
     Some("a new server could not join from its node, and moves. Repair that node, or cordon it")
 }
 
-/// Brings the servers to the data of the newest membership's majority, and retires the claims that lead elsewhere.
+/// Places the servers on the folders that hold a majority of the newest raft membership. The PVCs
+/// of other servers whose data is outside that membership are marked for deletion. Returns `None`
+/// if there is nothing to do.
 fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
     let inventory = &snapshot.inventory;
     let copy = &inventory.lineage.as_ref()?.summary;
     let mounted = inventory.data.iter().filter(|data| data.server.is_some());
-    // Only a person chooses between two installations.
+    // Do nothing if a server has data from a different installation. Only an administrator may
+    // choose between two installations.
     if mounted
         .clone()
         .flat_map(|data| &data.folder.summary)
@@ -143,7 +151,8 @@ fn resume(snapshot: &Snapshot, members: &mut Members) -> Option<()> {
     Some(())
 }
 
-/// Why the data's server cannot run on them.
+/// Returns the reason why the server that last used this data cannot run on it again, or `None` if
+/// it can.
 pub fn obstacle(snapshot: &Snapshot, data: &Data, summary: &Summary) -> Option<&'static str> {
     let server = snapshot.server(&summary.server);
     if server
@@ -182,7 +191,9 @@ fn close_gap(snapshot: &Snapshot, layout: &Layout) -> Option<Placements> {
     Some([(waiting.name.clone(), placement)].into())
 }
 
-/// Moves a server that has never worked with its claim to a ready node. The scheduler would choose the broken one again.
+/// Returns a placement that moves a server that is stuck, and has never worked with its current
+/// PVC, to another ready node. The node is chosen here because the scheduler would pick the broken
+/// one again.
 fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option<Placements> {
     let is_captured = |server: &&Server| {
         let name = server.pod.name_any();
@@ -207,7 +218,7 @@ fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option
             && timers.lasted(&format!("{:?} joins", server.claim.uid())) > JOINED_WITHIN
     };
     let server = snapshot.servers.iter().find(is_captured)?;
-    // A node on which a server has run before is known to work.
+    // Prefer a node that has server data, because a server is known to have worked there.
     let spare = snapshot
         .free_nodes()
         .filter(|node| nodes::is_ready(node))
@@ -223,7 +234,8 @@ fn rescue(snapshot: &Snapshot, members: &Members, timers: &mut Timers) -> Option
     Some([(server.pod.name_any(), Placement { node, folder })].into())
 }
 
-/// Whether the server must give up its claim and pod for the placements. Its folder stays.
+/// Returns true if the server's PVC and pod must be deleted so that the placements can be met. Its
+/// data folder stays on disk.
 pub fn is_displaced(server: &Server, members: &Members) -> bool {
     let placements = &members.placements;
     if let Some(own) = placements.get(&server.pod.name_any()) {
@@ -238,7 +250,8 @@ pub fn is_displaced(server: &Server, members: &Members) -> bool {
         .any(|other| server.node() == Some(&other.node) || is_retiring && !is_ready(&server.pod))
 }
 
-/// The node to which the server's pod must be bound now. The scheduler may give it to the spare servers in turn, for ever.
+/// Returns the node to which the operator must now bind the server's pod, if there is one. Left
+/// alone, the scheduler could keep offering that node to the spare servers in turn.
 pub fn node_to_bind<'a>(
     server: &Server,
     snapshot: &Snapshot,
@@ -252,7 +265,8 @@ pub fn node_to_bind<'a>(
     (own.is_met_by(server) && is_free && is_usable).then_some(&own.node)
 }
 
-/// Whether the server stands on retired data, although the leader has a newer member of its name or a newer cluster.
+/// Returns true if the server's data is retired and can be discarded, because the leader has a
+/// newer member with the same name, or belongs to a newer cluster.
 pub fn is_outdated(server: &Server, list: &ListMembersResponse, copy: Option<&Summary>) -> bool {
     let retired = server
         .disk

@@ -1,4 +1,5 @@
-//! Decides which server creates the cluster, how the pods are marked, and which server is in a member's way. Pure.
+//! Decides which server creates the cluster, which labels and annotations the server pods get, and
+//! which server occupies a node that a raft member needs. This module does no I/O.
 
 use berth_inventory::{Disk, State};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
@@ -11,29 +12,36 @@ use super::volumes::{is_bound, selected_node};
 use super::votes::Layout;
 use super::{is_ready, node_of};
 
-/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then `existing` on all. It also carries
-/// the order to rebuild.
+/// Set by the operator on the servers' pods: `new` on the one that creates the cluster, and then
+/// `existing` on all. It also carries the order to rebuild.
 const CLUSTER_STATE: &str = "berth.io/initial-cluster-state";
-/// A label that the operator sets on the servers' pods while fewer than three vote. With `true`, disruption budgets and the rollout's
-/// guard skip them. With `holds-vote`, a second budget refuses their eviction.
+/// A label that the operator sets on the servers' pods while fewer than three vote. With `true`,
+/// disruption budgets and the rollout's guard skip them. With `holds-vote`, a second budget refuses
+/// their eviction.
 const NO_REDUNDANCY: &str = "berth.io/no-redundancy";
-/// An autoscaler would delete the only data with the node. Unlike a disruption budget, these let an administrator drain it.
+/// The annotations that stop autoscalers from removing the node of the only voter, and with it the
+/// only copy of the data. Unlike a disruption budget, they still let an administrator drain the
+/// node.
 const PINS: [(&str, &str); 2] = [
     ("karpenter.sh/do-not-disrupt", "true"),
     ("cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
 ];
 
+/// A server's pod and PVC, and what is known about its volume.
 #[derive(Default)]
 pub struct Server {
     pub pod: Pod,
     pub claim: PersistentVolumeClaim,
-    /// The host name of the only node that can use its volume.
+    /// The hostname label of the only node that can use the server's volume, if the volume is
+    /// node-local.
     pub hostname: Option<String>,
-    /// The name of that node.
+    /// The name of the Node that has this hostname label, if it exists.
     pub volume_node: Option<String>,
-    /// The name of its volume's folder. Empty unless the operator has made it.
+    /// The name of the volume's folder on the node. Empty unless the operator provisioned the
+    /// volume.
     pub folder: String,
-    /// Its own answer. A ready server is not asked beside a leader.
+    /// The server's own report about its disk. A ready server is not asked while the cluster has a
+    /// leader.
     pub disk: Option<Disk>,
 }
 
@@ -47,29 +55,30 @@ impl Server {
         phase == Some("Running") && self.pod.metadata.deletion_timestamp.is_none()
     }
 
-    /// Whether it has answered with this state.
+    /// Returns true if the server has reported this state for its data directory.
     pub fn says(&self, state: State) -> bool {
         self.disk.as_ref().is_some_and(|disk| disk.state == state)
     }
 
-    /// The node that the server runs on, or that its volume was requested for.
+    /// Returns the node that the server runs on, or else the node that has its volume or was
+    /// selected for it.
     pub fn node(&self) -> Option<&str> {
         node_of(&self.pod)
             .or(self.volume_node.as_deref())
             .or_else(|| selected_node(&self.claim))
     }
 
-    /// Whether its claim keeps it from other nodes.
+    /// Returns true if the server's PVC restricts it to one node.
     pub fn is_tied(&self) -> bool {
         self.hostname.is_some() || !is_bound(&self.claim) && selected_node(&self.claim).is_some()
     }
 
-    /// Whether its node is chosen.
+    /// Returns true if the server already has a node, either through its pod or through its PVC.
     pub fn is_placed(&self) -> bool {
         self.is_tied() || node_of(&self.pod).is_some()
     }
 
-    /// Whether its volume may hold data that the cluster needs.
+    /// Returns true if the server's volume may hold data that the cluster needs.
     fn has_data(&self, members: &Members) -> bool {
         let is_unknown = members.voters.is_empty();
         let is_member = members.contains(&self.pod.name_any());
@@ -77,7 +86,9 @@ impl Server {
     }
 }
 
-/// The members of a new cluster: the first server that has said what its node has. A server that only has a node may never start.
+/// Returns the initial membership of a new cluster, whose only voter is the first server that has
+/// answered the request about its disk. A server that is merely scheduled is not chosen, because it
+/// may never start.
 pub fn first_server(servers: &[Server]) -> Option<Members> {
     let first = servers.iter().find(|server| server.disk.is_some())?;
     Some(Members {
@@ -87,24 +98,28 @@ pub fn first_server(servers: &[Server]) -> Option<Members> {
     })
 }
 
-/// What the marks of all servers follow from.
+/// The cluster's state, from which the labels and annotations of all server pods are derived.
 pub struct ClusterState<'a> {
     pub members: &'a Members,
-    /// Whether the ConfigMap berth-cluster exists.
+    /// True if the cluster has been created, which the ConfigMap `berth-cluster` records.
     pub has_begun: bool,
-    /// Whether enough servers have a node for the leader to promote them, which may come before the next round.
+    /// True if enough servers are scheduled for the leader to promote them to voters. That can
+    /// happen before the operator's next round.
     pub may_grow: bool,
     pub layout: &'a Layout,
     pub rebuild: Option<&'a Lock>,
-    /// The annotations of the pod template, which are the user's choice.
+    /// The annotations in the StatefulSet's pod template. The user chose them, so the operator does
+    /// not override them with its autoscaler annotations.
     pub declared: &'a Value,
 }
 
 impl ClusterState<'_> {
-    /// The labels and annotations that the pod should have, as a merge patch of its metadata.
+    /// Returns the labels and annotations that the server's pod should have, as a merge patch for
+    /// its metadata.
     pub fn marks(&self, server: &Server) -> Value {
         let first = &self.members.bootstrap_claim;
-        // The others join only a cluster that has begun. Until then, the first server can start over without leaving a second cluster.
+        // Let the other servers join only after the cluster's creation is recorded. Until then, the
+        // first server can start over without leaving a second cluster behind.
         let state = if self.has_begun {
             Some("existing")
         } else {
@@ -133,8 +148,9 @@ impl ClusterState<'_> {
     }
 }
 
-/// A server without data that has taken the node of a server with data. With fewer nodes than servers, the scheduler gives a
-/// node away while its server's pod is re-created, and the member could never return.
+/// Returns a server without data that has taken the node of a server with data. With fewer nodes
+/// than servers, the scheduler can give a node away while its server's pod is being recreated. That
+/// raft member could then never return.
 pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
     let owners = servers.iter().filter(|server| server.has_data(members));
     let taken = Vec::from_iter(owners.filter_map(Server::node));
@@ -142,7 +158,8 @@ pub fn intruder<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Serv
     empty.find(|server| server.node().is_some_and(|node| taken.contains(&node)))
 }
 
-/// A server without a vote that has a node, while a voter whose volume could follow it there has none.
+/// Returns a running non-voter if some voter is waiting for a node and has a volume that can move
+/// to any node.
 pub fn in_a_voters_way<'a>(servers: &'a [Server], members: &Members) -> Option<&'a Server> {
     let (voters, others): (Vec<_>, Vec<_>) = servers
         .iter()

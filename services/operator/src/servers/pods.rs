@@ -1,4 +1,5 @@
-//! Marks the servers' pods, and deletes the pods and claims that are in the way.
+//! Updates the labels and annotations of the server pods, and deletes pods and PVCs that block
+//! other servers.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
@@ -14,7 +15,8 @@ use super::snapshot::Snapshot;
 use super::{node_of, volumes};
 use crate::failure::{CONFLICT, Failure, within};
 
-/// Returns whether a pod is being replaced, so that the next round should come soon.
+/// Updates the server pods' labels and annotations, and deletes or binds pods and PVCs as needed.
+/// Returns true if a pod is being replaced, so that the next round should follow soon.
 pub async fn keep(
     apis: &Apis,
     snapshot: &Snapshot,
@@ -26,7 +28,9 @@ pub async fn keep(
         mark(apis, &server.pod, state.marks(server)).await?;
     }
     for (pod, claim) in &snapshot.unclaimed {
-        // A running pod keeps its claim from going, and a StatefulSet makes a missing claim together with a pod.
+        // Decide whether to delete a pod whose PVC is missing or being deleted. A running pod
+        // blocks the deletion of its PVC, and a StatefulSet recreates a missing PVC only together
+        // with a new pod.
         let is_in_the_way = match claim {
             Some(uid) => {
                 node_of(pod).is_some() && (is_placing || state.members.retiring.contains(uid))
@@ -55,7 +59,8 @@ pub async fn keep(
         volumes::provision(apis).await?;
         return Ok(true);
     }
-    // The server that rebuilds has the only data that count.
+    // During a rebuild, treat the rebuilding server as the only member, because only its data
+    // matters.
     let is_builder = |server: &&Server| {
         state
             .rebuild
@@ -72,7 +77,8 @@ pub async fn keep(
     Ok(is_changing)
 }
 
-/// The scheduler may have been quicker, which is no error.
+/// Binds the pod to the node. A conflict is ignored, because it means that the scheduler has
+/// already bound the pod.
 async fn bind(apis: &Apis, pod: &Pod, node: &str) -> Result<(), Failure> {
     let name = pod.name_any();
     let binding = json!({"apiVersion": "v1", "kind": "Binding", "metadata": {"name": name, "uid": pod.uid()}, "target": {"name": node}});
@@ -95,7 +101,8 @@ async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
         wanted.all(|(key, value)| present[part][key] == *value)
     });
     if !is_current {
-        // The uid keeps the patch from a later pod of this name, which may have another claim.
+        // Include the uid, so that the patch cannot apply to a newer pod with the same name, which
+        // may have a different PVC.
         marks["uid"] = json!(pod.uid());
         let patch = Patch::Merge(json!({"metadata": marks}));
         within(
@@ -107,7 +114,9 @@ async fn mark(apis: &Apis, pod: &Pod, mut marks: Value) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Also re-creates the servers that wait for any node. That puts them behind the member in the scheduler's queue.
+/// Deletes the pod and PVC of the `intruder`, an empty server that occupies a raft member's node.
+/// It also deletes the pods of servers that have no node yet, which puts them behind the member in
+/// the scheduler's queue.
 async fn evict(apis: &Apis, intruder: &Server, servers: &[Server]) -> Result<(), Failure> {
     for waiting in servers.iter().filter(|one| one.node().is_none()) {
         delete(&apis.pods, &waiting.pod).await?;

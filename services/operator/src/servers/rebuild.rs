@@ -1,5 +1,6 @@
-//! Rebuilds the cluster when a majority's data are gone for good: gathers the proof, orders one server to create a new cluster, and
-//! confirms that all nodes have reported to it.
+//! Rebuilds the cluster when the data of a majority of the voters is permanently lost. It verifies
+//! the loss, orders one server to create a new cluster, and confirms that all nodes have reported
+//! their pods to it.
 
 mod lock;
 pub mod poll;
@@ -28,22 +29,24 @@ use crate::runner::TaskError;
 pub use lock::Lock;
 use proof::{DELETED_FOR, Loss, Source};
 
+/// The result of one round of the rebuild logic.
 pub enum Progress {
     Idle,
-    /// The cause of the wait, and its remedy.
+    /// The rebuild is waiting. The text explains why, and what the user can do.
     Waiting(String),
-    /// A step was taken.
+    /// A step was taken, so the next round should follow immediately.
     Made,
 }
 
+/// Detects a permanent loss of the voters' data, and drives the automatic rebuild.
 pub struct Rebuilder<'a> {
     apis: &'a Apis,
     berth: &'a Client,
     is_enabled: bool,
-    /// The lock's ConfigMap as it was read in this round.
+    /// The ConfigMap that holds the rebuild lock, as it was read in this round.
     map: ConfigMap,
     pub lock: Option<Lock>,
-    /// Whether a person is rebuilding the cluster.
+    /// True if an administrator is rebuilding the cluster with berthctl.
     pub is_manual: bool,
 }
 
@@ -94,7 +97,8 @@ impl<'a> Rebuilder<'a> {
         Ok(progress)
     }
 
-    /// Orders a rebuild if the proof is complete.
+    /// Orders a server to rebuild the cluster once all conditions for that are met. Otherwise it
+    /// reports what it is waiting for.
     async fn order(
         &self,
         snapshot: &mut Snapshot,
@@ -112,7 +116,8 @@ impl<'a> Rebuilder<'a> {
         }
         let objection = poll::objection(self.apis, timers).await?;
         if !is_due {
-            // A server starts during the wait. Should the Node return, its folder is found without the claim.
+            // Let a server start on another node during the waiting period, by deleting its PVC. If
+            // the lost Node returns, its data folder can still be found without the PVC.
             let may_start = objection.is_none()
                 && snapshot.can_place()
                 && !snapshot.servers.iter().any(Server::is_running);
@@ -168,7 +173,8 @@ impl<'a> Rebuilder<'a> {
         Ok(Progress::Made)
     }
 
-    /// Lets the servers of deleted nodes start on others, so that one can follow the order.
+    /// Deletes the PVC of a server whose node no longer exists, so that the server can start on
+    /// another node and carry out the rebuild.
     async fn free_servers(&self, snapshot: &Snapshot) -> Result<Progress, TaskError> {
         let is_stranded =
             |server: &&Server| server.is_tied() && snapshot.node_for(server).is_none();
@@ -192,7 +198,8 @@ impl<'a> Rebuilder<'a> {
         lock: &Lock,
         unused: &[String],
     ) -> Result<(), Failure> {
-        // Nobody is to find the old servers again. The publisher writes the addresses of the running ones anew.
+        // Clear the hosts file, so that no client finds the old servers again. The task that
+        // publishes addresses will add the running servers back.
         let hosts = ConfigMap {
             data: None,
             ..self.apis.map(hosts::CONFIG_MAP).await?
@@ -212,7 +219,8 @@ impl<'a> Rebuilder<'a> {
         Ok(())
     }
 
-    /// Confirms that no unknown node has pods, once every Node that should run an agent has reported.
+    /// Finishes a rebuild. Once every Node that should run an agent has reported, it confirms to
+    /// the new cluster that no unknown node has pods.
     async fn finish(&self, snapshot: &Snapshot) -> Result<Progress, TaskError> {
         let recovery = self
             .berth
@@ -221,7 +229,8 @@ impl<'a> Rebuilder<'a> {
             .recovery
             .unwrap_or_default();
         if recovery.closed_revision > 0 {
-            // This is no drill, so a deleted Node loses its ENIs as at any other time.
+            // The recovery is complete, so make the new cluster take over the cloud resources. This
+            // is a real recovery and not a drill, so deleted Nodes should lose their ENIs as usual.
             let change = Change {
                 reason: "the original cluster's servers have lost their data".to_owned(),
                 ..Change::default()
@@ -245,7 +254,8 @@ impl<'a> Rebuilder<'a> {
         let template = agents
             .and_then(|agents| agents.spec?.template.spec)
             .unwrap_or_default();
-        // A node that registers from now on owes its report, and so holds the recovery open by itself.
+        // Check that every Node has registered. A node that registers after this point must still
+        // report its pods, which keeps the recovery open anyway.
         let registered = self
             .berth
             .list_all(ListNodesRequest::default())
