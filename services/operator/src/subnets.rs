@@ -1,8 +1,10 @@
-//! The chart's subnets and pools as objects, and the note that the cluster has begun.
+//! Creates VSwitch and NodePool objects from the Helm values, and the ConfigMap `berth-cluster`,
+//! which records that the cluster has been created.
 //!
-//! The note comes first. A server that has lost its data reads it at its next start, and gets its data back from the others.
-//! Without it the servers would begin a second cluster, which gave out the same addresses again. Before there is a subnet no
-//! address is anybody's, so until then nothing is lost by beginning anew.
+//! The ConfigMap is created first. A server that has lost its data reads it at startup, and then
+//! copies the data from the other servers. Without it, the servers would create a second cluster
+//! and assign the same addresses again. No address is assigned before a subnet exists, so starting
+//! over loses nothing until then.
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -22,18 +24,21 @@ use crate::network::{RECORD, recorded_subnets};
 use crate::resources::{Kind, Resources, is_announced, is_paused};
 use crate::runner::Runner;
 
-/// The servers' starts read it.
+/// The name of the ConfigMap that records that the cluster has been created. The servers read it at
+/// every start.
 pub const NOTE: &str = "berth-cluster";
 const BEGUN: (&str, &str) = ("BERTH_INITIAL_CLUSTER_STATE", "existing");
-/// The first pod waits for the note.
+/// The longest pause between attempts to record that the cluster has been created. It is short
+/// because the first pods are waiting for that.
 const BEGIN_EVERY: Duration = Duration::from_secs(1);
+/// How often the subnets and pools from the Helm values are applied again.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 const OPERATOR: &str = "berth-operator";
-/// The definition of VSwitch ends its refusal of another zone or family with these words.
+/// The end of the message with which the VSwitch CRD rejects a change of zone or IP family.
 const IMMUTABLE: &str = "create another vSwitch";
 
-/// A subnet or pool, as the chart's values have it.
+/// A subnet or node pool from the Helm values: its name, and the spec for its object.
 #[derive(Deserialize)]
 struct Declared {
     name: String,
@@ -41,7 +46,8 @@ struct Declared {
     spec: Value,
 }
 
-/// What is in the way.
+/// The reason why the cluster's creation cannot be recorded, or the objects from the Helm values
+/// cannot be applied.
 #[derive(Debug, thiserror::Error)]
 enum Trouble {
     #[error("cannot read {0}: {1}")]
@@ -54,7 +60,8 @@ enum Trouble {
     Berth(#[from] berth_client::Error),
 }
 
-/// Returns when the note is there.
+/// Waits until the servers have formed a cluster, and returns once the ConfigMap `berth-cluster`
+/// records that.
 pub async fn begin(kubernetes: &kube::Client, namespace: &str, berth: &Client, runner: &Runner) {
     let notes = Api::namespaced(kubernetes.clone(), namespace);
     let task = runner.task("confirm that the servers have formed a cluster");
@@ -67,14 +74,15 @@ async fn note(notes: &Api<ConfigMap>, berth: &Client) -> Result<(), Trouble> {
     if within(notes.get_opt(NOTE)).await?.is_some() {
         return Ok(());
     }
-    // Only a leader answers that.
+    // Only a leader answers this call, so success shows that a cluster exists.
     berth
         .list_vswitches(ListVSwitchesRequest::default())
         .await?;
     Ok(record_begun(notes).await?)
 }
 
-/// Creates the note, unless it exists. Call it only after a leader has answered.
+/// Creates the ConfigMap `berth-cluster` unless it exists. Call this only after a leader has
+/// answered.
 pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     let (name, value) = BEGUN;
     let mut note = ConfigMap {
@@ -88,7 +96,8 @@ pub async fn record_begun(notes: &Api<ConfigMap>) -> Result<(), Failure> {
     }
 }
 
-/// Creates the subnets that an install without any has chosen. An object that exists may be an earlier install's, and keeps its fields.
+/// Runs forever, creating a VSwitch object for each subnet that the operator chose automatically.
+/// An existing object may come from an earlier install, and is left unchanged.
 pub async fn keep_chosen(
     kubernetes: &kube::Client,
     namespace: &str,
@@ -121,7 +130,8 @@ pub async fn keep_chosen(
         .await
 }
 
-/// Whether the operator has made the object from the values or the install's decision.
+/// Returns true if the operator created the object, from the Helm values or from its automatic
+/// choice of subnets.
 pub fn is_managed(object: &DynamicObject) -> bool {
     object
         .labels()
@@ -129,7 +139,8 @@ pub fn is_managed(object: &DynamicObject) -> bool {
         .is_some_and(|by| by == OPERATOR)
 }
 
-/// Keeps an object for each entry of the file, which may change.
+/// Runs forever, applying an object of the given kind for each entry in `file`. The file is read
+/// again in every round.
 pub async fn keep(
     kubernetes: &kube::Client,
     berth: &Client,
@@ -169,7 +180,7 @@ async fn apply(
         match objects.get(&name).await? {
             Some(object) if status.message.contains(IMMUTABLE) => {
                 if is_replaceable(&object, berth).await? {
-                    // The next round creates it from the values.
+                    // Delete the object, so that the next round recreates it from the Helm values.
                     objects.delete(&object).await?;
                     continue;
                 }
@@ -186,7 +197,9 @@ async fn apply(
     Ok(())
 }
 
-/// Whether the chart's VSwitch was never stored, or the cluster has nothing to lose yet: no pod, claim or reservation in any subnet.
+/// Returns true if a VSwitch object from the Helm values can safely be deleted and recreated. That
+/// is the case if it was never applied to the ledger, or if no subnet has any pod, claim or
+/// reservation yet.
 async fn is_replaceable(object: &DynamicObject, berth: &Client) -> Result<bool, Trouble> {
     if !is_managed(object) || is_paused(object) {
         return Ok(false);

@@ -1,6 +1,7 @@
-//! Finds the admission webhooks that would keep Berth from starting again.
+//! Detects other projects' admission webhooks that would prevent Berth from restarting.
 //!
-//! Such a webhook refuses Berth's writes while it is unreachable, and is unreachable while Berth is down.
+//! Such a webhook rejects Berth's API writes while it is unreachable, and it is unreachable while
+//! Berth's network is down.
 
 mod conditions;
 #[cfg(test)]
@@ -28,25 +29,29 @@ use crate::network::RECORD;
 use crate::runner::Runner;
 use writes::{Installation, Labels};
 
+/// How often the cluster's admission webhooks are checked.
 const LOOK_EVERY: Duration = Duration::from_secs(15);
 
-/// The messages, by reason and subject.
+/// The problems found with webhooks. It maps each problem's reason and webhook to its message.
 type Findings = BTreeMap<(Reason, String), String>;
 
 #[derive(Deserialize)]
 struct List<T> {
-    /// Go writes an empty list as null.
+    /// The listed objects. This is optional because the API server may encode an empty list as
+    /// null.
     items: Option<Vec<T>>,
 }
 
-/// A configuration of either kind, since a mutating webhook has all the fields of a validating one.
+/// A mutating or validating webhook configuration. Both can be parsed as validating, because a
+/// mutating webhook has all the fields of a validating one.
 #[derive(Deserialize)]
 struct Configuration {
     metadata: ObjectMeta,
     webhooks: Option<Vec<ValidatingWebhook>>,
 }
 
-/// Keeps the findings current.
+/// Runs forever, checking the admission webhooks and reporting those that could block Berth's
+/// start.
 pub async fn report(kubernetes: &kube::Client, namespace: &str, runner: &Runner) -> Infallible {
     let mut open = Findings::new();
     let task = runner
@@ -68,7 +73,8 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Fa
     let mut found = Findings::new();
     let maps = Api::<ConfigMap>::namespaced(kubernetes.clone(), namespace);
     let record = within(maps.get_opt(RECORD)).await?;
-    // Without a conflist, Berth is no pod's network.
+    // Without a CNI configuration, Berth is not the main network of any pod, so no webhook depends
+    // on it.
     let Some(conflist) = record.and_then(|record| record.data?.remove("conflist")) else {
         return Ok(found);
     };
@@ -95,7 +101,9 @@ async fn look(kubernetes: &kube::Client, namespace: &str) -> Result<Findings, Fa
     Ok(found)
 }
 
-/// The pods' labels come from their templates, because the values can add some, and a refused pod does not exist.
+/// Reads the labels of Berth's namespace and pods, which webhook selectors are matched against. Pod
+/// labels come from the templates, because the Helm values can add labels and a rejected pod never
+/// exists.
 async fn read_installation(
     kubernetes: &kube::Client,
     namespace: &str,
@@ -123,7 +131,8 @@ async fn read_installation(
     Ok(installation)
 }
 
-/// Whether nothing answers at the Service while Berth's network is down.
+/// Returns true if the webhook's Service would be unreachable while Berth's network is down, or if
+/// it does not exist.
 async fn is_down_with_berth(
     kubernetes: &kube::Client,
     service: &ServiceReference,
@@ -134,7 +143,8 @@ async fn is_down_with_berth(
     let Some(service) = within(services.get_opt(&service.name)).await? else {
         return Ok(true);
     };
-    // A Service without a selector leads to hosts that somebody has named, and not to pods.
+    // A Service without a selector points to manually listed hosts instead of pods, so it does not
+    // depend on Berth.
     let Some(selector) = service.spec.and_then(|spec| spec.selector) else {
         return Ok(false);
     };

@@ -1,5 +1,5 @@
-//! The ConfigMap `berth-members`: which servers the Berth cluster needs. It is readable while no server answers, also by the chart's
-//! admission policy.
+//! Reads and writes the ConfigMap `berth-members`, which records the servers that are raft members.
+//! It can be read while no server is reachable, and the chart's admission policy also uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,22 +16,23 @@ use crate::failure::Failure;
 
 const CONFIG_MAP: &str = "berth-members";
 
-/// The members by their pods' names.
+/// The recorded raft membership, with each member identified by its pod's name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub voters: BTreeSet<String>,
     pub learners: BTreeSet<String>,
-    /// The uid of the claim in which the cluster is to be created. None once a leader has answered.
+    /// The uid of the PVC on which the cluster is to be created. `None` once a leader has answered.
     pub bootstrap_claim: Option<String>,
-    /// Where each member ran when the leader last heard it.
+    /// Maps each member to the machine and volume that it had when it was last in contact with the
+    /// leader.
     pub hosts: BTreeMap<String, Host>,
-    /// The uids of the claims that are to go as soon as their servers are no members.
+    /// The uids of the PVCs to delete as soon as their servers are no longer raft members.
     pub retiring: BTreeSet<String>,
-    /// The servers that are being brought to certain volumes.
+    /// The servers that are being moved to a specific node and data folder.
     pub placements: Placements,
 }
 
-/// A server's machine and volume.
+/// The machine and volume on which a server runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Host {
@@ -40,32 +41,33 @@ pub struct Host {
     pub machine: String,
     pub addresses: Vec<String>,
     pub claim_uid: Option<String>,
-    /// The name of the volume's folder, if the operator has made it.
+    /// The name of the volume's folder. Empty unless the operator provisioned the volume.
     pub folder: String,
-    /// Whether the volume is lost with the machine.
+    /// True if the volume is on the machine's own disk, and so is lost with the machine.
     pub is_local: bool,
 }
 
 impl Host {
-    /// Whether this is the host's Node, or the same machine has registered again.
+    /// Returns true if `node` is this host's Node, or is the same machine after registering again.
     pub fn is(&self, node: &Node) -> bool {
         node.metadata.name.as_ref() == Some(&self.node)
             && (node.uid() == self.node_uid || nodes::machine(node) == self.machine)
     }
 }
 
-/// The number in a server's name.
+/// Returns the StatefulSet ordinal in a server's name, such as 2 for "berth-2".
 pub fn ordinal(name: &str) -> Option<usize> {
     name.strip_prefix("berth-")?.parse().ok()
 }
 
-/// The smallest size of the StatefulSet that runs these servers.
+/// Returns the smallest replica count at which the StatefulSet runs all the named servers.
 pub fn replicas_for<'a>(names: impl Iterator<Item = &'a String>) -> usize {
     names.filter_map(|name| ordinal(name)).max().unwrap_or(0) + 1
 }
 
 impl Members {
-    /// The members in a leader's answer. An initial member that never started has no name, and needs no pod.
+    /// Builds the membership from the leader's member list. An initial member that never started
+    /// has no name, and is skipped because it needs no pod.
     pub fn listed(members: &[Member]) -> Self {
         let names = |role: &str| {
             let found = members
@@ -84,7 +86,8 @@ impl Members {
         self.voters.contains(name) || self.learners.contains(name)
     }
 
-    /// The smallest size of the StatefulSet that runs every member.
+    /// Returns the smallest replica count at which the StatefulSet runs every member and every
+    /// server that is being moved.
     pub fn min_replicas(&self) -> usize {
         replicas_for(
             self.voters
@@ -94,7 +97,7 @@ impl Members {
     }
 }
 
-/// The ConfigMap as it was read.
+/// The ConfigMap `berth-members`, as it was read from Kubernetes.
 pub struct Record(ConfigMap);
 
 impl Record {
@@ -104,7 +107,8 @@ impl Record {
 
     pub fn members(&self) -> Members {
         let words = |key: &str| value(&self.0, key).split_whitespace().map(str::to_owned);
-        // A backup tool may have copied the record from a cluster whose nodes are alive.
+        // Trust the recorded hosts only if the ConfigMap still has the uid that is stored in it. A
+        // backup tool may have copied it from another cluster, whose nodes are still running.
         let is_original = words("uid").next() == self.0.uid();
         let hosts = serde_json::from_str(value(&self.0, "hosts"))
             .ok()
@@ -119,7 +123,8 @@ impl Record {
         }
     }
 
-    /// Fails if the ConfigMap has changed since it was read, so two operators never choose two first servers.
+    /// Saves `members`. Fails if the ConfigMap has changed since it was read, so two operators can
+    /// never choose different servers to create the cluster.
     pub async fn write(self, apis: &Apis, members: &Members) -> Result<(), Failure> {
         let joined = |names: &BTreeSet<String>| Vec::from_iter(names.iter().cloned()).join(" ");
         let data = [

@@ -1,5 +1,7 @@
-//! Lets a rollout begin with the server that is down. The chart's admission policy holds the rollout until all servers are ready,
-//! so without this a change that repairs a server would never reach it. On fewer nodes than servers, it does the whole rollout.
+//! Replaces outdated server pods that the StatefulSet's rollout cannot reach. The chart's admission
+//! policy blocks the rollout until all servers are ready, so a change that repairs a broken server
+//! would otherwise never be applied to it. With fewer nodes than servers, this module performs the
+//! whole rollout.
 
 use std::time::Duration;
 
@@ -15,13 +17,14 @@ use super::{is_ready, node_of};
 use crate::failure::{Failure, within};
 
 const REVISION: &str = "controller-revision-hash";
-/// How long a server must be next before it is replaced: longer than an election, during which no server is ready.
+/// How long a pod must remain the next candidate before it is replaced. It is longer than a leader
+/// election, during which no server is ready.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Replaces outdated servers that the StatefulSet does not get to, in one namespace.
+/// Deletes outdated server pods that the StatefulSet controller would not replace by itself.
 #[derive(Default)]
 pub struct Rollout {
-    /// The uid of the pod that is next, and since when.
+    /// The uid of the pod that is to be replaced next, and the time at which it was first chosen.
     candidate: Option<(Option<String>, Instant)>,
 }
 
@@ -53,7 +56,8 @@ impl Rollout {
     }
 }
 
-/// None while the StatefulSet's status is behind its spec.
+/// Returns the revision that the StatefulSet is rolling out, or `None` while its status lags behind
+/// its spec.
 fn wanted_revision(set: &StatefulSet) -> Option<&str> {
     let status = set.status.as_ref()?;
     let is_current = status.observed_generation == set.metadata.generation;
@@ -65,12 +69,14 @@ fn is_outdated(pod: &Pod, revision: &str) -> bool {
     own.is_some_and(|own| own != revision) && pod.metadata.deletion_timestamp.is_none()
 }
 
-/// A spare server waits for a node, and the cluster does not need it.
+/// Returns true if the pod is a spare server: it has no node and is not a raft member, so the
+/// cluster does not need it.
 fn is_spare(pod: &Pod, members: &Members) -> bool {
     node_of(pod).is_none() && !members.contains(&pod.name_any())
 }
 
-/// Whether a container lacks its image or configuration, or has crashed.
+/// Returns true if one of the pod's containers is not running, because it lacks its image or
+/// configuration or has crashed.
 fn cannot_start(pod: &Pod) -> bool {
     let containers = pod
         .status
@@ -80,14 +86,16 @@ fn cannot_start(pod: &Pod) -> bool {
     states.any(|state| state.running.is_none())
 }
 
-/// None while an updated server is not ready, because the new revision may be the broken one.
+/// Chooses the outdated server pod to delete next. It normally returns `None` while an updated
+/// server is not ready, because the new revision may be broken.
 fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Option<&'a Pod> {
     let (spare, needed): (Vec<_>, Vec<_>) = pods.iter().partition(|pod| is_spare(pod, members));
     if let Some(pod) = spare.iter().find(|pod| is_outdated(pod, revision)) {
         return Some(pod);
     }
     let unready = Vec::from_iter(needed.iter().filter(|pod| !is_ready(pod)));
-    // Without a leader, the updated servers may be waiting for one that only the new revision can start.
+    // If no server is ready, replace an outdated one that cannot start. The updated servers may
+    // need it for a majority, and only the new revision may be able to start it.
     let broken = needed
         .iter()
         .find(|pod| is_outdated(pod, revision) && cannot_start(pod));
@@ -100,7 +108,8 @@ fn next_to_replace<'a>(pods: &'a [Pod], revision: &str, members: &Members) -> Op
             .all(|pod| is_outdated(pod, revision))
             .then_some(first);
     }
-    // The StatefulSet would wait for the spare server for ever. A learner tries the new revision before the voter does.
+    // Replace ready servers only if there is an unscheduled spare, for which the StatefulSet would
+    // wait forever. Learners go first, so that they try the new revision before the voter does.
     if spare.is_empty() || members.voters.is_empty() {
         return None;
     }

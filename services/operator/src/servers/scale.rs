@@ -1,4 +1,5 @@
-//! Sizes the servers and the operators by the nodes. A pod without a node would hold up every rollout, and `helm --wait`.
+//! Scales the servers and the operators to the number of usable nodes. A pod that cannot be
+//! scheduled would block every rollout and `helm --wait`.
 
 use std::fmt::Debug;
 
@@ -15,23 +16,27 @@ use super::record::{Members, replicas_for};
 use super::snapshot::Snapshot;
 use crate::failure::{Failure, within};
 
-/// Set by the chart on its workloads: the value `replicas`. An admission policy refuses a number that would stop a member.
+/// Set by the chart on its workloads: the value `replicas`. An admission policy refuses a number
+/// that would stop a member.
 const REPLICAS: &str = "berth.io/replicas";
-/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes: the operator sets its size.
+/// Set by the chart on the servers' StatefulSet if Helm saw fewer than three nodes: the operator
+/// sets its size.
 const FOLLOWS_NODES: &str = "berth.io/follows-nodes";
 const OPERATOR: &str = "berth-operator";
 
-/// The numbers that both workloads' sizes follow from.
+/// The counts from which the replica numbers of the servers and the operators are computed.
 struct Counts {
-    /// The value `replicas`.
+    /// The number of servers that the Helm value `replicas` asks for.
     wanted: usize,
-    /// The nodes that may take a server.
+    /// The number of nodes on which a server can run.
     nodes: usize,
-    /// The nodes whose kubelets report. A server stays on a dead node, but an operator is evicted.
+    /// The number of nodes whose kubelets are reporting. This limits the operators, because an
+    /// operator is evicted from a dead node whereas a server stays.
     living_nodes: usize,
-    /// The servers that have a node.
+    /// The number of servers whose pods have a node.
     scheduled: usize,
-    /// The smallest size that runs every member, and every server that may become one.
+    /// The smallest replica count that runs every raft member, and every server that may become
+    /// one.
     needed: usize,
 }
 
@@ -40,7 +45,8 @@ impl Counts {
         self.nodes.min(self.wanted).max(self.needed)
     }
 
-    /// A second server shows that a second node admits Berth's pods.
+    /// Returns the number of operators to run, either one or two. It rises to two only once a
+    /// second server is scheduled, which shows that a second node accepts Berth's pods.
     fn operators(&self, current: usize) -> usize {
         current
             .max(self.scheduled)
@@ -51,12 +57,12 @@ impl Counts {
     }
 }
 
-/// The value `replicas`.
+/// Returns the Helm value `replicas`, from the StatefulSet's annotation.
 pub fn wanted(set: &StatefulSet) -> Option<usize> {
     set.annotations().get(REPLICAS)?.parse().ok()
 }
 
-/// Whether the operator sets the StatefulSet's size.
+/// Returns true if the chart has left it to the operator to scale the servers' StatefulSet.
 pub fn follows_nodes(set: &StatefulSet) -> bool {
     set.annotations().contains_key(FOLLOWS_NODES)
 }
@@ -94,9 +100,11 @@ pub async fn follow_nodes(
             .min(wanted)
             .max(members.min_replicas()),
     };
-    // `kubectl berth restore` starts the servers one by one.
+    // Do not scale the servers during a manual restore, because `kubectl berth restore` starts them
+    // one by one.
     if follows_nodes(set) && !is_being_restored {
-        // A server between two pods may still have a claim to discard.
+        // Do not shrink while a server's pod is being recreated, because that server may still have
+        // a PVC that must be discarded.
         let size = |current: usize| {
             counts.servers().max(if snapshot.servers.len() < current {
                 current.min(wanted)
@@ -112,7 +120,7 @@ pub async fn follow_nodes(
     .await
 }
 
-/// Leaves a workload alone that an administrator has scaled to zero.
+/// Sets a workload's replicas to `size(current)`, unless an administrator has scaled it to zero.
 async fn resize<K>(api: &Api<K>, name: &str, size: impl Fn(usize) -> usize) -> Result<(), Failure>
 where
     K: Resource + Clone + Debug + DeserializeOwned,

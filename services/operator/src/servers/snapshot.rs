@@ -1,4 +1,4 @@
-//! The servers' objects in one round, and what they say about each server.
+//! Reads the servers' Kubernetes objects once per round, and derives each server's state from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,18 +19,23 @@ use super::votes::{Layout, Place, Replica, Role};
 use super::{is_ready, node_of, nodes, scale};
 use crate::failure::{Failure, within};
 
-/// The time in which somebody can undo a Node's deletion by restarting its kubelet, or finish a change of the members.
+/// How long to wait before reacting to a deleted Node or to exactly two voters. In this time, an
+/// administrator can undo the deletion by restarting the kubelet, or finish a membership change.
 const GRACE: Duration = Duration::from_secs(30);
-/// A node that takes no waiting server for so long is no spare. It may be full, or in another zone.
+/// How long a server may wait for a node before the free nodes stop counting as spares. Such nodes
+/// may be full, or in the wrong zone.
 const SCHEDULED_WITHIN: Duration = Duration::from_secs(60);
-/// A drain of all nodes waits so long for new ones, because the history would go with the last server.
+/// How long a drain of all nodes waits for new nodes to appear. The wait protects the ledger's
+/// history, which would be lost with the last server.
 const NEW_NODES_WITHIN: Duration = Duration::from_secs(120);
-/// A free node that is not ready after so long is broken, and no spare.
+/// How long a free node may take to become ready. After that it is considered broken, and no longer
+/// counts as a spare.
 const READY_WITHIN: Duration = Duration::from_secs(180);
-/// A healthy member's log is at most so many entries behind.
+/// The most raft log entries by which a member may lag and still count as healthy.
 const LAG_MAX: u64 = 1_000;
 
-/// Measures how long conditions have held. A round that does not see one, also by an error, begins its time anew.
+/// Measures how long named conditions have held across consecutive rounds. A condition's timer
+/// restarts if a round does not record it, including when that round fails early.
 #[derive(Default)]
 pub struct Timers {
     previous: BTreeMap<String, Instant>,
@@ -42,7 +47,8 @@ impl Timers {
         self.previous = std::mem::take(&mut self.current);
     }
 
-    /// Notes that the condition holds, and returns for how long.
+    /// Records that the condition holds in this round, and returns how long it has held without
+    /// interruption.
     pub fn lasted(&mut self, condition: &str) -> Duration {
         let since = self
             .previous
@@ -56,23 +62,26 @@ impl Timers {
     }
 }
 
+/// The Kubernetes objects and disk reports on which one round of server management is based.
 #[derive(Default)]
 pub struct Snapshot {
     pub set: StatefulSet,
     pub template: PodSpec,
-    /// The servers that have a claim, in the order of their names.
+    /// The servers that have both a pod and a PVC, ordered by name.
     pub servers: Vec<Server>,
-    /// The pods whose claim is missing or being deleted, with that claim's uid.
+    /// The server pods whose PVC is missing or being deleted, each with the PVC's uid if it still
+    /// exists.
     pub unclaimed: Vec<(Pod, Option<String>)>,
     pub nodes: Vec<Arc<Node>>,
     pub operators: Vec<Pod>,
     pub inventory: Inventory,
-    /// Whether the volumes are of the operator's own class.
+    /// True if the operator provisions the servers' volumes itself.
     pub makes_volumes: bool,
 }
 
 impl Snapshot {
-    /// None if there is no StatefulSet.
+    /// Reads the servers' StatefulSet, pods, PVCs and volumes. Returns `None` if the StatefulSet
+    /// does not exist.
     pub async fn read(
         apis: &Apis,
         nodes: Vec<Arc<Node>>,
@@ -146,7 +155,7 @@ impl Snapshot {
         self.node(|node| node.metadata.name.as_deref() == Some(name))
     }
 
-    /// The Node that the server runs on, or is tied to.
+    /// Returns the Node that the server runs on, or that its volume is restricted to.
     pub fn node_for(&self, server: &Server) -> Option<&Node> {
         match &server.hostname {
             Some(hostname) => self.node(|node| nodes::hostname(node) == hostname),
@@ -170,7 +179,7 @@ impl Snapshot {
         })
     }
 
-    /// The servers whose pods have a node.
+    /// Returns the number of servers whose pods have a node.
     pub fn scheduled(&self) -> usize {
         self.servers
             .iter()
@@ -178,7 +187,7 @@ impl Snapshot {
             .count()
     }
 
-    /// The usable nodes without a server.
+    /// Returns the nodes that could run a server and do not have one.
     pub fn free_nodes(&self) -> impl Iterator<Item = &Node> {
         let taken = Vec::from_iter(
             self.servers
@@ -191,7 +200,8 @@ impl Snapshot {
         })
     }
 
-    /// The number of servers from which the leader promotes learners.
+    /// Returns the servers' `--min-voters` setting. The leader promotes learners only once that
+    /// gives at least this many voters.
     pub fn min_voters(&self) -> usize {
         let mut variables = self
             .template
@@ -205,7 +215,8 @@ impl Snapshot {
             .unwrap_or(1)
     }
 
-    /// The members in a leader's answer, with what the record knows of those that it does not hear.
+    /// Builds the membership to record from the leader's member list. A member that is not ready,
+    /// or not in contact with the leader, keeps its previously recorded host.
     pub fn members(&self, list: &ListMembersResponse, recorded: &Members) -> Members {
         let mut members = Members::listed(&list.members);
         for name in members.voters.union(&members.learners) {
@@ -222,7 +233,8 @@ impl Snapshot {
         members
     }
 
-    /// `list` is the leader's answer. Without it no server is healthy.
+    /// Derives the input for deciding where the raft votes belong. `list` is the leader's member
+    /// list. Without it, no server counts as healthy.
     pub fn layout(
         &self,
         members: &Members,
@@ -232,7 +244,8 @@ impl Snapshot {
         let mut names =
             BTreeSet::from_iter(self.servers.iter().map(|server| server.pod.name_any()));
         names.extend(members.voters.union(&members.learners).cloned());
-        // An initial member that never started has a vote, but no name.
+        // An initial member that never started has a vote but no name. While one exists, no server
+        // counts as healthy.
         let has_nameless_voter =
             list.is_some_and(|list| named(list, "").any(|one| one.role == "voter"));
         let replica = |name: String| {
@@ -285,12 +298,14 @@ impl Snapshot {
         }
     }
 
-    /// Whether the operator can give a server any of its nodes' folders.
+    /// Returns true if the operator can put a server on any of the nodes' data folders. For that,
+    /// it must provision the volumes itself and be able to list the folders.
     pub fn can_place(&self) -> bool {
         self.inventory.is_surveyed && self.makes_volumes
     }
 
-    /// Whether the StatefulSet has had a server for which no node is left, or likely to come back.
+    /// Returns true if the StatefulSet should shrink, because a server has been waiting for a node,
+    /// and no node is free or likely to come back.
     fn must_shrink(&self, timers: &mut Timers) -> bool {
         let may_return = self
             .node(|node| nodes::is_cordoned(node) || nodes::is_silent(node))
@@ -308,14 +323,15 @@ impl Snapshot {
     }
 
     fn place(&self, name: &str, members: &Members, timers: &mut Timers) -> Place {
-        // Between two pods, nothing shows where the server will be.
+        // The server's pod is being recreated, so its future node is unknown.
         let Some(server) = self.server(name) else {
             return Place::Doubtful;
         };
         let node = match members.hosts.get(name) {
             _ if server.is_placed() => self.node_for(server),
             Some(host) => self.node(|node| host.is(node)),
-            // An earlier release has recorded no host, and has deleted the claim of a deleted Node.
+            // A member without a recorded host is treated as having lost its Node. An earlier
+            // release recorded no hosts, and deleted a server's PVC when its Node was deleted.
             None if members.contains(name) => None,
             None => return Place::Nowhere,
         };
@@ -331,7 +347,8 @@ impl Snapshot {
     }
 }
 
-/// The members with this name: two, while an empty server replaces its voter.
+/// Returns the raft members with this name. There are two while an empty server is replacing the
+/// voter of the same name.
 pub fn named<'a>(list: &'a ListMembersResponse, name: &'a str) -> impl Iterator<Item = &'a Member> {
     list.members
         .iter()
@@ -342,7 +359,8 @@ fn is_heard(list: &ListMembersResponse, member: &Member) -> bool {
     member.recently_active || member.id == list.leader_id
 }
 
-/// A member reports no history while it lacks a part.
+/// Returns true if the member is in contact with the leader, has nearly all of the raft log, and
+/// has the complete history. A member reports history revision 0 while a part is missing.
 fn is_caught_up(list: &ListMembersResponse, member: &Member) -> bool {
     let has_log = member.id == list.leader_id
         || list

@@ -1,4 +1,5 @@
-//! Takes the steps that `votes` has chosen, and says in events why a server moves or stays.
+//! Carries out the membership steps that the `votes` module has chosen, and creates events that
+//! explain why a server moves or stays.
 
 use berth_client::Client;
 use berth_proto::v1::{Change, ListMembersResponse, PromoteMemberRequest, RemoveMemberRequest};
@@ -18,7 +19,8 @@ pub async fn take(
 ) -> Result<(), TaskError> {
     let (Step::Promote(name) | Step::Remove(name) | Step::Discard(name)) = &step;
     let server = snapshot.server(name).ok_or("the server has no pod")?;
-    // By its id, so that a late call cannot reach the next member of this name.
+    // Identify the member by its id, so that a delayed call cannot affect a later member with the
+    // same name.
     let member = named(list, name)
         .last()
         .map(|one| one.id.to_string())
@@ -64,7 +66,7 @@ pub async fn take(
     Ok(())
 }
 
-/// Reports the voters that wait for a node, although no step will move them.
+/// Creates warning events for voters that cannot be scheduled and that the operator cannot move.
 pub async fn report_stranded(apis: &Apis, snapshot: &Snapshot, layout: &Layout) {
     let voters = Vec::from_iter(
         layout

@@ -1,6 +1,8 @@
-//! Asks all nodes for the servers' folders on their disks, also the nodes on which no server runs.
+//! Asks all nodes which server data folders they have on disk, including nodes on which no server
+//! runs.
 //!
-//! The question travels in the ConfigMap that the nodes watch, and an answer is an event. A node without folders stays silent.
+//! The request is published in the ConfigMap that every node watches, and a node answers by
+//! creating an event. Nodes without such folders do not answer.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -24,32 +26,37 @@ use crate::failure::{CONFLICT, FORBIDDEN, Failure, within};
 use crate::runner::{Runner, TaskError};
 use crate::{cluster, files};
 
-/// Set by the operator on the ConfigMap berth-hosts to ask the nodes for the servers' folders. It is also the label of the events that
-/// answer, and their annotation with the answer.
+/// Set by the operator on the ConfigMap berth-hosts to ask the nodes for the servers' folders. It
+/// is also the label of the events that answer, and their annotation with the answer.
 const SURVEY: &str = "berth.io/disk-survey";
-/// The time that the nodes get to answer.
+/// How long the nodes have to answer a request for their data folders.
 pub const OPEN_FOR: Duration = Duration::from_secs(20);
-/// Beside a leader the nodes are asked this seldom. Kubernetes keeps their events for an hour.
+/// How often the nodes are asked again while the cluster has a leader. This is well within the hour
+/// for which Kubernetes keeps the events with their answers.
 const RENEW_EVERY: Duration = Duration::from_secs(1_800);
-/// The shortest time between two lists of the answers.
+/// The shortest interval between two reads of the nodes' answers.
 const READ_EVERY: Duration = Duration::from_secs(4);
 
-/// The folders by their nodes' names.
+/// Maps each node's name to the server data folders on its disk.
 pub type Folders = BTreeMap<String, Vec<Folder>>;
 
+/// Asks the nodes for their server data folders, and collects the answers.
 #[derive(Default)]
 pub struct Survey {
     id: String,
     opened_at: Option<Instant>,
     read_at: Option<Instant>,
-    /// The answers to the last question, which count until the nodes have answered this one.
+    /// The answers to the previous request. They stay in use until the nodes have had time to
+    /// answer the current one.
     previous: Folders,
-    /// None = the operator's role is that of an earlier chart.
+    /// The answers to the current request. `None` if the operator's role comes from an earlier
+    /// chart and may not read them.
     current: Option<Folders>,
 }
 
 impl Survey {
-    /// Returns none if the nodes cannot be asked.
+    /// Reads the nodes' answers, asks again if that is due, and returns the known folders. Returns
+    /// `None` if the operator lacks permission to read the answers.
     pub async fn update(
         &mut self,
         apis: &Apis,
@@ -101,7 +108,8 @@ impl Survey {
                 .flat_map(|text| serde_json::from_str::<Folders>(text))
                 .flatten(),
         );
-        // A name becomes a part of a volume's path.
+        // Keep only valid volume names, because a name becomes part of a PersistentVolume's host
+        // path.
         for folders in all.values_mut() {
             folders.retain(|found| folder::is_volume(&found.name));
         }
@@ -109,12 +117,14 @@ impl Survey {
     }
 }
 
-/// The container that sees the node's disk has no token, so it leaves its list beside the agent's socket.
+/// Returns the path of the file through which the node's folder list is passed between containers.
+/// The container that can see the node's disk has no Kubernetes token, so it writes the list next
+/// to the agent's socket.
 fn list_file(socket: &Path) -> PathBuf {
     socket.with_file_name("server-folders.json")
 }
 
-/// Keeps that list current.
+/// Runs forever on a node, writing the server data folders in `volumes` to the file at `list_file`.
 pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
     let Some(volumes) = volumes else {
         return std::future::pending().await;
@@ -129,7 +139,8 @@ pub async fn list_folders(volumes: Option<&Path>, socket: &Path) -> Infallible {
         .await
 }
 
-/// Answers each question once for this node. `hosts` follows the ConfigMap.
+/// Runs forever on a node, and answers each request for its data folders once. `hosts` provides the
+/// current ConfigMap `berth-hosts`, which carries the request.
 pub async fn answer(
     arguments: &Arguments,
     node: &str,

@@ -1,5 +1,6 @@
-//! The servers' volumes: folders on the nodes that Kubernetes has chosen for them. Other provisioners are pods that need an
-//! address themselves, which there is none of before the servers have their volumes.
+//! Provisions the servers' volumes as folders on the nodes that the scheduler has chosen. Another
+//! provisioner cannot be used for this: its pod would need an address, and no address is available
+//! until the servers have their volumes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,13 +19,14 @@ use crate::failure::{CONFLICT, Failure, within};
 
 /// The provisioner of the StorageClass whose volumes the operator makes on the nodes.
 const PROVISIONER: &str = "berth.io/host-path";
-/// Where Kubernetes says who is to make a volume, and for which node.
+/// The PVC annotations in which Kubernetes names the responsible provisioner and the selected node.
 const MADE_BY: &str = "volume.kubernetes.io/storage-provisioner";
 const NODE: &str = "volume.kubernetes.io/selected-node";
-/// The label by which a volume stays on its node.
+/// The Node label by which a volume's node affinity pins it to one node.
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// Makes each volume that is wanted. It deletes no data.
+/// Creates a PersistentVolume for each unbound server PVC that has a node. It never deletes data on
+/// disk.
 pub async fn provision(apis: &Apis) -> Result<(), Failure> {
     let Some(parent) = &apis.volumes_folder else {
         return Ok(());
@@ -49,12 +51,15 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
         if placement.is_none() && has_a_member(apis, &hostname, &claims, &members).await? {
             continue;
         }
-        // A new folder has the claim's uid, because whoever deletes a claim wants an empty volume next time.
+        // Name a new folder after the PVC's uid, so that deleting a PVC results in an empty volume
+        // next time.
         let name = match placement {
             Some(own) if !own.folder.is_empty() => own.folder.clone(),
             _ => format!("pvc-{}", claim.uid().unwrap_or_default()),
         };
-        // A folder has one volume, of its own name, so Kubernetes never gives it to two pods.
+        // Each folder has exactly one PersistentVolume, with the same name, so Kubernetes never
+        // gives a folder to two pods. If a released one exists, delete it now and recreate it in a
+        // later round.
         if let Some(former) = within(apis.volumes.get_opt(&name)).await? {
             if former
                 .status
@@ -80,7 +85,8 @@ pub async fn provision(apis: &Apis) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The host name of the only node that can use this volume. None = it is not tied to one, as a network's disk.
+/// Returns the hostname label of the only node that can use this volume. Returns `None` if the
+/// volume is not pinned to one node, as with a network disk.
 pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let [term] = &affinity.required.as_ref()?.node_selector_terms[..] else {
@@ -94,7 +100,7 @@ pub fn pinned_to(volume: &PersistentVolume) -> Option<&str> {
     }
 }
 
-/// The node that a claim waits for a volume on.
+/// Returns the node on which an unbound PVC is waiting for Berth's provisioner to create a volume.
 fn wanted_on(claim: &PersistentVolumeClaim) -> Option<&str> {
     let is_ours = claim
         .annotations()
@@ -103,7 +109,7 @@ fn wanted_on(claim: &PersistentVolumeClaim) -> Option<&str> {
     selected_node(claim).filter(|_| is_ours && !is_bound(claim))
 }
 
-/// The node that the scheduler chose for a claim's volume.
+/// Returns the node that the scheduler has selected for the PVC's volume.
 pub fn selected_node(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.annotations().get(NODE).map(String::as_str)
 }
@@ -119,7 +125,8 @@ fn server_of(claim: &PersistentVolumeClaim) -> Option<&str> {
     claim.metadata.name.as_ref()?.strip_prefix("data-")
 }
 
-/// Two servers cannot run on one node, so a member's node gets no second volume.
+/// Returns true if a raft member's volume is pinned to this node. Such a node gets no second
+/// volume, because two servers cannot run on one node.
 async fn has_a_member(
     apis: &Apis,
     hostname: &str,
@@ -142,7 +149,8 @@ async fn has_a_member(
     Ok(false)
 }
 
-/// The name of the volume's folder, if that is among those that the nodes report.
+/// Returns the name of the volume's folder if it lies in the operator's volumes folder, whose
+/// contents the nodes report.
 pub fn folder_of(volume: &PersistentVolume, apis: &Apis) -> Option<String> {
     let path = &volume.spec.as_ref()?.host_path.as_ref()?.path;
     let name = volume.name_any();

@@ -1,7 +1,9 @@
-//! Says where the votes belong: three voters on three usable nodes, and otherwise one. Pure.
+//! Decides where the raft votes belong: three voters if there are three usable nodes, and otherwise
+//! one. This module does no I/O.
 //!
-//! Each step follows from the present state alone, so the next operator finishes what this one has begun. The leader adds the second and
-//! third vote by itself, and gives an empty server the vote of its name.
+//! Each step depends only on the current state, so a new leading operator can finish what another
+//! began. The leader adds the second and third voter by itself, and lets an empty server replace
+//! the voter with the same name.
 
 /// The state of the node that a server runs on, or last ran on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,9 +13,10 @@ pub enum Place {
     Nowhere,
     Usable,
     Cordoned,
-    /// The Node has been gone for so long that it was hardly a mistake.
+    /// The Node was deleted long enough ago that the deletion is unlikely to be a mistake.
     Deleted,
-    /// The node is silent, has just been deleted, or refuses the server for another reason. No vote moves because of that.
+    /// The node is unreachable, was only just deleted, or cannot run the server for another reason.
+    /// This state never causes a vote to move.
     Doubtful,
 }
 
@@ -23,46 +26,56 @@ pub enum Role {
     Learner,
 }
 
+/// The state of one server, as input for deciding where the raft votes belong.
 #[derive(Clone, Debug, Default)]
 pub struct Replica {
     pub name: String,
-    /// None = the server is no member.
+    /// The server's raft role, or `None` if it is not a member.
     pub role: Option<Role>,
     pub place: Place,
-    /// The server's pod has a node.
+    /// True if the server's pod has a node.
     pub is_scheduled: bool,
-    /// The server's claim keeps it from other nodes.
+    /// True if the server's PVC restricts it to one node.
     pub is_tied: bool,
-    /// The leader hears it, its pod is ready, and it has the log and the whole history.
+    /// True if the server is in contact with the leader, its pod is ready, and it has the raft log
+    /// and the complete history.
     pub is_healthy: bool,
-    /// The operator has decided to remove its member.
+    /// True if the operator has decided to remove this server's raft member and delete its PVC.
     pub is_retiring: bool,
 }
 
+/// The state of all servers and nodes, from which the next membership step is computed.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
-    /// All servers, in the order of their names.
+    /// All servers, ordered by name.
     pub replicas: Vec<Replica>,
-    /// A usable node has no server.
+    /// True if a node that could run a server has none.
     pub has_spare_node: bool,
-    /// No such node is ready yet. It may be broken, so no voter gives its data up for it.
+    /// True if the only spare nodes are not ready yet. They may be broken, so no voter gives up its
+    /// data to move there.
     pub is_spare_starting: bool,
-    /// A server's pod will get no node, and `helm --wait` would wait for it.
+    /// True if a server's pod will never get a node, so the StatefulSet must shrink. `helm --wait`
+    /// would otherwise wait for that pod.
     pub must_shrink: bool,
-    /// The last usable node was cordoned only now, and an autoscaler may be starting others.
+    /// True if the last usable node became unusable only recently, so an autoscaler may still be
+    /// starting new ones.
     pub expects_nodes: bool,
-    /// An operator's pod waits for a node, which shows a drain too.
+    /// True if an operator's pod is waiting for a node, which is evidence of a drain and not just a
+    /// cordon.
     pub is_operator_evicted: bool,
-    /// Two servers have voted for longer than a change by hand takes, and nobody has asked for that.
+    /// True if there have been exactly two voters for longer than a manual membership change takes,
+    /// although the servers are configured for more.
     pub is_pair_overdue: bool,
 }
 
+/// A change to one server's raft membership or volume. The value is the server's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     Promote(String),
-    /// Removes the member. Its claim is discarded in a later step.
+    /// Removes the server from the raft membership. Its PVC is discarded in a later step.
     Remove(String),
-    /// Deletes the claim, so that the server starts empty on any node. The volume stays.
+    /// Deletes the server's PVC, so that the server starts empty on any node. The PersistentVolume
+    /// and its data stay.
     Discard(String),
 }
 
@@ -81,7 +94,8 @@ impl Replica {
 }
 
 impl Layout {
-    /// The next step. Ask only while a leader answers, and no change of the members is under way.
+    /// Returns the next membership step, if any is needed. Call this only while a leader answers
+    /// and no membership change is in progress.
     pub fn next_step(&self) -> Option<Step> {
         let change = match self.voters()[..] {
             [only] => self.hand_over(only),
@@ -92,7 +106,8 @@ impl Layout {
         change.or_else(|| self.replicas.iter().find_map(|replica| self.tidy(replica)))
     }
 
-    /// Whether the server must not be evicted, because the cluster would stop although its vote can move.
+    /// Returns true if the server's eviction must be blocked, because it would stop the cluster
+    /// although its vote can be moved first.
     pub fn must_stay(&self, replica: &Replica) -> bool {
         match self.voters()[..] {
             [_] if replica.is_voter() => self.has_room(),
@@ -102,8 +117,10 @@ impl Layout {
         }
     }
 
-    /// A server without a node, and the member whose data it is to take over. A learner would not find a renamed voter, so such a
-    /// voter hands its vote over instead.
+    /// Returns an unscheduled server and the highest-numbered member, whose data it should take
+    /// over so that the StatefulSet can shrink. A voter is renamed this way only if it is the only
+    /// member, because a learner would not find it afterwards. Otherwise it hands its vote over
+    /// instead.
     pub fn renaming(&self) -> Option<[&Replica; 2]> {
         let members = self
             .replicas
@@ -114,7 +131,9 @@ impl Layout {
             .filter(|[_, highest]| !highest.is_voter() || members == 1)
     }
 
-    /// A server without a node, and the member with the highest number, which keeps the StatefulSet from dropping it.
+    /// Returns an unscheduled server and the highest-numbered member, if that member's ordinal
+    /// prevents the StatefulSet from shrinking to drop the unscheduled one. It requires a single
+    /// voter, and that all members are healthy.
     fn gap(&self) -> Option<[&Replica; 2]> {
         let (highest, lower) = self.replicas.split_last()?;
         let waiting = lower
@@ -133,7 +152,7 @@ impl Layout {
         self.replicas.iter().filter(|one| one.is_voter()).collect()
     }
 
-    /// Whether a usable node has no voter.
+    /// Returns true if a usable node has no voter on it.
     fn has_room(&self) -> bool {
         self.has_spare_node
             || self
@@ -152,7 +171,9 @@ impl Layout {
             .then(|| Step::Promote(heir.name.clone()))
     }
 
-    /// Two voters stop when either fails, so they are only a stage on the way to one or three.
+    /// Returns the step that removes one of two voters, if it is leaving or no third voter can be
+    /// added. A cluster with two voters stops if either fails, so that state is only a stage on the
+    /// way to one or three.
     fn end_pair(&self) -> Option<Step> {
         let keeper = self.keeper()?;
         let other = self
@@ -185,7 +206,8 @@ impl Layout {
             .then(|| Step::Remove(absent.name.clone()))
     }
 
-    /// The voter that is to remain. It has the lowest number, so that the StatefulSet can shrink.
+    /// Returns the voter to keep when the cluster shrinks to one. It is the suitable healthy voter
+    /// with the lowest ordinal, so that the StatefulSet can shrink.
     fn keeper(&self) -> Option<&Replica> {
         let voters = self.voters();
         let place = if voters.iter().all(|one| one.is_leaving()) {
@@ -198,7 +220,8 @@ impl Layout {
             .find(|one| one.is_healthy && one.place == place)
     }
 
-    /// Frees a server without a vote from a node that it cannot return to.
+    /// Returns the step that frees a non-voting server from a node that it cannot return to, or
+    /// that deletes the PVC of a removed member.
     fn tidy(&self, replica: &Replica) -> Option<Step> {
         let name = replica.name.clone();
         let is_stranded =

@@ -1,16 +1,18 @@
-//! Evaluates the part of CEL in which exemptions are written: tests of the request's user, namespace and resource. Pure.
+//! Evaluates the subset of CEL that webhook exemptions typically use: tests of the request's user,
+//! namespace and resource. This module does no I/O.
 //!
-//! Each result is none if it depends on anything else.
+//! The result is `None` if an expression depends on anything else.
 
 use super::writes::Write;
 
-/// The limit bounds the recursion.
+/// The longest CEL expression to evaluate. The limit bounds the depth of the recursion.
 const EXPRESSION_BYTES_MAX: usize = 2_000;
 
-/// Whether a webhook's `matchCondition` is true of this write.
+/// Evaluates a webhook's `matchCondition` for one of Berth's API writes. Returns `None` if the
+/// expression is not supported.
 pub fn holds(expression: &str, write: &Write) -> Option<bool> {
     let expression = expression.trim();
-    // Escapes, comments and long strings would mislead `split`.
+    // Give up on escapes, comments and triple-quoted strings, which `split` cannot parse correctly.
     let is_plain = ["\\", "//", "'''", "\"\"\""]
         .iter()
         .all(|mark| !expression.contains(mark));
@@ -56,7 +58,8 @@ pub fn holds(expression: &str, write: &Write) -> Option<bool> {
     }
 }
 
-/// One false part decides, even beside unknown ones.
+/// Combines results with a three-valued AND. Any `Some(false)` makes the result false, even if
+/// other parts are unknown (`None`).
 pub fn all(parts: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let parts = Vec::from_iter(parts);
     if parts.contains(&Some(false)) {
@@ -70,7 +73,8 @@ fn in_parentheses(expression: &str) -> Option<&str> {
     expression.strip_prefix('(')?.strip_suffix(')')
 }
 
-/// The value of a field or of a plain string.
+/// Returns the value of a supported request field or a plain string literal, or `None` for any
+/// other term.
 fn text<'a>(term: &'a str, write: &'a Write) -> Option<&'a str> {
     match term {
         "request.userInfo.username" => Some(&write.user),
@@ -85,7 +89,7 @@ fn text<'a>(term: &'a str, write: &'a Write) -> Option<&'a str> {
     }
 }
 
-/// Splits at each operator that is outside of strings and brackets.
+/// Splits `expression` at each occurrence of `operator` that is outside strings and brackets.
 fn split<'a>(expression: &'a str, operator: &str) -> Vec<&'a str> {
     let mut parts = Vec::new();
     let mut start = 0;

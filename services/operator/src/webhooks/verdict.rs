@@ -1,4 +1,5 @@
-//! Which of Berth's writes wait for a webhook, and how to exempt them. Pure.
+//! Determines which of Berth's API writes a webhook would block, and builds a patch that exempts
+//! them. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +14,16 @@ use serde_json::{Value, json};
 use super::conditions;
 use super::writes::{Installation, Labels, NAMESPACE_LABEL, Write};
 
-/// What Berth cannot write while a webhook is down.
+/// The Kubernetes resources that Berth cannot write while a webhook is down.
 pub struct Blocked {
     resources: BTreeSet<&'static str>,
-    /// False = a condition that is not understood may spare all of them.
+    /// True if at least one write is definitely blocked. False if a `matchCondition` that cannot be
+    /// evaluated might exempt all of them.
     is_certain: bool,
 }
 
-/// None = the webhook fails open, as Berth's own does, or sees none of Berth's writes.
+/// Returns the writes that the webhook would block while it is down. Returns `None` if it fails
+/// open, as Berth's own does, or matches none of Berth's writes.
 pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Option<Blocked> {
     if webhook.failure_policy.as_deref() == Some("Ignore") {
         return None;
@@ -34,7 +37,7 @@ pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Opti
         is_certain: false,
     };
     for write in installation.writes() {
-        // An object without a namespace passes every namespaceSelector.
+        // A cluster-scoped object matches every `namespaceSelector`.
         let is_selected = (has_namespace || write.namespace.is_empty())
             && selects(webhook.object_selector.as_ref(), &write.labels)
             && webhook
@@ -57,7 +60,8 @@ pub fn blocked(webhook: &ValidatingWebhook, installation: &Installation) -> Opti
     (!blocked.resources.is_empty()).then_some(blocked)
 }
 
-/// Whether all of a webhook's pods need Berth's network. While it has none, its namespace decides.
+/// Returns true if all of a webhook's pods depend on Berth's network. If it has no pods, the result
+/// is that for an ordinary pod in its namespace.
 pub fn need_berth(pods: &[Value], namespace: &str, beside: Option<&Beside>) -> bool {
     let needs_berth = |pod: &Value| {
         let annotations =
@@ -113,7 +117,8 @@ impl Blocked {
         }
     }
 
-    /// `object` is the webhook's configuration, as kubectl names it.
+    /// Builds the message for the user, including a command that exempts Berth. `object` is the
+    /// kind and name of the webhook's configuration, as kubectl expects them.
     pub fn message(&self, object: &str, webhook: &ValidatingWebhook, namespace: &str) -> String {
         let doubt = if self.is_certain {
             ""
@@ -130,10 +135,12 @@ impl Blocked {
     }
 }
 
-/// A strategic merge patch. Kubernetes' controllers create Berth's pods, so those need the namespace. Certificate requests and
-/// volumes have no namespace, so those need the user.
+/// Builds a strategic merge patch that exempts Berth from the webhook. It exempts Berth's
+/// namespace, because Kubernetes' controllers create Berth's pods. It also exempts Berth's
+/// ServiceAccounts, because certificate requests and volumes have no namespace.
 fn exemption(webhook: &ValidatingWebhook, namespace: &str) -> Value {
-    // A patch merges conditions by name, but replaces a selector's expressions.
+    // Keep the selector's existing expressions in the patch. A patch merges `matchConditions` by
+    // name, but replaces the list of expressions.
     let present = webhook
         .namespace_selector
         .iter()

@@ -1,4 +1,5 @@
-//! The lock that automatic and manual rebuilds share. The operator's order is a part of it, so the next operator goes on with it.
+//! Manages the lock that automatic and manual rebuilds share. The lock also stores the operator's
+//! rebuild order, so that a new leading operator can continue the rebuild.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,28 +18,34 @@ use crate::servers::plan::Server;
 use crate::servers::record::Host;
 use crate::servers::snapshot::{Snapshot, Timers};
 
-/// berthctl records its progress right after it has taken the lock, and a server is ready right after it has rebuilt.
+/// How long a rebuild lock may appear unused before it is released. This is enough because berthctl
+/// records its progress right after taking the lock, and a server becomes ready right after
+/// rebuilding.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// berthctl waits at most five minutes for each of two more servers.
+/// How long berthctl's recorded progress may stay unchanged, while a server is ready, before the
+/// manual rebuild counts as over. berthctl waits at most five minutes for each of the two remaining
+/// servers.
 const STARTED_WITHIN: Duration = Duration::from_secs(600);
 const ORDER: &str = "order";
 
-/// The operator's rebuild, as the lock records it.
+/// An automatic rebuild, as it is recorded in the lock's ConfigMap.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Lock {
     pub cluster: String,
     pub copy_revision: u64,
-    /// Where the new cluster is created. No other volume ever gets this order.
+    /// The node and volume on which the new cluster is created. No other volume is ever ordered to
+    /// create this cluster.
     pub builder: Host,
-    /// The new cluster has had a leader, so the order is over.
+    /// True once the new cluster has had a leader. The order to rebuild is then withdrawn.
     pub is_built: bool,
-    /// The uids of the other servers' claims. They go once the new cluster has a leader.
+    /// The uids of the other servers' PVCs. They are deleted once the new cluster has a leader.
     pub outdated_claims: Vec<String>,
 }
 
 impl Lock {
-    /// The text for this server's bootstrap file, if it is the one that rebuilds.
+    /// Returns the rebuild order to write into the server's bootstrap file. Returns `None` unless
+    /// this server is the one that still has to rebuild.
     pub fn order_for(&self, server: &Server) -> Option<String> {
         let order = Order {
             cluster: self.cluster.clone(),
@@ -49,7 +56,8 @@ impl Lock {
 }
 
 impl Rebuilder<'_> {
-    /// Reads the lock, and releases it if nobody works under it any more. `list` is the answer of any leader.
+    /// Reads the rebuild lock, and releases it if its holder is no longer rebuilding. `list` is the
+    /// member list from whichever leader answered, which may be the old cluster's.
     pub async fn update_lock(
         &mut self,
         snapshot: &Snapshot,
@@ -89,14 +97,16 @@ impl Rebuilder<'_> {
         Ok(())
     }
 
-    /// While a rebuild is ordered, the old cluster's leader does not count.
+    /// Returns true if the member list may be used. During a rebuild, a list from the old cluster's
+    /// leader is ignored.
     pub fn accepts(&self, list: &ListMembersResponse) -> bool {
         self.lock
             .as_ref()
             .is_none_or(|lock| lock.cluster == list.cluster_id)
     }
 
-    /// Fails if somebody has taken or changed the lock since it was read.
+    /// Writes the lock with the operator as its holder. Fails if another client has taken or
+    /// changed the lock since it was read.
     pub(super) async fn write_lock(&self, lock: &Lock) -> Result<ConfigMap, Failure> {
         let data = [
             (HOLDER.to_owned(), OPERATOR.to_owned()),
@@ -114,7 +124,8 @@ impl Rebuilder<'_> {
     }
 }
 
-/// Whether berthctl is at work. Its earlier releases take no lock, and only record their progress.
+/// Returns true if berthctl is rebuilding the cluster, according to its progress annotation.
+/// Earlier releases of berthctl write only this annotation, and do not take the lock.
 fn has_progress(snapshot: &Snapshot, timers: &mut Timers) -> bool {
     let Some(text) = snapshot.set.annotations().get(PROGRESS) else {
         return false;

@@ -1,7 +1,8 @@
-//! Asks the agents whether one of them still has a leader, or remembers more than Kubernetes.
+//! Polls the agents before a rebuild, in case one of them still reaches a leader or has seen newer
+//! state than Kubernetes has.
 //!
-//! They have no port, so the question travels in the ConfigMap that their nodes
-//! watch, and an objection is an event.
+//! The agents do not listen on a network port. So the poll is published in the ConfigMap that every
+//! node watches, and a node objects by creating an event.
 
 use std::convert::Infallible;
 use std::path::Path;
@@ -23,16 +24,20 @@ use crate::servers::hosts::CONFIG_MAP;
 use crate::servers::snapshot::Timers;
 use crate::{cluster, files};
 
-/// Set by the operator on the ConfigMap berth-hosts before a rebuild: the name of the event by which a node with a leader objects.
+/// Set by the operator on the ConfigMap berth-hosts before a rebuild: the name of the event by
+/// which a node with a leader objects.
 const POLL: &str = "berth.io/leader-poll";
-/// Set by the operator on the ConfigMap berth-hosts: when the members last moved, in ms since 1970. Nodes remember it, and so notice a
-/// restore of etcd.
+/// Set by the operator on the ConfigMap berth-hosts: when the members last moved, in ms since 1970.
+/// Nodes remember it, and so notice a restore of etcd.
 const MOVED_AT: &str = "berth.io/members-moved-at";
-/// Each node asks its agent several times in this period. It is also the pause between two polls.
+/// How long a poll waits for objections. Each node checks its agent several times in this period.
+/// It is also the interval between two polls.
 const OPEN_FOR: Duration = Duration::from_secs(30);
+/// The timeout for asking the local agent whether it has a leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// Opens a poll if none is open. Returns none once one has lasted without an objection.
+/// Starts a poll of the agents, or checks the current one. Returns the reason why the rebuild must
+/// wait, or `None` once a poll has run for its full time without an objection.
 pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option<String>, Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let mut cause =
@@ -55,7 +60,8 @@ pub(super) async fn objection(apis: &Apis, timers: &mut Timers) -> Result<Option
     Ok(Some(cause))
 }
 
-/// Tells the nodes that the members have moved.
+/// Records in the ConfigMap `berth-hosts` that the raft members have moved. The nodes remember this
+/// timestamp, and so can detect a later restore of etcd.
 pub async fn stamp(apis: &Apis) -> Result<(), Failure> {
     let mut map = apis.map(CONFIG_MAP).await?;
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
@@ -69,7 +75,9 @@ fn moved_at(map: &ConfigMap) -> Option<u64> {
     map.annotations().get(MOVED_AT)?.parse().ok()
 }
 
-/// Keeps the newest stamp in a file, and returns whether the ConfigMap has an older one.
+/// Returns true if the ConfigMap's timestamp of the last server move is older than the newest one
+/// that this node has seen, which means that etcd was restored. The newest timestamp is kept in
+/// `file`.
 fn has_gone_back(map: &ConfigMap, file: &Path) -> Result<bool, TaskError> {
     let Some(stamp) = moved_at(map) else {
         return Ok(false);
@@ -87,7 +95,8 @@ pub(super) async fn close(apis: &Apis) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Answers for the agent of one node. `hosts` follows the ConfigMap.
+/// Runs forever on a node, and objects to a rebuild poll if the agent still has a leader or etcd
+/// was restored. `hosts` provides the current ConfigMap `berth-hosts`.
 pub async fn answer(
     arguments: &Arguments,
     node: &str,
@@ -110,7 +119,8 @@ pub async fn answer(
                 ..StatusRequest::default()
             })
             .await;
-        // Only a leader's answer has a revision.
+        // A nonzero revision shows that the agent reached a leader, because only a leader's answer
+        // includes one.
         let note = if status.is_ok_and(|status| status.revision > 0) {
             format!(
                 "the agent of node {node} still has a leader. Repair the network, or switch the deleted servers' machines off"

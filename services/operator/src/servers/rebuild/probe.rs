@@ -1,4 +1,4 @@
-//! Asks whether the machines whose Nodes were deleted still run.
+//! Checks whether the machines whose Node objects were deleted are still running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,12 +17,15 @@ use tokio_rustls::TlsConnector;
 
 use crate::servers::nodes;
 
-/// The ports of the kubelet and of berthd.
+/// The ports on which a machine is probed: those of the kubelet and of berthd.
 const PORTS: [u16; 2] = [10250, 7400];
+/// The timeout for connecting to one port and receiving its TLS certificate.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+/// The most probes that run concurrently.
 const PROBES_AT_ONCE: usize = 512;
 
-/// Describes a machine that still answers as itself at an address that no Node has.
+/// Probes the `machines` whose Nodes no longer exist, skipping addresses that existing Nodes use.
+/// Returns a message if one of them still presents its own certificate.
 pub async fn living_machine(
     machines: BTreeMap<String, Vec<String>>,
     existing: &[Arc<Node>],
@@ -62,7 +65,8 @@ async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
         .as_str()
         .ok()?
         .to_lowercase();
-    // A kubelet that has signed its own certificate adds the time, and may use its short host name.
+    // Extract the host name from the common name. A kubelet with a self-signed certificate appends
+    // "@" and a timestamp, and may use its short host name.
     let host = name.trim_start_matches("system:node:").split('@').next()?;
     let is_itself =
         host == node || Some(host) == node.split('.').next() || name.starts_with("member/berth-");
@@ -71,7 +75,8 @@ async fn answers_as(node: &str, address: SocketAddr) -> Option<String> {
     })
 }
 
-/// Begins a TLS handshake, and ends it as soon as the server has shown its certificate.
+/// Returns the TLS certificate that the server at `address` presents. The handshake is aborted as
+/// soon as the certificate arrives.
 async fn certificate_at(address: SocketAddr) -> Option<CertificateDer<'static>> {
     let recorder = Arc::new(Recorder::default());
     let builder = ClientConfig::builder_with_provider(default_provider().into())
@@ -90,7 +95,9 @@ async fn certificate_at(address: SocketAddr) -> Option<CertificateDer<'static>> 
     recorder.0.get().cloned()
 }
 
-/// Keeps the certificate, and trusts nobody. A false name can only delay a rebuild.
+/// A TLS verifier that records the server's certificate and then aborts the handshake. The
+/// certificate is not verified: a forged one can only make a dead machine look alive, which delays
+/// the rebuild.
 #[derive(Debug, Default)]
 struct Recorder(OnceLock<CertificateDer<'static>>);
 

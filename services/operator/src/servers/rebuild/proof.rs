@@ -1,4 +1,5 @@
-//! Decides whether a majority's data are gone for good, and which server has the best of what is left. Does no I/O.
+//! Decides whether the data of a majority of the voters is permanently lost, and which server has
+//! the best remaining data. This module does no I/O.
 
 use std::time::Duration;
 
@@ -10,29 +11,33 @@ use crate::servers::record::{Host, Members};
 use crate::servers::snapshot::{Snapshot, Timers};
 use crate::servers::{nodes, placement};
 
-/// Longer than a lease, and than Kubernetes takes to delete a missing Node's pods.
+/// How long the voters' Nodes must stay deleted, or their disks empty, before a rebuild starts. It
+/// is longer than a lease, and longer than Kubernetes takes to delete a missing Node's pods.
 pub const DELETED_FOR: Duration = Duration::from_secs(120);
 
-/// The loss of a majority.
+/// Describes a loss of data that leaves the remaining voters without a majority.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// The nodes that had voters' volumes, and were deleted or emptied.
+    /// The nodes that held voters' volumes, and that have been deleted or whose disks are now
+    /// empty.
     lost_nodes: Vec<String>,
-    /// The members whose data may still exist.
+    /// The names of the raft members whose data may still exist.
     remaining: Vec<String>,
 }
 
-/// The data that a rebuild begins with.
+/// The data from which a rebuild starts.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Source {
-    /// The server that has them. None = any server rebuilds from a backup or the copy.
+    /// The server that has the best surviving data. If `None`, any server can rebuild from a backup
+    /// or from the copy in Kubernetes.
     pub survivor: Option<String>,
-    /// Describes newer data that it cannot use.
+    /// One message for each folder with newer data that the rebuild cannot use.
     pub unused: Vec<String>,
 }
 
 impl Loss {
-    /// None while the other voters could still form a majority.
+    /// Determines which voters have lost their data. Returns `None` if none has, or if the
+    /// remaining voters could still form a majority.
     pub fn of(snapshot: &Snapshot, members: &Members) -> Option<Self> {
         let mut loss = Self::default();
         for name in members.voters.union(&members.learners) {
@@ -46,11 +51,13 @@ impl Loss {
                     loss.lost_nodes
                         .extend(members.voters.contains(name).then(|| host.node.clone()));
                 }
-                // The server was moving, and its old volume is gone.
+                // The server was being moved to a new PVC, and its old volume is gone, so it has no
+                // data.
                 Some(host)
                     if claim_uid.is_some_and(|uid| uid != host.claim_uid)
                         && !may_remain(snapshot, host) => {}
-                // The learner was never ready.
+                // A learner without a recorded host has never been ready, so its data does not
+                // count.
                 None if !members.voters.contains(name) => {}
                 _ => loss.remaining.push(name.clone()),
             }
@@ -63,12 +70,13 @@ impl Loss {
         (voters * 2 <= members.voters.len() && !loss.lost_nodes.is_empty()).then_some(loss)
     }
 
-    /// How long this operator has seen all those nodes missing or empty, and no leader.
+    /// Returns how long this operator has continuously observed this same loss, with no leader
+    /// answering.
     pub fn lasted(&self, timers: &mut Timers) -> Duration {
         timers.lasted(&format!("{:?} are lost", self.lost_nodes))
     }
 
-    /// Names the command that loses least.
+    /// Returns advice that names the manual recovery command that loses the least data.
     pub fn advice(&self) -> String {
         match self.remaining.first() {
             Some(name) => {
@@ -78,7 +86,7 @@ impl Loss {
         }
     }
 
-    /// The error says what to wait for.
+    /// Chooses the data to rebuild from. The error explains what the rebuild has to wait for.
     pub fn source(&self, snapshot: &Snapshot) -> Result<Source, String> {
         let has_data = |name: &String| {
             let server = snapshot.server(name);
@@ -90,7 +98,8 @@ impl Loss {
                  or run `kubectl berth recover`"
             ));
         }
-        // The record of the members may be older than what the disks know.
+        // Do not rebuild if the disks show a surviving majority. The members recorded in Kubernetes
+        // may be older than the membership on disk.
         if !snapshot.inventory.choose(|_, _| None).0.majority.is_empty() {
             return Err("a majority of the voters still have their data. Uncordon their nodes, and see their logs".to_owned());
         }
@@ -104,7 +113,8 @@ impl Loss {
     }
 }
 
-/// Says what the disks have, if a server has no cluster and nothing proves a loss.
+/// Explains why the servers have no leader when no loss of data can be proven, and describes their
+/// disks. Returns `None` unless some server reports that it is not running on its data.
 pub fn standstill(snapshot: &Snapshot) -> Option<String> {
     let disks = snapshot.servers.iter().flat_map(|server| &server.disk);
     disks.clone().find(|disk| disk.state != State::Running)?;
@@ -123,7 +133,8 @@ pub fn standstill(snapshot: &Snapshot) -> Option<String> {
     ))
 }
 
-/// Whether the host's folder may still exist, whichever claim its server has now.
+/// Returns true if the data folder recorded in `host` may still exist, regardless of which PVC its
+/// server uses now. That is the case if its node reports the folder or is unreachable.
 fn may_remain(snapshot: &Snapshot, host: &Host) -> bool {
     let mut all = snapshot.inventory.data.iter();
     host.is_local
@@ -137,18 +148,21 @@ fn is_deleted(snapshot: &Snapshot, host: &Host) -> bool {
     host.is_local && snapshot.node(|node| host.is(node)).is_none()
 }
 
-/// Whether the server that has the order can still follow it.
+/// Returns true if the server that was ordered to rebuild can still do so, or has been missing only
+/// briefly.
 pub fn may_build(snapshot: &Snapshot, builder: &Host, timers: &mut Timers) -> bool {
     let has_claim = snapshot
         .servers
         .iter()
         .any(|server| server.claim.uid() == builder.claim_uid);
-    // The proof takes its own two minutes after that.
+    // Wait only briefly for a missing builder, because confirming the loss again takes another two
+    // minutes.
     has_claim && !is_deleted(snapshot, builder)
         || timers.lasted("the builder is missing") < DELETED_FOR / 4
 }
 
-/// Why the operator must not decide. `problem` says why the copy is out of date.
+/// Returns the reason why the rebuild needs an administrator, or `None` if the operator may start
+/// it. `problem` is the reason why the copy of the ledger is out of date, if it is.
 pub fn needs_a_person(is_enabled: bool, copy: &LedgerCopy, problem: &str) -> Option<String> {
     if !is_enabled {
         Some("the Helm value server.autoRebuild is false".to_owned())
