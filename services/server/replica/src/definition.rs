@@ -32,10 +32,11 @@ pub struct Definition {
     /// The `network_name` setting, with which the Whereabouts IPAM plugin selects a separate
     /// address space.
     pub network_name: String,
-    /// Whether the pod annotations of other IP address managers are honoured too.
+    /// Whether to honour the static-address annotations of Calico, kube-ovn, Spiderpool and Terway.
     pub peer_annotations: bool,
-    /// True if this configuration would have been rejected by all earlier releases that ignored its
-    /// subnet keys. There is then no earlier behaviour to preserve.
+    /// True if the configuration names neither server endpoints nor an agent socket. The earlier
+    /// releases that ignored its subnets refused such a configuration, so the network has no pods
+    /// from those releases.
     pub is_minimal: bool,
 }
 
