@@ -1,10 +1,14 @@
-//! The journal packs the commands of all actors into raft entries, and returns each outcome to its proposer.
+//! The journal packs the commands of all actors into raft entries, and returns each command's
+//! outcome to its proposer.
 //!
-//! Group commit: what has come by the end of a turn goes into one entry; while [`state::ENTRIES_MAX`] entries are under
-//! way the rest waits and makes the next one larger. Outcomes are matched by (boot uuid, batch), never by index.
+//! Commands are committed in groups: all that are in the journal's mailbox go into one entry. While
+//! [`state::ENTRIES_MAX`] entries are in flight, further commands wait, which makes the next entry
+//! larger. Outcomes are matched by the process's boot UUID and the batch number, never by log
+//! index.
 //!
-//! Entries reach the log in the order of their batches: whoever proposes first is decided first. One that raft would not take
-//! holds up those behind it, and one that others have passed already is given back to its proposers.
+//! Entries reach the log in batch order, so commands are decided in the order in which they were
+//! proposed. If raft rejects an entry for now, later entries wait for its retry. If a later entry
+//! has already been passed to raft, the rejected entry's commands fail instead.
 
 mod clock;
 pub(crate) mod state;
@@ -29,24 +33,26 @@ use bytes::Bytes;
 use state::JournalState;
 use std::fmt;
 
-/// How long raft is left alone after it would not take an entry.
+/// How long the journal waits before it proposes an entry again that raft could not accept.
 const OFFER_AGAIN_AFTER_MS: u64 = 5;
 
-/// Hands an entry to raft; false if its inbox is full.
+/// A function that passes an encoded entry to raft. It returns false if raft's inbox is full.
 pub type Offer = Box<dyn Fn(Bytes) -> bool>;
-/// The time of day, ms since 1970.
+/// A function that returns the wall-clock time, in milliseconds since 1970.
 pub type WallClock = std::sync::Arc<dyn Fn() -> u64 + Send + Sync>;
 
+/// The actor that batches commands into raft entries, and returns each command's outcome to its
+/// proposer.
 pub struct Journal {
     state: JournalState,
     offer: Offer,
     wall: WallClock,
     flush_is_due: bool,
-    /// Raft would not take it; it is offered again before anything else is.
+    /// The batch that raft could not accept, if any. It is proposed again before any later batch.
     held: Option<u64>,
 }
 
-/// This replica's term begins.
+/// Notifies the journal that this replica has become the leader and may propose entries.
 #[derive(Clone, Copy, Debug)]
 pub struct Begin {
     pub clock: LedgerClock,
@@ -54,37 +60,38 @@ pub struct Begin {
     pub steps: StepDetector,
 }
 
-/// Makes the journal read the wall clock, so that it records a step although no command waits.
+/// Makes the journal read the wall clock, so that it records a clock jump even while no commands
+/// are queued.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadClock;
 
-/// The cluster version has risen.
+/// Notifies the journal that the cluster version has risen.
 #[derive(Clone, Copy, Debug)]
 pub struct Raised(pub ClusterVersion);
 
-/// The leadership is lost.
+/// Notifies the journal that this replica has lost the leadership.
 #[derive(Clone, Copy, Debug)]
 pub struct Lose;
 
-/// The results of entries, in raft's order.
+/// Delivers the outcomes of raft entries to the journal, in the order in which raft reported them.
 #[derive(Debug)]
 pub struct Settle(pub Vec<Settled>);
 
-/// What became of one entry.
+/// The outcome of one raft entry: it was applied, or raft dropped it.
 #[derive(Debug)]
 pub enum Settled {
     Applied {
-        /// Whose entry.
+        /// The boot UUID of the leader process that proposed the entry.
         leader_boot: [u8; 16],
         batch: u64,
-        /// Where the log has it.
+        /// The entry's index in the raft log.
         index: u64,
-        /// One per command, in order.
+        /// The result of each command in the entry, in order.
         answers: Vec<Answer>,
     },
-    /// It is certain to have no effect.
+    /// Raft rejected the entry, which is guaranteed to have no effect.
     Dropped {
-        /// The entry.
+        /// The encoded entry that was rejected.
         data: Bytes,
         reason: DropReason,
     },
@@ -92,19 +99,20 @@ pub enum Settled {
 
 struct Flush;
 
-/// The lengths of the journal's queues.
+/// The current lengths of the journal's queues.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// Commands that wait for an entry.
+    /// The number of commands that have not been packed into a raft entry yet.
     pub queued: usize,
-    /// Entries that raft has.
+    /// The number of entries that were proposed and have no outcome yet.
     pub under_way: usize,
 }
 
 // === impl Journal ===
 
 impl Journal {
-    /// `boot` is this process's uuid.
+    /// Creates the journal. `boot` is the UUID of this start of the process, by which the journal
+    /// recognizes its own entries.
     pub fn new(boot: [u8; 16], offer: Offer, wall: WallClock) -> Self {
         Self {
             state: JournalState::new(boot),
@@ -147,7 +155,8 @@ impl Journal {
         });
     }
 
-    /// Behind what the mailbox holds by now, so that all of it shares one entry.
+    /// Schedules the packing of the queued commands. The `Flush` message goes to the back of the
+    /// mailbox, so that all commands already in the mailbox share one entry.
     fn flush_soon(&mut self, context: &mut Context<Self>) {
         if !self.flush_is_due && self.state.queued() > 0 {
             self.flush_is_due = true;

@@ -1,4 +1,5 @@
-//! Finds the records of a subject through its posting keys.
+//! Finds the history records about a subject, such as an address, pod or node, through the
+//! history's index.
 
 use super::posting;
 use super::reader::{Query, Reader, Subject, decode, unreadable};
@@ -11,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 impl Reader {
-    /// The last revision that an earlier release has stored, without the keys of namespaces, workloads and vSwitches. Blocks.
+    /// Returns the last revision that was stored without the index keys for namespaces, workloads
+    /// and vSwitches, as releases up to 0.7.0 did. May block on disk reads.
     pub(super) fn last_untagged(&self) -> Result<u64, Failure> {
         if let Some(known) = self.last_untagged.get() {
             return Ok(*known);
@@ -21,7 +23,8 @@ impl Reader {
         Ok(*self.last_untagged.get_or_init(|| last))
     }
 
-    /// As [`find`], and also for a subject that only newer events have the keys of.
+    /// Finds records like [`find`], but also supports `Subject::Tagged`. Events from earlier
+    /// releases lack the keys for that subject, so all of them are returned.
     pub(super) fn find(
         &self,
         subject: &Subject,
@@ -59,7 +62,7 @@ impl Reader {
     }
 }
 
-/// Records about a subject, and whether there are more.
+/// Returns a page of the records about a subject, and whether more records follow.
 pub(super) fn find(
     store: &HistoryReader,
     subject: &Subject,
@@ -76,7 +79,8 @@ pub(super) fn find(
         (Some(key), _) => store.by_key(&key, bounds),
         (None, Subject::Node(name, now)) => {
             let mut ids = node_ids(store, name)?;
-            // Its registration may not be kept any more.
+            // Add the node's current id, in case retention has deleted the event that registered
+            // it.
             ids.extend(*now);
             return find_under(store, ids.into_iter().map(posting::node), bounds);
         }
@@ -86,7 +90,8 @@ pub(super) fn find(
     Ok((page.records, page.next.is_some()))
 }
 
-/// Cluster versions 1 to 4 knew some IPv4 addresses under their IPv6 spelling.
+/// Returns the index keys of an address. An IPv4 address has two, because cluster versions 1 to 4
+/// stored some IPv4 addresses in their IPv4-mapped IPv6 form.
 pub fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
     let mapped = match address {
         IpAddr::V4(four) => Some(four.to_ipv6_mapped().into()),
@@ -96,8 +101,9 @@ pub fn address_keys(address: IpAddr) -> impl Iterator<Item = Vec<u8>> {
     spellings.filter_map(|at| posting::of_subject(&Subject::Address(at)))
 }
 
-/// The ids of all nodes that ever had a name. As it was typed, for older releases registered names with
-/// capitals; else as nodes are called.
+/// Returns the ids of all nodes that have had this name in the retained history. Tries the exact
+/// spelling first, because older releases registered names with capitals, and then the lower-case
+/// form.
 pub(super) fn node_ids(
     store: &HistoryReader,
     name: &NodeName,
@@ -125,7 +131,8 @@ pub(super) fn node_ids(
     Ok(ids)
 }
 
-/// None if that event is no longer kept.
+/// Returns the time at which the node was registered, or `None` if that event is no longer in the
+/// history.
 pub(super) fn registration_wall_ms(
     store: &HistoryReader,
     node: NodeId,
@@ -145,7 +152,8 @@ pub(super) fn registration_wall_ms(
         .map(|group| group.wall_time_ms))
 }
 
-/// The first wanted event about a subject, in the order of the bounds.
+/// Returns the first event about `subject`, in the order given by `bounds`, for which `is_wanted`
+/// is true.
 pub(super) fn find_first(
     store: &HistoryReader,
     subject: &Subject,
@@ -167,7 +175,8 @@ pub(super) fn find_first(
     }
 }
 
-/// What stands under any of these keys, each record once.
+/// Returns a page of the records that have any of these index keys, without duplicates, and whether
+/// more records follow.
 fn find_under(
     store: &HistoryReader,
     keys: impl Iterator<Item = Vec<u8>>,
@@ -177,7 +186,8 @@ fn find_under(
     let (mut more, mut bounds) = (false, *bounds);
     for key in keys {
         let page = store.by_key(&key, &bounds).map_err(unreadable)?;
-        // Nothing beyond a full page counts, so the other keys need fewer volumes.
+        // If this key alone fills the page, no record beyond it can be returned. Narrow the bounds,
+        // so that the remaining keys need fewer index lookups.
         match (page.next, bounds.order) {
             (Some(next), Order::OldestFirst) => bounds.last_revision = next - 1,
             (Some(next), Order::NewestFirst) => bounds.first_revision = next + 1,

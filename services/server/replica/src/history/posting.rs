@@ -1,4 +1,4 @@
-//! The index keys of an event group.
+//! Computes the index keys under which an event group is stored in the history.
 
 use super::holdings::{is_misleading, workload_stems};
 use super::reader::Subject;
@@ -12,11 +12,13 @@ use berth_store::history::KEY_BYTES_MAX;
 use std::net::IpAddr;
 
 const MISLEADING_NAME: &[u8] = b"W";
-/// Every event has this key that also has those of its namespaces, workloads and vSwitches. Releases up to 0.7.0 wrote none of them.
+/// A marker key on every event that has index keys for its namespaces, workloads and vSwitches.
+/// Releases up to 0.7.0 wrote neither the marker nor those keys.
 pub(super) const TAGGED: &[u8] = b"T";
 pub(super) const CLOCK_STEP: &[u8] = b"J";
 
-/// What a stored key says, as far as a scan without the index needs it.
+/// A stored index key, parsed as far as is needed to filter events in a scan that does not use the
+/// index.
 pub(super) enum Key<'a> {
     Address(IpAddr),
     Pod {
@@ -24,9 +26,9 @@ pub(super) enum Key<'a> {
         name: &'a str,
     },
     Claim,
-    /// Of a pod whose name was too long.
+    /// A pod's key that was replaced by its hash, because the name was too long.
     Digest,
-    /// The event has a pod whose name does not tell its owners.
+    /// Marks an event about a pod whose owners cannot be guessed from its name.
     MisleadingName,
     Other,
 }
@@ -53,14 +55,16 @@ impl<'a> Key<'a> {
     }
 }
 
-/// All keys of a group: its addresses, pods, nodes, claims and vSwitches.
+/// Returns all index keys of an event group, such as those of its addresses, pods, nodes, claims
+/// and vSwitches.
 pub(super) fn keys(group: &EventGroup) -> Vec<Vec<u8>> {
     let mut keys = vec![TAGGED.to_vec()];
     if is_clock_step(group) {
         keys.push(CLOCK_STEP.to_vec());
     }
     for change in &group.changes {
-        // An address whose row is dropped stays free, so its own history does not show that.
+        // Do not index the cleanup of a free address's row. The address stays free, so its history
+        // should not show this event.
         if let Change::Address { after: None, .. } = change
             && group.cause == "forget"
         {
@@ -175,7 +179,7 @@ pub(super) fn is_clock_step(group: &EventGroup) -> bool {
     group.cause == "note-clock-step"
 }
 
-/// Adds the keys of a change's vSwitch, namespace and workload.
+/// Adds the index keys for the vSwitch, the namespace and the workload that a change concerns.
 fn add_tags(change: &Change, keys: &mut Vec<Vec<u8>>) {
     keys.extend(vswitch_of(change).map(vswitch_id));
     let mut add = |of: &Namespace, pod: &str, owners: Option<&Owners>| {
@@ -208,7 +212,8 @@ fn add_tags(change: &Change, keys: &mut Vec<Vec<u8>>) {
     }
 }
 
-/// The vSwitch that a changed row belongs to.
+/// Returns the vSwitch that the changed row belongs to, or `None` if that kind of row has no
+/// vSwitch.
 pub fn vswitch_of(change: &Change) -> Option<VSwitchId> {
     Some(match change {
         Change::Address { vswitch: id, .. } | Change::VSwitch { id, .. } => *id,
@@ -232,7 +237,7 @@ pub(super) fn vswitch_id(id: VSwitchId) -> Vec<u8> {
     [&b"i"[..], &id.0.to_be_bytes()].concat()
 }
 
-/// The key of a subject that has one of its own.
+/// Returns the index key of a subject, or `None` if the subject does not map to a single key.
 pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
     match subject {
         Subject::All
@@ -249,12 +254,14 @@ pub(super) fn of_subject(subject: &Subject) -> Option<Vec<u8>> {
     }
 }
 
-/// A node's allocations and warm addresses name it by id.
+/// Returns the index key of a node id. Allocations and addresses refer to their node by id, not by
+/// name.
 pub(super) fn node(id: NodeId) -> Vec<u8> {
     [&b"n"[..], &id.0.to_be_bytes()].concat()
 }
 
-/// A node's own row names it by both: through it a name leads to ids.
+/// Returns the index key of a node name. Changes to a node's own row are indexed by both name and
+/// id, so they can be used to look up the ids for a name.
 pub(super) fn node_name(name: &NodeName) -> Vec<u8> {
     text(b'N', &[name.as_str()])
 }
@@ -311,12 +318,14 @@ fn claim(name: &ClaimName) -> Vec<u8> {
     )
 }
 
-/// Of every vSwitch's own rows: where an address lay is found without a name.
+/// Returns the index key shared by all changes to vSwitch rows. It is used to find the vSwitch that
+/// contained an address, without knowing the vSwitch's name.
 pub(super) fn vswitches() -> Vec<u8> {
     b"V".to_vec()
 }
 
-/// Of the events that change a node's own addresses, or remove it. Releases up to 0.4.0 did not write it.
+/// Returns the index key of the events that change a node's own addresses or remove the node.
+/// Releases up to 0.4.0 did not write this key.
 pub(super) fn node_addresses() -> Vec<u8> {
     b"E".to_vec()
 }
@@ -325,7 +334,8 @@ fn vswitch(name: &VSwitchName) -> Vec<u8> {
     text(b'v', &[name.as_str()])
 }
 
-/// No name holds a slash. Names at their limits make a key that is too long: then its digest stands for it.
+/// Builds an index key from a kind byte and names joined by slashes, which names never contain. If
+/// the key would exceed `KEY_BYTES_MAX`, its hash is used instead.
 fn text(kind: u8, parts: &[&str]) -> Vec<u8> {
     let mut key = Vec::with_capacity(parts.iter().map(|part| 1 + part.len()).sum());
     for part in parts {

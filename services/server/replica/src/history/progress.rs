@@ -1,4 +1,5 @@
-//! The history's progress, shared by its writer, the callers that wait for it, and those that it slows down.
+//! Tracks how far the history is durable. The history's writer updates it, queries wait on it, and
+//! the server uses it to slow down when the writer falls behind.
 
 use berth_domain::event::Chain;
 use berth_domain::id::Revision;
@@ -7,19 +8,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Groups on their way above which new work is refused: about two seconds of full speed.
+/// The server refuses new work while more than this many event groups wait to be written to the
+/// history. That is about two seconds of work at full speed.
 pub const BEHIND_MAX: usize = 65_536;
-/// Groups on their way above which the raft thread itself waits, so that memory stays bounded; a replay gets there.
+/// The raft thread blocks while more than this many event groups wait to be written, so that memory
+/// use stays bounded. Only a replay of the log reaches this limit.
 const BEHIND_HARD_MAX: usize = 4 * BEHIND_MAX;
 
-/// A place in the history.
+/// A position in the history: a raft index, with the ledger's revision and hash at that index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Place {
-    /// The raft index up to which everything is in.
+    /// The index of the last raft entry that this position includes.
     pub index: u64,
-    /// The last revision.
+    /// The ledger's revision at this position.
     pub revision: Revision,
-    /// The chain after it.
+    /// The history's running hash up to and including `revision`.
     pub chain: Chain,
 }
 
@@ -31,7 +34,8 @@ pub struct Progress {
     waiters: AtomicUsize,
     is_upgraded: AtomicBool,
     last_clock_change: AtomicU64,
-    /// Whoever reads all of it has a clone.
+    /// Each reader of the whole history holds a clone of this guard. Retention is suspended while
+    /// any clone exists.
     whole: Arc<()>,
 }
 
@@ -42,14 +46,15 @@ struct ProgressState {
     closed: bool,
 }
 
-/// Counts itself as a waiter as long as it lives: the writer then commits at once.
+/// A guard that counts as one waiting caller while it exists. The writer commits sooner while any
+/// caller waits.
 #[derive(Debug)]
 struct Waiter<'a>(&'a Progress);
 
 // === impl Progress ===
 
 impl Progress {
-    /// Durable up to `through`.
+    /// Creates the tracker for a history that is durable up to revision `through`.
     pub fn new(through: Revision) -> Self {
         let state = ProgressState {
             through,
@@ -66,18 +71,21 @@ impl Progress {
         }
     }
 
-    /// The ledger has this cluster version.
+    /// Records the ledger's current cluster version, which decides whether the history for release
+    /// 0.1.0 is still needed.
     pub(crate) fn note_version(&self, version: ClusterVersion) {
         self.is_upgraded
             .store(version >= MACHINES, Ordering::Relaxed);
     }
 
-    /// Whether release 0.1.0 can no longer run this replica, and so needs no history.
+    /// Returns true if the cluster version is too high for release 0.1.0. The copy of the history
+    /// that is kept for a rollback to that release can then be deleted.
     pub(super) fn is_upgraded(&self) -> bool {
         self.is_upgraded.load(Ordering::Relaxed)
     }
 
-    /// The clock may have jumped at this revision, so readers look for jumps again.
+    /// Records that the clock may have jumped at `revision`, so that readers search the history for
+    /// clock jumps again.
     pub(super) fn note_clock_change(&self, revision: u64) {
         self.last_clock_change.fetch_max(revision, Ordering::AcqRel);
     }
@@ -86,33 +94,37 @@ impl Progress {
         self.last_clock_change.load(Ordering::Acquire)
     }
 
-    /// Nothing old is dropped as long as this is kept.
+    /// Returns a guard that suspends retention. No old events are deleted until the guard is
+    /// dropped.
     pub(super) fn keep_whole(&self) -> Arc<()> {
         Arc::clone(&self.whole)
     }
 
-    /// Whether somebody keeps it whole.
+    /// Returns true while any guard from `keep_whole` exists, which means that retention is
+    /// suspended.
     pub(super) fn is_kept_whole(&self) -> bool {
         Arc::strong_count(&self.whole) > 1
     }
 
-    /// Durable up to here.
+    /// Returns the revision up to which the history is durable.
     pub fn through(&self) -> Revision {
         self.state().through
     }
 
-    /// Groups handed over and not durable yet.
+    /// Returns the number of event groups that have been passed to the writer and are not durable
+    /// yet.
     pub fn behind(&self) -> usize {
         self.state().behind
     }
 
-    /// Whether somebody waits for what is not durable yet.
+    /// Returns true if any caller is waiting for a revision to become durable.
     pub(crate) fn is_awaited(&self) -> bool {
         self.waiters.load(Ordering::Acquire) > 0
     }
 
-    /// Waits, on its thread, until a revision is durable. If the history has failed it never is: the thread then rests
-    /// for ever, because nothing it could do would be right, and the process is about to stop.
+    /// Blocks the calling thread until `revision` is durable. If the history has failed, this
+    /// blocks forever. That is intended: continuing would be incorrect, and the process is about to
+    /// stop.
     pub(crate) fn await_revision(&self, revision: Revision) {
         let _waiter = Waiter::new(self);
         let mut state = self.state();
@@ -124,7 +136,8 @@ impl Progress {
         }
     }
 
-    /// Waits until a revision is durable; false if the history has closed before that.
+    /// Waits until `revision` is durable. Returns false if the channel that reports progress closes
+    /// first.
     pub async fn reached(&self, revision: Revision) -> bool {
         let _waiter = Waiter::new(self);
         let mut through = self.through.subscribe();
@@ -134,7 +147,8 @@ impl Progress {
             .is_ok()
     }
 
-    /// Groups are on their way. Waits, on its thread, while far too many are.
+    /// Adds `groups` to the count of event groups that wait to be written. First blocks the calling
+    /// thread while that count is above `BEHIND_HARD_MAX`.
     pub fn add(&self, groups: usize) {
         let mut state = self.state();
         while state.behind > BEHIND_HARD_MAX && !state.closed {
@@ -146,7 +160,8 @@ impl Progress {
         state.behind += groups;
     }
 
-    /// So many more groups are durable, up to a revision.
+    /// Records that `groups` more event groups are durable, up to revision `through`, and wakes the
+    /// callers that wait.
     pub fn reach(&self, through: Revision, groups: usize) {
         let mut state = self.state();
         state.through = through;
@@ -156,14 +171,15 @@ impl Progress {
         self.through.send_replace(through);
     }
 
-    /// Nothing more becomes durable.
+    /// Records that the writer has stopped, so that the raft thread no longer blocks in `add`.
     pub(super) fn close(&self) {
         self.state().closed = true;
         self.changed.notify_all();
     }
 
     fn state(&self) -> MutexGuard<'_, ProgressState> {
-        // Nothing in here panics between two writes.
+        // A poisoned lock is safe to use, because no code panics halfway through updating this
+        // state.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,5 @@
-//! Answers a question about a moment whose last change was already deleted: the next change has the state before it.
+//! Answers queries about a past moment even if retention has deleted the last change before that
+//! moment. This works because the next change also records the state before it.
 
 use super::reader::{Query, Reader, Subject, lay_in};
 use super::who_has::WhoHas;
@@ -12,24 +13,27 @@ use std::net::IpAddr;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-/// How an address stands now: so it has been since before the history's beginning, if no change of it is kept.
+/// The current state of an address in the ledger. If the history has no change of the address, it
+/// has had this state since before the history begins.
 #[derive(Clone, Debug, Default)]
 pub struct Now {
-    /// In which vSwitch it lies.
+    /// The vSwitch whose subnet contains the address.
     pub vswitch: Option<Arc<VSwitch>>,
-    /// Its state; none = never used.
+    /// The address's state, or `None` if the ledger has no row for it.
     pub state: Option<AddressState>,
-    /// Set if it is bound.
+    /// The allocation that uses the address, if it is bound to a sandbox.
     pub allocation: Option<Arc<Allocation>>,
 }
 
-/// Where a node that is gone is looked for behind its first group.
+/// How many of a removed node's last events are searched for its name, if its registration is no
+/// longer in the history.
 const LAST_GROUPS: usize = 100;
 
 // === impl Reader ===
 
 impl Reader {
-    /// Since when the history is kept, ms since 1970; none = from the beginning.
+    /// Returns the time of the oldest retained event, in milliseconds since 1970. Returns `None` if
+    /// retention has deleted nothing.
     pub async fn kept_since(&self) -> Result<Option<u64>, Failure> {
         match self.floor() {
             Revision(0 | 1) => Ok(None),
@@ -37,10 +41,11 @@ impl Reader {
         }
     }
 
-    /// In which vSwitch an address lay at that wall time, and who had it.
+    /// Returns the vSwitch that contained `address` at the time `at_wall_ms`, and the address's
+    /// state and holder at that time.
     ///
     /// # Errors
-    /// `Refused` for a time before what is kept.
+    /// Returns `Refused` if that time is before the retained history.
     pub async fn at(
         &self,
         (address, at_wall_ms): (IpAddr, u64),
@@ -87,8 +92,12 @@ impl Reader {
         Ok((vswitch, then))
     }
 
-    /// Where an address lay by the last change of a vSwitch up to that time; without one by what was before the first that is kept.
-    /// None = no such change says it.
+    /// Finds the vSwitch that contained `address`. With `until_wall_ms`, uses the last relevant
+    /// vSwitch change up to that time. Without it, uses the state before the oldest retained
+    /// change.
+    ///
+    /// Returns `None` if there is no such change, and `Some(None)` if the address was in no
+    /// vSwitch.
     pub(super) async fn lay(
         &self,
         address: IpAddr,
@@ -101,7 +110,8 @@ impl Reader {
             from_wall_ms: None,
             until_wall_ms,
             after: Revision(0),
-            // The first changes usually answer, and one with thousands of reservations is slow to decode.
+            // Start with a small page. The first changes usually give the answer, and a vSwitch
+            // with thousands of reservations is slow to decode.
             limit: 2,
             newest_first: is_last,
         };
@@ -111,7 +121,8 @@ impl Reader {
             let found = groups.find_map(|group| {
                 let mut changes = group.changes.iter();
                 let says = |change| lay_in(change, address);
-                // Of one group's changes the last one counts, if the last of all is wanted.
+                // When searching for the latest change, also take the last matching change within
+                // an event group.
                 match is_last {
                     true => changes.rev().find_map(says),
                     false => changes.find_map(says),
@@ -128,14 +139,16 @@ impl Reader {
         }
     }
 
-    /// The names of removed nodes that have been read so far.
+    /// Locks and returns the cache of removed nodes' names that have been read from the history so
+    /// far.
     pub(super) fn removed_nodes(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeName>> {
         self.removed_nodes
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What these nodes were called, as far as it is kept: also of those that are gone.
+    /// Looks up the names of these nodes in the history, including nodes that have been removed. A
+    /// node whose events are no longer retained is left out.
     pub async fn node_names(
         &self,
         ids: BTreeSet<NodeId>,
@@ -146,7 +159,8 @@ impl Reader {
                 names.insert(id, name.clone());
                 continue;
             }
-            // Its first group is its registration. If that was dropped, its removal is among the last.
+            // A node's first event is its registration, which has its name. If retention has
+            // deleted that event, look for the node's removal among its last events.
             for (newest_first, limit) in [(false, 1), (true, LAST_GROUPS)] {
                 let query = Query {
                     subject: Subject::NodeId(id),

@@ -1,4 +1,5 @@
-//! Queries this replica's history. Every answer is complete up to the requested revision.
+//! Queries on this replica's history. Each query first waits until the history is complete up to
+//! the revision that the caller requires.
 
 use super::holdings::Timeline;
 use super::lookup::{find, find_first};
@@ -18,65 +19,70 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
 
-/// What event groups are asked about.
+/// Selects which events a history query returns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
-    /// Everything.
+    /// All events.
     All,
-    /// One address's timeline.
+    /// The events that concern one address.
     Address(IpAddr),
-    /// The same, and the changes of its reservation. Only for [`Reader::search`], which picks them from all changes of vSwitches.
+    /// The events that concern one address, plus changes to the reservation that covers it. Only
+    /// [`Reader::search`] supports this, because it must filter those out of all vSwitch changes.
     AddressAndReservation(IpAddr),
-    /// One pod's, incarnation after incarnation.
+    /// The events of all pods that have had this namespace and name.
     Pod {
         namespace: Namespace,
         name: PodName,
     },
-    /// One node's, by name; all nodes that ever had it, and the one that has it now.
+    /// The events of all nodes that have had this name. The id is that of the node that currently
+    /// has the name, if any.
     Node(NodeName, Option<NodeId>),
     NodeId(NodeId),
-    /// One ENI's, and that of the addresses on it.
+    /// The events of one ENI, and of the addresses on it.
     Eni(EniId),
     Claim(ClaimName),
-    /// One vSwitch's own rows (not its addresses').
+    /// The changes to one vSwitch's own row, not including changes to its addresses.
     VSwitch(VSwitchName),
-    /// All vSwitches' own rows.
+    /// The changes to the rows of all vSwitches, not including changes to their addresses.
     VSwitches,
-    /// The events with any of these keys of a namespace, workload or vSwitch. All events of earlier releases count too, because they
-    /// lack such keys. So this is only for [`Reader::search`].
+    /// The events that have any of these index keys for a namespace, workload or vSwitch. Events
+    /// stored by earlier releases lack such keys, so all of them are included. Only
+    /// [`Reader::search`] supports this, because it filters the results further.
     Tagged(Vec<Vec<u8>>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// About what.
+    /// Which events to return, for example those of one address or pod.
     pub subject: Subject,
-    /// Wall clock, ms since 1970, included; none = no bound.
+    /// The earliest event time to include, in milliseconds since 1970. `None` means no lower bound.
     pub from_wall_ms: Option<u64>,
-    /// Wall clock, ms since 1970, included; none = no bound.
+    /// The latest event time to include, in milliseconds since 1970. `None` means no upper bound.
     pub until_wall_ms: Option<u64>,
-    /// Revisions after this one; if the newest come first and this is not 0, before it.
+    /// The revision at which the previous page ended, or 0 for the first page. The query returns
+    /// later revisions, or earlier ones if `newest_first` is set.
     pub after: Revision,
-    /// At most so many, 1 to [`Query::LIMIT_MAX`].
+    /// The most event groups to return, from 1 to [`Query::LIMIT_MAX`].
     pub limit: usize,
     pub newest_first: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// In the order asked for.
+    /// The matching event groups, in the requested order.
     pub groups: Vec<EventGroup>,
-    /// Whether there are more.
+    /// True if more results may follow this page.
     pub more: bool,
-    /// The history is complete up to here.
+    /// The revision up to which the history was complete when this page was read.
     pub revision: Revision,
 }
 
-/// Reads one replica's history. Cheap to clone; Send and Sync.
+/// Queries one replica's history. It is cheap to clone, and can be shared between threads.
 #[derive(Clone, Debug)]
 pub struct Reader {
     pub store: HistoryReader,
-    /// The size above which the writer deletes the oldest events.
+    /// The history's size limit, above which the writer deletes the oldest events. `None` means no
+    /// limit.
     pub limit_bytes: Option<u64>,
     pub(super) progress: Arc<Progress>,
     pub(super) clocks: Arc<Mutex<Clocks>>,
@@ -88,10 +94,10 @@ pub struct Reader {
 // === impl Query ===
 
 impl Query {
-    /// A page that fits a gRPC message with room.
+    /// The most event groups in one page. Such a page fits comfortably into a gRPC message.
     pub const LIMIT_MAX: usize = 500;
 
-    /// The revisions of its period. Blocks.
+    /// Converts the query's time bounds to a range of revisions. May block on disk reads.
     pub(super) fn revisions(&self, reader: &Reader) -> Result<RangeInclusive<u64>, Failure> {
         let before = match self.from_wall_ms {
             None | Some(0) => 0,
@@ -100,7 +106,8 @@ impl Query {
         Ok(before + 1..=reader.revision_at(self.until_wall_ms.unwrap_or(u64::MAX))?)
     }
 
-    /// The rest of these revisions, after the last page.
+    /// Returns the store query for the next page: the part of `revisions` that comes after the
+    /// previous page.
     pub(super) fn bounds(&self, revisions: &RangeInclusive<u64>) -> history::Query {
         let mut bounds = history::Query {
             first_revision: *revisions.start(),
@@ -133,17 +140,18 @@ impl Reader {
         }
     }
 
-    /// Durable up to here on this replica.
+    /// Returns the revision up to which this replica's history is durable.
     pub fn through(&self) -> Revision {
         self.progress.through()
     }
 
-    /// About the last revision that was applied, also if it is not durable yet.
+    /// Returns an estimate of the last applied revision, including events that are not durable yet.
     pub fn newest(&self) -> Revision {
         Revision(self.through().0 + self.progress.behind() as u64)
     }
 
-    /// Durable up to here without a gap; 0 = this replica still has to fetch a part.
+    /// Returns the revision up to which the history is durable, or 0 if it has a gap that this
+    /// replica must still fetch.
     pub fn whole_through(&self) -> Revision {
         match self.store.gaps().is_empty() {
             true => self.through(),
@@ -151,24 +159,26 @@ impl Reader {
         }
     }
 
-    /// Suspends retention until the guard is dropped, for a reader of the whole history.
+    /// Suspends retention until the returned guard is dropped. Use it while reading the whole
+    /// history.
     pub fn keep_whole(&self) -> Arc<()> {
         self.progress.keep_whole()
     }
 
-    /// The oldest revision that is kept.
+    /// Returns the oldest revision that retention has not deleted.
     pub fn floor(&self) -> Revision {
         Revision(self.store.floor())
     }
 
-    /// Waits until everything up to `at_least` is durable here; the oldest revision that is kept. Refused while anything is
-    /// still being fetched.
+    /// Waits until the history is durable up to `at_least`, and returns the oldest retained
+    /// revision. Fails if a gap in the history is still being fetched.
     pub async fn whole_from(&self, at_least: Revision) -> Result<Revision, Failure> {
         self.complete(at_least, Revision(0)).await?;
         Ok(self.floor())
     }
 
-    /// The chain after a revision; none = it is not kept here, is still to be fetched, or never was.
+    /// Returns the history's running hash at `revision`. Returns `None` if that revision has been
+    /// deleted, has not been fetched yet, or was never used.
     pub async fn chain_at(&self, revision: Revision) -> Result<Option<Chain>, Failure> {
         let store = self.store.clone();
         blocking(move || {
@@ -178,7 +188,8 @@ impl Reader {
         .await
     }
 
-    /// Matching groups, complete up to `at_least`; the writer is waited for.
+    /// Returns a page of the event groups that match `query`. First waits until the history is
+    /// durable up to `at_least`.
     pub async fn list(&self, query: Query, at_least: Revision) -> Result<Page, Failure> {
         let revision = self.complete(at_least, Revision(0)).await?;
         let reader = self.clone();
@@ -186,7 +197,8 @@ impl Reader {
             let bounds = query.bounds(&query.revisions(&reader)?);
             let (records, more) = find(&reader.store, &query.subject, &bounds)?;
             let groups = decode(&records)?;
-            // Groups are written in order: whoever reads one that has come since has all before it.
+            // The page may contain groups that were written after the wait. Groups are written in
+            // order, so the history is complete up to the newest of them too.
             let newest = groups.iter().map(|group| group.revision).max();
             Ok(Page {
                 groups,
@@ -197,7 +209,8 @@ impl Reader {
         .await
     }
 
-    /// Who held an address at that wall time (ms since 1970): by its last change at or before it.
+    /// Returns the state and holder of `address` at the time `at_wall_ms`, based on its last change
+    /// at or before that time.
     pub async fn who_has(
         &self,
         address: IpAddr,
@@ -225,7 +238,9 @@ impl Reader {
                 ..WhoHas::default()
             });
         };
-        // A pod that got a lent address during an outage began before its event.
+        // If the address was lent to a node for use without a leader, a pod may have received it
+        // before the ledger recorded that. Check whether the next change is such an allocation, and
+        // had already begun.
         let later = history::Query {
             first_revision: then.since_revision.0 + 1,
             order: Order::OldestFirst,
@@ -247,7 +262,8 @@ impl Reader {
         Ok(then)
     }
 
-    /// The first event within bounds, in their order, that changed an address.
+    /// Returns the first event that changed `address`, searching within `bounds` in the order that
+    /// they specify.
     pub(super) async fn first_change(
         &self,
         address: IpAddr,
@@ -258,7 +274,8 @@ impl Reader {
         blocking(move || find_first(&store, &Subject::Address(address), bounds, is_wanted)).await
     }
 
-    /// In which vSwitch's CIDR an address lay at that wall time (ms since 1970), also one that is gone by now.
+    /// Returns the vSwitch whose subnet contained `address` at the time `at_wall_ms`, even if that
+    /// vSwitch has since been deleted.
     #[cfg(test)]
     pub async fn vswitch_of(
         &self,
@@ -270,7 +287,8 @@ impl Reader {
         Ok(known.flatten())
     }
 
-    /// When the first group from a revision on was made, by the wall clock; none = there is none.
+    /// Returns the time of the first event group at or after revision `from`, or `None` if there is
+    /// none.
     pub async fn wall_ms(&self, from: Revision) -> Result<Option<u64>, Failure> {
         let store = self.store.clone();
         let first = history::Query {
@@ -286,23 +304,25 @@ impl Reader {
         .await
     }
 
-    /// A group as it is stored, decoded.
+    /// Decodes the stored body of an event group.
     ///
     /// # Errors
-    /// `Unavailable` if this version cannot read it.
+    /// Returns `Unavailable` if this version of the program cannot decode it.
     pub fn decoded(revision: u64, body: &Bytes) -> Result<EventGroup, Failure> {
         group(revision, body)
     }
 
-    /// Up to `limit` groups after a revision, gap-free; waits until there is one. A revision below the floor is refused.
+    /// Returns up to `limit` consecutive event groups that follow revision `after`, waiting until
+    /// there is at least one. Fails if retention has already deleted the next revision.
     pub async fn after(&self, after: Revision, limit: usize) -> Result<Vec<EventGroup>, Failure> {
         let bodies = self.encoded_after(after, Revision(u64::MAX), limit).await?;
         let groups = bodies.iter().map(|(revision, body)| group(*revision, body));
         groups.collect()
     }
 
-    /// As [`Reader::after`], each with its revision, encoded as it is stored, and up to `until`: for sending them to another
-    /// replica.
+    /// Returns event groups like [`Reader::after`], but only up to revision `until`, and still
+    /// encoded. Each is paired with its revision. Used to send history to another replica or into a
+    /// backup.
     pub async fn encoded_after(
         &self,
         after: Revision,
@@ -336,7 +356,8 @@ impl Reader {
         .await
     }
 
-    /// Waits until a revision is durable here; how far the history is complete then. What lies before `from` may be missing.
+    /// Waits until revision `at_least` is durable, and returns the newest durable revision. Fails
+    /// if the history has a gap at or after revision `from`.
     pub(super) async fn complete(
         &self,
         at_least: Revision,
@@ -355,10 +376,11 @@ impl Reader {
     }
 }
 
-/// Where an address lay.
+/// The vSwitch that contained an address, or `None` if it was in no vSwitch.
 type Place = Option<Arc<VSwitch>>;
 
-/// What a change says of where an address lay before it, and lies from then on; none = nothing.
+/// Returns the vSwitch that contained `address` before and after a change. Returns `None` if the
+/// change is not to a vSwitch that contains or contained the address.
 pub(super) fn lay_in(change: &Change, address: IpAddr) -> Option<(Place, Place)> {
     let Change::VSwitch { before, after, .. } = change else {
         return None;
@@ -386,7 +408,8 @@ fn group(revision: u64, body: &[u8]) -> Result<EventGroup, Failure> {
     })
 }
 
-/// Reading the disk blocks; the thread that serves calls must not.
+/// Runs a disk read on Tokio's blocking pool, so that it does not block the thread that serves
+/// requests.
 pub async fn blocking<T: Send + 'static>(
     read: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

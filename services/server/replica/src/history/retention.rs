@@ -1,27 +1,31 @@
-//! Decides how much history to keep. The ledger does not depend on any of it.
+//! Decides how much history to keep. Deleting history never affects the ledger.
 
 use std::time::Duration;
 
-/// What is dropped, a block of about a hundred event groups at a time; the oldest goes first.
+/// The limits on the history's age and size. Events beyond them are deleted oldest first, in blocks
+/// of about a hundred event groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// What is older; none = nothing for its age.
+    /// Events older than this are deleted. `None` means no age limit.
     pub age: Option<Duration>,
-    /// What is more on the disk, about, in bytes; none = nothing for its size.
+    /// The approximate size on disk above which the oldest events are deleted. `None` means no size
+    /// limit.
     pub bytes: Option<u64>,
 }
 
-/// Between two looks, at most.
+/// The longest interval between two checks for history to delete.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
-/// And at least.
+/// The shortest interval between two checks for history to delete.
 const LOOK_EVERY_LEAST: Duration = Duration::from_secs(1);
-/// Age takes away so many times as much as a steady history loses by it: a clock that is years ahead for an hour costs the oldest hours.
+/// Deletion by age may run at most this many times faster than a steadily growing history would
+/// expire. This limits the damage of a wrong clock: being years ahead for an hour deletes only the
+/// oldest hours of history.
 const HASTE: f64 = 10.0;
 
 // === impl Retention ===
 
 impl Default for Retention {
-    /// A year, and 4 GiB: over fifteen million events.
+    /// Keeps one year of history, up to 4 GiB, which is more than fifteen million events.
     fn default() -> Self {
         Self {
             age: Some(Duration::from_secs(365 * 86_400)),
@@ -31,17 +35,20 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// Between two looks.
+    /// Returns the interval between two checks for history to delete: a tenth of the age limit, but
+    /// between a second and a minute.
     pub(super) fn every(&self) -> Duration {
         let tenth = self.age.map_or(LOOK_EVERY, |age| age / 10);
         tenth.clamp(LOOK_EVERY_LEAST, LOOK_EVERY)
     }
 
-    /// Of so many blocks, how many may go for their age after that time.
+    /// Returns how many of the history's `blocks` may be deleted for their age in one check, given
+    /// the time `elapsed` since the previous check.
     pub(super) fn by_age(&self, blocks: usize, elapsed: Duration) -> usize {
         let Some(age) = self.age else { return 0 };
         let part = elapsed.as_secs_f64() / age.as_secs_f64().max(1.0);
-        // Rounded down; a part of all that there are.
+        // The fraction is capped at all blocks, and the cast rounds down. Adding one lets every
+        // check delete at least one block.
         1 + (blocks as f64 * (part * HASTE).min(1.0)) as usize
     }
 }

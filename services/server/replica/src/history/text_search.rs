@@ -1,4 +1,5 @@
-//! Searches the history for words. No index helps, so each page reads for a bounded time and says where it stopped.
+//! Searches the history for words. There is no index for this, so each page scans for a limited
+//! time and reports the revision at which it stopped.
 
 use super::lookup::address_keys;
 use super::posting;
@@ -11,14 +12,16 @@ use berth_store::history::Record;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+/// How long a search may scan the history before it returns a page with what it has found so far.
 const PAGE_TIME: Duration = Duration::from_millis(300);
 
-/// What somebody searches for: all of these, anywhere, in any letter case.
+/// The words of a search. A match must contain all of them, in any position and in any letter case.
 #[derive(Clone, Debug, Default)]
 pub struct Words(Vec<String>);
 
 impl Words {
-    /// None if the text has no word. Slashes and equals signs separate words too, because names and tags are stored in parts.
+    /// Splits a search text into words, or returns `None` if it has none. Slashes and equals signs
+    /// also separate words, because names and tags are stored in separate parts.
     pub fn of(text: &str) -> Option<Self> {
         let words = text.split(|c: char| c.is_whitespace() || ['/', '='].contains(&c));
         let words: Vec<_> = words
@@ -28,13 +31,13 @@ impl Words {
         (!words.is_empty()).then_some(Self(words))
     }
 
-    /// These, and the words of a text.
+    /// Adds the words of `text` to the search.
     pub fn and(mut self, text: &str) -> Self {
         self.0.extend(Self::of(text).unwrap_or_default().0);
         self
     }
 
-    /// Whether each word is in one of the texts.
+    /// Returns true if every search word occurs in at least one of the texts.
     pub fn are_in(&self, texts: &[&str]) -> bool {
         let has = |text: &str, word: &str| match word.is_ascii() {
             true => contains(text.as_bytes(), word),
@@ -45,7 +48,9 @@ impl Words {
             .all(|word| texts.iter().any(|text| has(text, word)))
     }
 
-    /// Texts are stored as they are, so most records need not be decoded.
+    /// Returns the record's event group if it contains all search words. Strings are stored
+    /// verbatim, so most records can be rejected by searching their raw bytes, without decoding
+    /// them.
     fn matching(&self, record: &Record) -> Result<Option<EventGroup>, Failure> {
         if self
             .0
@@ -110,7 +115,8 @@ fn names(change: &Change) -> Option<String> {
     })
 }
 
-/// The reservation of an address before and after a group, if the group changed it.
+/// Returns the reservation that covered `address` before and after an event group, or `None` if the
+/// group did not change it.
 pub fn reservation_change(
     group: &EventGroup,
     address: IpAddr,
@@ -124,7 +130,9 @@ pub fn reservation_change(
     })
 }
 
-/// A reservation may cover any number of addresses, so the index has it only under its vSwitch.
+/// Returns true if a record found through the index really concerns `subject`. Only
+/// `AddressAndReservation` needs this check. A reservation can cover any number of addresses, so it
+/// is indexed only under its vSwitch, and the lookup returns all vSwitch changes.
 fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
     let Subject::AddressAndReservation(address) = subject else {
         return Ok(true);
@@ -136,7 +144,8 @@ fn is_about(subject: &Subject, record: &Record) -> Result<bool, Failure> {
 }
 
 impl Reader {
-    /// As [`Reader::list`], but only groups with these words that are wanted; and the last revision that was read.
+    /// Lists event groups like [`Reader::list`], but only those that contain all `words` and pass
+    /// `is_wanted`. Also returns the last revision scanned, after which the next page starts.
     pub async fn search(
         &self,
         mut query: Query,

@@ -1,4 +1,5 @@
-//! The one place that turns a time into a revision. It finds where the clock has jumped, and decides which side to believe.
+//! Converts wall-clock times to history revisions; no other module does this. It finds where the
+//! clock jumped, and decides whether the times before or after each jump were right.
 
 use super::corrections::{Correction, Corrections, Rule};
 use super::holdings::Period;
@@ -12,20 +13,24 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::UNIX_EPOCH;
 
-/// What the history says about its clocks.
+/// A cache of the clock jumps found in the history, and of the corrections derived from them.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
-    /// How far it was read; none = not yet.
+    /// The revision up to which the history has been searched for clock jumps, or `None` if the
+    /// complete history has not been searched yet.
     through: Option<u64>,
     steps: Vec<ClockStep>,
-    /// The first revision of each new clock. Before cluster version 11, only a time that falls shows one.
+    /// The first revision after each clock jump. Before cluster version 11, leaders did not record
+    /// jumps, so only backward jumps can be detected.
     jumps: BTreeSet<u64>,
-    /// None = they may change with the next event.
+    /// The cached corrections. `None` if they must be recomputed, because new events could still
+    /// change them.
     corrections: Option<Arc<Corrections>>,
 }
 
 impl Reader {
-    /// The newest revision that had probably happened at a wall time; 0 = none. Blocks.
+    /// Returns the newest revision that had probably happened by the time `wall_ms`, or 0 if there
+    /// is none. May block on disk reads.
     pub fn revision_at(&self, wall_ms: u64) -> Result<u64, Failure> {
         if wall_ms == u64::MAX {
             return Ok(u64::MAX);
@@ -39,7 +44,8 @@ impl Reader {
         Ok(self.first_after(&corrections, kept, wall_ms)? - 1)
     }
 
-    /// The corrections of a history that is complete up to a revision.
+    /// Waits until the history is complete up to `at_least`, and returns the estimates for events
+    /// that were recorded with a wrong clock.
     pub async fn corrections(&self, at_least: Revision) -> Result<Arc<Corrections>, Failure> {
         self.whole_from(at_least).await?;
         let reader = self.clone();
@@ -56,7 +62,8 @@ impl Reader {
         }
         let mut corrections = Corrections::of_steps(&clocks.steps);
         let end = self.store.through().revision + 1;
-        // The start of a shift may fall too.
+        // Shifting a range of events can make the time go backwards at the start of that range, so
+        // check those revisions too.
         let mut jumps = clocks.jumps.clone();
         jumps.extend(corrections.0.iter().map(|shift| shift.revisions.start));
         let mut is_final = true;
@@ -98,7 +105,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Adds a correction if the likely time falls where `later` begins. Returns the first revision that is in order again.
+    /// Adds a correction if the estimated time goes backwards at the start of the range `later`.
+    /// Returns the first revision from which the times are in order again.
     fn put_in_order(
         &self,
         corrections: &mut Corrections,
@@ -114,7 +122,8 @@ impl Reader {
         let too_late = self.first_after(corrections, self.store.floor()..jump, after_ms)?..jump;
         let too_early = jump..self.first_after(corrections, later, before_ms - 1)?;
         let in_order = too_early.end;
-        // The side with fewer events was wrong, and so was a time that has not come yet.
+        // Assume that the side of the jump with fewer overlapping events had the wrong clock. If
+        // the time before the jump is still in the future, that side was wrong regardless.
         let is_future = UNIX_EPOCH
             .elapsed()
             .is_ok_and(|now| now.as_millis() < before_ms.into());
@@ -149,7 +158,8 @@ impl Reader {
         Ok(in_order)
     }
 
-    /// The first of these revisions that probably happened after a time, or their end. Their likely times must not fall.
+    /// Returns the first revision in the range whose estimated time is after `wall_ms`, or the end
+    /// of the range. This is a binary search, so the estimated times must not decrease.
     fn first_after(
         &self,
         corrections: &Corrections,
@@ -158,7 +168,8 @@ impl Reader {
     ) -> Result<u64, Failure> {
         while !revisions.is_empty() {
             let middle = revisions.start.midpoint(revisions.end);
-            // A revision that a recovery has skipped takes the time of the one before.
+            // A revision number that a recovery skipped has no record, so use the time of the
+            // record before it.
             if self.likely_ms(corrections, middle, Order::NewestFirst)? <= Some(wall_ms) {
                 revisions.start = middle + 1;
             } else {
@@ -168,7 +179,8 @@ impl Reader {
         Ok(revisions.start)
     }
 
-    /// The likely time of a revision, or of the next kept one in this order.
+    /// Returns the estimated time of `revision`. If it has no record, uses the next record in the
+    /// direction of `order`.
     fn likely_ms(
         &self,
         corrections: &Corrections,

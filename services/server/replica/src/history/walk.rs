@@ -1,4 +1,6 @@
-//! Verifies a history group by group: rules H1 and H3, and H2 if the history goes back to the beginning.
+//! Verifies a history one event group at a time. It checks the order of revisions and times (rule
+//! H1), and the hash chain (H3). If the history is complete from the first revision, it also checks
+//! that a replay reproduces the ledger (H2).
 
 use berth_domain::Ledger;
 use berth_domain::event::{Chain, EventGroup};
@@ -6,7 +8,8 @@ use berth_domain::id::{ClusterId, Revision};
 use berth_domain::invariant::{self, Violation};
 
 pub struct Walk {
-    /// Revision and chain of the last group; none = before the first of a history whose beginning was dropped.
+    /// The revision and running hash of the last group checked. `None` before the first group if
+    /// retention has deleted the start of the history.
     last: Option<(Revision, Chain)>,
     first: Option<Revision>,
     groups: u64,
@@ -17,7 +20,8 @@ pub struct Walk {
 // === impl Walk ===
 
 impl Walk {
-    /// From this revision on; 1 = from the beginning. With a cluster the groups are replayed, if nothing was dropped.
+    /// Starts verifying a history that begins at `first_revision`. If `replay` gives a cluster id
+    /// and the history begins at revision 1, the groups are also replayed into an empty ledger.
     pub fn new(first_revision: Revision, replay: Option<ClusterId>) -> Self {
         let whole = first_revision.0 <= 1;
         Self {
@@ -29,16 +33,17 @@ impl Walk {
         }
     }
 
-    /// The next group.
+    /// Verifies the next event group.
     ///
     /// # Errors
-    /// What does not hold. The walk is over then.
+    /// Returns the rule that the group violates. The verification cannot continue after that.
     pub fn follow(&mut self, group: &EventGroup) -> Result<(), Violation> {
         self.first.get_or_insert(group.revision);
         self.groups += 1;
         self.last = Some(match self.last {
             Some(last) => invariant::chain_follows(last, std::slice::from_ref(group))?,
-            // What it hashes on was dropped by retention.
+            // Accept the first group's hash unchecked, because retention has deleted the group that
+            // it builds on.
             None => (group.revision, group.chain),
         });
         if group.ledger_time_ms < self.time_ms {
@@ -64,25 +69,27 @@ impl Walk {
         })
     }
 
-    /// The first group's revision; none = there was none.
+    /// Returns the revision of the first event group checked, or `None` if there was none.
     pub fn first(&self) -> Option<Revision> {
         self.first
     }
 
-    /// Of the last group; zero before the first.
+    /// Returns the revision and running hash of the last event group checked. Both are zero before
+    /// the first group.
     pub fn reached(&self) -> (Revision, Chain) {
         self.last.unwrap_or_default()
     }
 
-    /// Groups so far.
+    /// Returns the number of event groups checked so far.
     pub fn groups(&self) -> u64 {
         self.groups
     }
 
-    /// Whether the groups were replayed, and gave this ledger.
+    /// Returns true if replaying the event groups reproduced `ledger`, and false if they were not
+    /// replayed.
     ///
     /// # Errors
-    /// H2: they gave another.
+    /// Returns a violation of rule H2 if the replay produced a different ledger.
     pub fn gives(&self, ledger: &Ledger) -> Result<bool, Violation> {
         match &self.replayed {
             None => Ok(false),

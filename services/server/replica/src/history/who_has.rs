@@ -1,4 +1,5 @@
-//! Finds the holder of an address at a moment, by the address' last change up to then.
+//! Determines the state and holder of an address at a past moment, from the address's last change
+//! before that moment.
 
 use berth_domain::address::lists;
 use berth_domain::event::EventGroup;
@@ -7,24 +8,28 @@ use berth_domain::row::{AddressState, Allocation, Change};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The answer.
+/// The state and holder of an address at a given moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WhoHas {
-    /// In which vSwitch; none = the address had never changed by then.
+    /// The vSwitch that the address belonged to, or `None` if the address had not changed before
+    /// that moment.
     pub vswitch: Option<VSwitchId>,
-    /// Its state then; none = never used by then.
+    /// The address's state at that moment, or `None` if it had never been used.
     pub state: Option<AddressState>,
-    /// Set if it was bound.
+    /// The allocation that used the address, if it was bound to a sandbox.
     pub allocation: Option<Arc<Allocation>>,
-    /// When the state began: wall clock, ms since 1970; 0 = never.
+    /// The time at which the address entered this state, in milliseconds since 1970, or 0 if it had
+    /// never changed.
     pub since_wall_ms: u64,
-    /// The revision that made it so; 0 = none.
+    /// The revision at which the address entered this state, or 0 if it had never changed.
     pub since_revision: Revision,
-    /// The history is complete up to here.
+    /// The revision up to which the history was complete when this answer was computed.
     pub revision: Revision,
 }
 
-/// Not every event under an address' key does: a stray sandbox only names it.
+/// Returns true if the event group changes the state of `address`. Not every event indexed under an
+/// address does: the report of a stray sandbox (one that the ledger has no allocation for) only
+/// mentions it.
 pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
     let is_its = |change: &Change| matches!(change, Change::Address { address: at, .. } if lists(&[*at], address));
     group.changes.iter().any(is_its)
@@ -33,7 +38,8 @@ pub(super) fn changes_address(group: &EventGroup, address: IpAddr) -> bool {
 // === impl WhoHas ===
 
 impl WhoHas {
-    /// From the group that changed the address last.
+    /// Returns the state of `address` after `group`, which must be the last event group that
+    /// changed it.
     pub(super) fn after(group: &EventGroup, address: IpAddr, revision: Revision) -> Self {
         let mut answer = Self {
             since_wall_ms: group.wall_time_ms,
@@ -41,7 +47,7 @@ impl WhoHas {
             revision,
             ..Self::default()
         };
-        // A later change of one group is what holds after it.
+        // If the group changes the address several times, the last change determines the result.
         for change in &group.changes {
             match change {
                 Change::Address {
@@ -67,7 +73,8 @@ impl WhoHas {
         answer
     }
 
-    /// What was before the group that changed the address first of all that are kept.
+    /// Returns the state of `address` before `group`, which must be the oldest retained event group
+    /// that changed it.
     pub(super) fn before(group: &EventGroup, address: IpAddr) -> Self {
         let mut changes = group.changes.iter();
         let first = changes.find_map(|change| match change {

@@ -1,4 +1,5 @@
-//! The history's one thread: encodes groups, appends them, commits now and then, fills gaps.
+//! The history's writer thread. It encodes and appends event groups, commits them periodically,
+//! stores the groups fetched for gaps, and applies retention.
 
 use super::feeder::{Feeder, Message};
 use super::fetcher::{self, Batch, Source};
@@ -14,24 +15,28 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Without somebody waiting a commit comes this late: each is a disk sync that the log would rather have for itself.
+/// How long appended events may stay uncommitted if no caller waits for them. Commits are kept
+/// rare, because each is a disk sync that competes with the raft log's.
 const COMMIT_EVERY: Duration = Duration::from_millis(100);
-/// With somebody waiting it comes this late: a watcher always waits, and must not cost a disk sync per entry.
+/// How long appended events may stay uncommitted while a caller waits for them. It is not zero,
+/// because a watch is always waiting, and must not cause one disk sync per log entry.
 const COMMIT_AWAITED_EVERY: Duration = Duration::from_millis(5);
-/// Records that are committed without waiting for more: a MiB or two.
+/// The number of pending records that triggers a commit without further delay. That many take one
+/// or two MiB.
 const COMMIT_RECORDS: usize = 8_192;
-/// Added to the thread's nice value, which on Linux is each thread's own.
+/// The amount added to the history thread's nice value, to lower its priority. On Linux, each
+/// thread has its own nice value.
 const NICE: i32 = 5;
 
-/// What the thread says to whoever runs it.
+/// The callbacks through which the history's writer thread reports its progress and its failure.
 pub struct Reports {
-    /// The history is durable up to this raft index.
+    /// Called with the raft index up to which the history is durable.
     pub durable: Box<dyn Fn(u64) + Send>,
-    /// The history cannot go on.
+    /// Called with the error if the history fails and cannot continue.
     pub failed: Box<dyn FnOnce(Error) + Send>,
 }
 
-/// A running history thread.
+/// A handle to the history's running writer thread.
 #[derive(Debug)]
 pub struct Writer {
     thread: JoinHandle<()>,
@@ -43,24 +48,28 @@ struct Work {
     reader: HistoryReader,
     inbox: Receiver<Message>,
     progress: Arc<Progress>,
-    /// Groups appended and not committed.
+    /// The number of event groups that have been appended but not committed.
     uncommitted: usize,
-    /// How long the oldest of them has waited.
+    /// The time at which the oldest uncommitted entry was appended, or `None` if everything is
+    /// committed.
     since: Option<Instant>,
     gaps: Option<Sender<Gap>>,
-    /// The fetcher owes a batch. A second request would bring the same groups twice.
+    /// True while a request for missing history is outstanding at the fetching thread. A second
+    /// request would fetch the same groups twice.
     is_fetching: bool,
     retention: Retention,
-    /// When it was looked at what may be dropped.
+    /// The time of the last check for history to delete.
     looked: Instant,
-    /// The wall time of the last group; at first the highest, because that group is not known.
+    /// The timestamp of the last event group, used to detect a clock that goes backwards. It starts
+    /// at the maximum, so that the first group always counts as a possible clock jump.
     wall_ms: u64,
 }
 
 // === impl Writer ===
 
 impl Writer {
-    /// Starts the thread.
+    /// Starts the history's writer thread. If `source` is given, also starts the thread that
+    /// fetches missing history.
     pub fn start(
         store: HistoryWriter,
         reader: HistoryReader,
@@ -104,7 +113,8 @@ impl Writer {
         Ok((writer, feeder, progress))
     }
 
-    /// Makes everything handed over so far durable and ends the thread. Let the raft thread end first.
+    /// Commits all queued events and stops the writer thread. Stop the raft thread first, so that
+    /// no more events arrive.
     pub fn finish(self) {
         self.feeder.end();
         if self.thread.join().is_err() {
@@ -142,7 +152,8 @@ impl Work {
         self.commit(durable)
     }
 
-    /// The next message, or none if nothing came before a commit is due.
+    /// Returns the next message for the writer. If there is none and events are uncommitted, sleeps
+    /// briefly and returns `None`, so that the caller can check whether a commit is due.
     fn next(&self) -> Result<Option<Message>, RecvTimeoutError> {
         match self.inbox.try_recv() {
             Ok(message) => return Ok(Some(message)),
@@ -152,11 +163,13 @@ impl Work {
         let Some(since) = self.since else {
             return self.inbox.recv_timeout(self.retention.every()).map(Some);
         };
-        // Short, so that somebody who begins to wait meanwhile is noticed.
+        // Keep the sleep short, so that a caller that starts waiting in the meantime is noticed
+        // soon.
         let left = COMMIT_EVERY
             .saturating_sub(since.elapsed())
             .min(COMMIT_AWAITED_EVERY);
-        // Not a wait on the inbox: then the raft thread would have to wake this one for every entry.
+        // Sleep instead of blocking on the inbox. Otherwise the raft thread would have to wake this
+        // thread for every entry.
         std::thread::sleep(left);
         Ok(None)
     }
@@ -175,7 +188,8 @@ impl Work {
     fn take(&mut self, message: Message) -> Result<(), Error> {
         match message {
             Message::Applied { index, groups } => {
-                // Of what a replay makes again the store compares only the chain.
+                // Do not encode groups that are already stored, which a replay after a restart
+                // produces again. The store only compares their hashes.
                 let through = self.store.through().revision;
                 let needed = |group: &EventGroup| match group.revision.0 <= through {
                     true => bare(index, group),
@@ -202,7 +216,8 @@ impl Work {
         Ok(())
     }
 
-    /// A recovery in place skips revisions. After a restart the store may have skipped them already.
+    /// If a recovery skipped revision numbers just before `group`, records them as never used.
+    /// During a replay after a restart, the store may have recorded that already.
     fn skip_before(&mut self, group: &EventGroup) -> Result<(), Error> {
         if let Some(last) = group.skipped_after()
             && self.store.commit()?.revision == last.0
@@ -212,7 +227,8 @@ impl Work {
         Ok(())
     }
 
-    /// What the snapshot covers and this history has not is a gap, filled from another replica.
+    /// Handles an installed snapshot. The revisions that it covers and this history lacks become a
+    /// gap, which is then fetched from another replica.
     fn restored(&mut self, place: Place) -> Result<(), Error> {
         self.store.commit()?;
         if self.store.through().revision >= place.revision.0 {
@@ -235,7 +251,8 @@ impl Work {
     fn fetched(&mut self, batch: Batch) -> Result<(), Error> {
         let mut first = batch.first;
         if first < batch.oldest {
-            // Nobody keeps what was before: then it is not missing here either.
+            // No replica has the revisions before `oldest` any more. Treat them as deleted by
+            // retention, instead of as missing.
             first = batch.oldest.min(self.store.through().revision + 1);
             tracing::info!(
                 first,
@@ -260,7 +277,7 @@ impl Work {
         Ok(())
     }
 
-    /// Gives up what is too old or too much.
+    /// Deletes the oldest events if the history exceeds its age or size limit.
     fn drop_old(&mut self) -> Result<(), Error> {
         let elapsed = std::mem::replace(&mut self.looked, Instant::now()).elapsed();
         let by_age = self.retention.by_age(self.store.blocks(), elapsed);
@@ -307,7 +324,8 @@ impl Work {
     }
 }
 
-/// A group as the store keeps it. `index` is the raft index that made it here; 0 = it came from elsewhere.
+/// Converts an event group to a record for the history store. `index` is the raft index of the
+/// entry that produced it, or 0 if it came from elsewhere.
 pub fn record(index: u64, group: &EventGroup) -> Record {
     Record {
         keys: posting::keys(group),
@@ -316,7 +334,7 @@ pub fn record(index: u64, group: &EventGroup) -> Record {
     }
 }
 
-/// Without keys and body.
+/// Converts an event group to a record with only its metadata and hash, and no index keys or body.
 pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
     let Chain(chain) = group.chain;
     Record {
@@ -329,8 +347,9 @@ pub(super) fn bare(index: u64, group: &EventGroup) -> Record {
     }
 }
 
-/// Nobody waits for this thread; those that an answer waits for go first. It keeps a third of a share, because a history
-/// that falls far behind slows admission.
+/// Lowers the current thread's priority, so that the threads that serve requests run first. It
+/// keeps about a third of a normal CPU share, because the server refuses new work if the history
+/// falls far behind.
 pub(super) fn give_way() {
     if let Err(error) = rustix::process::nice(NICE) {
         tracing::debug!(%error, "the history's thread keeps its priority");

@@ -1,7 +1,9 @@
-//! Ledger time, which drives every expiry. It may be late, but never early.
+//! Ledger time is the cluster's internal clock, on which every expiry is based. It may run behind
+//! real time, but never ahead of it.
 
-/// The leader's ledger clock for one term: what the ledger said when the term's first own entry was applied,
-/// and the monotonic time that has passed since. A leader change adds nothing.
+/// The leader's source of ledger time during one term. It adds the elapsed monotonic time to the
+/// ledger time at which the term's first entry was applied. Time that passes during a leader change
+/// is not counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LedgerClock {
     base_ms: u64,
@@ -11,7 +13,7 @@ pub struct LedgerClock {
 // === impl LedgerClock ===
 
 impl LedgerClock {
-    /// `ledger_ms` as the ledger has it at monotonic `now_ms`.
+    /// Starts a clock that shows the ledger time `ledger_ms` at the monotonic time `now_ms`.
     pub fn start(ledger_ms: u64, now_ms: u64) -> Self {
         Self {
             base_ms: ledger_ms,
@@ -19,12 +21,12 @@ impl LedgerClock {
         }
     }
 
-    /// Ledger time at monotonic `now_ms`.
+    /// Converts the monotonic time `now_ms` to ledger time.
     pub fn ledger_ms(&self, now_ms: u64) -> u64 {
         self.base_ms + now_ms.saturating_sub(self.started_at_ms)
     }
 
-    /// The monotonic time at which ledger time is `ledger_ms`; the start for what is past.
+    /// Converts a ledger time to monotonic time. Times before this clock's start map to its start.
     pub fn monotonic_ms(&self, ledger_ms: u64) -> u64 {
         self.started_at_ms + ledger_ms.saturating_sub(self.base_ms)
     }

@@ -1,5 +1,6 @@
-//! The changes of reservations and of nodes' addresses, kept in memory. No address leads to them in the index, and a
-//! vSwitch with thousands of reservations is too slow to decode for each query.
+//! An in-memory timeline of the changes to reservations and to nodes' own addresses. It is needed
+//! because the history's index cannot find these changes by address, and because a vSwitch with
+//! thousands of reservations is too slow to decode for every query.
 
 use super::holder::{Handover, single};
 use super::{Addresses, End, Holder, Holding, Period, Present};
@@ -15,28 +16,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Instant;
 
-/// A range, and the id of its vSwitch or node.
+/// An address range, paired with the id of the vSwitch that reserves it or the node that has it.
 type Place = (AddressRange, u64);
 
+/// The changes to reservations and to nodes' own addresses, read from the history into memory. It
+/// also lists the deleted vSwitches and nodes.
 #[derive(Debug, Default)]
 pub struct Timeline {
     floor: u64,
     through: u64,
-    /// Oldest first.
+    /// For each reserved range or node address, the events that changed its holder, oldest first.
     changes: BTreeMap<Place, Vec<(Arc<End>, Handover)>>,
     pub(super) deleted_vswitches: BTreeMap<VSwitchId, VSwitchName>,
     removals: Vec<(NodeId, NodeName, Arc<End>)>,
-    /// The spans of subnets before their vSwitches changed or were deleted.
+    /// The numeric address ranges that subnets had before their vSwitches were changed or deleted.
     former_subnets: BTreeSet<(u128, u128)>,
 }
 
 impl Reader {
-    /// What the deleted vSwitches were called.
+    /// Returns the names of the deleted vSwitches, by id.
     pub async fn deleted_vswitches(
         &self,
         at_least: Revision,
     ) -> Result<BTreeMap<VSwitchId, VSwitchName>, Failure> {
-        // A watch also runs while older events are still being fetched.
+        // Return no names instead of an error, because a watch must keep working while older events
+        // are still being fetched.
         if self.whole_from(at_least).await.is_err() {
             return Ok(BTreeMap::new());
         }
@@ -50,7 +54,8 @@ impl Reader {
         .await
     }
 
-    /// The nodes of a period that have been removed since, each with the wall time of its removal.
+    /// Returns the nodes that existed during `period` and have since been removed, each with the
+    /// time of its removal.
     pub async fn former_nodes(
         &self,
         period: Period,
@@ -75,7 +80,9 @@ impl Reader {
         .await
     }
 
-    /// Brings it up to a durable revision. None if the time was up first; the next call gets further.
+    /// Updates the in-memory timeline of reservations and node addresses to `revision`, which must
+    /// be durable, and returns it. Returns `None` if the deadline passes first; the next call
+    /// continues from there.
     pub(super) fn timeline(
         &self,
         revision: Revision,
@@ -83,7 +90,8 @@ impl Reader {
     ) -> Result<Option<MutexGuard<'_, Timeline>>, Failure> {
         let mut timeline = self.timeline.lock().unwrap_or_else(PoisonError::into_inner);
         if timeline.trim(self.store.floor()) {
-            // The names would else grow with every node that ever was.
+            // Rebuild the cache of removed nodes' names from the retained events. Otherwise it
+            // would grow with every node that ever existed.
             let kept = timeline.removals.iter();
             *self.removed_nodes() = kept.map(|(id, name, _)| (*id, name.clone())).collect();
         }
@@ -111,7 +119,8 @@ impl Reader {
 }
 
 impl Timeline {
-    /// Returns whether the floor has moved.
+    /// Drops the changes before revision `floor`, which retention has deleted. Returns true if
+    /// `floor` differs from the previous call's.
     fn trim(&mut self, floor: u64) -> bool {
         let has_moved = std::mem::replace(&mut self.floor, floor) != floor;
         if has_moved {
@@ -165,7 +174,8 @@ impl Timeline {
         self.through = group.revision.0;
     }
 
-    /// For each listed address, whether a subnet has had it in the kept time. No other address has events.
+    /// Returns, for each queried address, whether it has been in any subnet during the retained
+    /// history. Other addresses have no events.
     pub(super) fn in_subnets(&self, addresses: &Addresses, present: &Present) -> Vec<bool> {
         let spans = &addresses.spans;
         let mut found = vec![false; spans.len()];
@@ -181,7 +191,8 @@ impl Timeline {
         found
     }
 
-    /// Of these addresses, as of the cursor's revision, in an order that later changes leave alone.
+    /// Returns the holdings of reservations and nodes for the queried addresses, as of the cursor's
+    /// revision. Later changes do not affect the order, so it is stable across pages.
     pub(super) fn holdings(
         &self,
         addresses: &Addresses,
