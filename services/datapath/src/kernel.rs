@@ -1,4 +1,5 @@
-//! The kernel's network state in one namespace: links, routes and rules by rtnetlink, and netfilter.
+//! Low-level access to the kernel's network state in one namespace: interfaces, routes and rules
+//! through rtnetlink, as well as netfilter and eBPF.
 
 mod activation;
 mod additions;
@@ -50,16 +51,17 @@ use rustix::io::Errno;
 use crate::model::error::{During, Error};
 use netlink::Socket;
 
-/// An rtnetlink socket in the namespace of the thread that opened it.
+/// An rtnetlink socket. It operates on the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct Kernel {
     socket: Socket,
-    /// Marks the routes, rules and proxy entries that it adds.
+    /// The routing protocol number with which this socket tags the routes, rules and proxy entries
+    /// that it adds.
     protocol: Protocol,
 }
 
 impl Kernel {
-    /// For the pods' links.
+    /// Opens a socket that uses the routing protocol number for pods' routes and rules.
     pub fn open() -> Result<Self, Error> {
         Self::open_as(Protocol::Pods)
     }
@@ -74,7 +76,8 @@ impl Kernel {
         self.socket.exchange(&request, decode)
     }
 
-    /// Keeps only what `read` returns, so a long list needs little memory.
+    /// Sends a dump request, and passes each reply message to `read`. Only the values that `read`
+    /// returns are kept, so even a long dump needs little memory.
     fn dump<T>(
         &mut self,
         message: Message,
@@ -83,13 +86,14 @@ impl Kernel {
         let request = encode(message, NLM_F_DUMP);
         let listed = self.socket.exchange(&request, |bytes| read(decode(bytes)?));
         match listed.during("list the kernel's network state") {
-            // The filter names a table or a link that does not exist.
+            // Return an empty list if the request filters by a table or an interface that does not
+            // exist.
             Err(error) if error.is(Errno::NOENT) || error.is(Errno::NODEV) => Ok(Vec::new()),
             listed => listed,
         }
     }
 
-    /// Lists the routes of both families that fit the question.
+    /// Lists the IPv4 and IPv6 routes that match the filter in `question`.
     fn dump_routes<T>(
         &mut self,
         mut question: RouteMessage,
@@ -104,7 +108,8 @@ impl Kernel {
         Ok(all)
     }
 
-    /// Looks up the route to one address. `question` has whatever else is known of the packet.
+    /// Looks up the route to the address `to`. `question` holds any other properties of the packet
+    /// that affect the lookup.
     fn get_route(&mut self, to: IpAddr, mut question: RouteMessage) -> Option<RouteMessage> {
         question.header.address_family = message::family(to.is_ipv6());
         question.header.destination_prefix_length = IpNet::from(to).prefix_len();
@@ -135,7 +140,8 @@ fn decode(bytes: &[u8]) -> Option<Message> {
     match NetlinkMessage::<Message>::deserialize(bytes).map(|message| message.payload) {
         Ok(NetlinkPayload::InnerMessage(message)) => Some(message),
         Ok(_) => None,
-        // Another program's exotic link must not keep pods from starting.
+        // Ignore messages that cannot be parsed. An unusual interface created by another program
+        // must not keep pods from starting.
         Err(reason) => {
             tracing::debug!(%reason, "cannot parse a netlink message; ignoring it");
             None

@@ -1,4 +1,5 @@
-//! Finds the node's link to the other nodes, and its addresses there.
+//! Finds the uplink, which is the interface that connects this node to the other nodes, and the
+//! node's addresses on it.
 
 use std::net::IpAddr;
 
@@ -7,26 +8,30 @@ use ipnet::IpNet;
 use crate::kernel::{IPV6_MTU_MIN, Kernel, Link, setting};
 use crate::{Error, Settings};
 
-/// The node's link to the other nodes.
+/// The interface that connects this node to the other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Uplink {
     pub(crate) link: Link,
-    /// At most one of each family. Tunnels use the first.
+    /// The node's addresses: at most one IPv4 and one IPv6 address. The first is the endpoint of
+    /// the overlay's tunnel.
     pub addresses: Vec<IpAddr>,
-    /// All global addresses of the link, with their prefix lengths.
+    /// All addresses of global scope on the interface, with their prefix lengths.
     pub(crate) networks: Vec<IpNet>,
-    /// Its reverse-path filter is strict.
+    /// True if the interface uses strict reverse-path filtering.
     pub(crate) is_strict: bool,
 }
 
 impl Uplink {
-    /// In the calling thread's namespace.
+    /// Finds the uplink in the calling thread's network namespace.
     pub fn find(settings: &Settings) -> Result<Self, Error> {
         Self::choose(&mut Kernel::open()?, settings, settings.uplink.as_deref())
     }
 
-    /// The named link; else the one with the node's address; else, for an overlay, the one that leads to the servers; else that of the
-    /// default route.
+    /// Chooses the uplink. In order of preference, this is:
+    /// - the interface called `name`,
+    /// - the interface that has the node's IP address,
+    /// - in overlay mode, the interface that leads to Berth's servers, or
+    /// - the interface of the default route.
     pub(crate) fn choose(
         kernel: &mut Kernel,
         settings: &Settings,
@@ -43,9 +48,11 @@ impl Uplink {
             let link = kernel.link_at(*index)?.filter(|link| !link.is_berths());
             holders.extend(link.map(|link| (*network, link)));
         }
-        // An address that no link has is outdated, or exists only in a NAT.
+        // Ignore configured node addresses that no interface has. They are outdated, or exist only
+        // outside a NAT.
         own.retain(|ip| holders.iter().any(|(network, _)| network.addr() == *ip));
-        // Terway copies the node's address to each ENI, without its network.
+        // Prefer an interface that has the address with a real network prefix. Terway copies the
+        // node's address to every ENI as a /32 or /128.
         holders.sort_by_key(|(network, _)| network.prefix_len() == network.max_prefix_len());
         let primary = holders
             .into_iter()
@@ -72,7 +79,8 @@ impl Uplink {
         let on_it = all.iter().filter(|(index, _)| *index == link.index);
         let networks: Vec<IpNet> = on_it.map(|(_, network)| *network).collect();
         let ips = networks.iter().map(IpNet::addr);
-        // The oldest of each family, because floating addresses come later. IPv6 lists the newest first.
+        // Fall back to the oldest address of each family, because floating addresses are added
+        // later. The kernel lists IPv4 addresses oldest first, and IPv6 addresses newest first.
         addresses.extend(ips.clone().find(IpAddr::is_ipv4));
         addresses.extend(ips.clone().rfind(IpAddr::is_ipv6));
         let mut has_family = [false; 2];
@@ -85,12 +93,13 @@ impl Uplink {
         }
     }
 
-    /// "eth0"
+    /// Returns the interface's name, for example "eth0".
     pub fn name(&self) -> &str {
         &self.link.name
     }
 
-    /// The largest packet that a pod can send over it.
+    /// Returns the size of the largest packet that a pod can send over the uplink, with or without
+    /// VXLAN encapsulation.
     pub fn pod_mtu(&self, is_tunnelled: bool) -> u32 {
         let headers = if self.tunnels_over_ipv6() { 70 } else { 50 };
         self.link
@@ -98,7 +107,8 @@ impl Uplink {
             .saturating_sub(headers * u32::from(is_tunnelled))
     }
 
-    /// The MTU of an overlay's pod. A tunnel over IPv4 gives IPv6 its minimum in any case, by fragmenting its own packets.
+    /// Returns the MTU for a pod in the overlay. With a tunnel over IPv4, a pod with IPv6 always
+    /// gets at least IPv6's minimum MTU, because the outer packets can be fragmented.
     pub fn overlay_mtu(&self, has_ipv6: bool) -> u32 {
         if self.tunnels_over_ipv6() {
             self.pod_mtu(true)
@@ -107,7 +117,9 @@ impl Uplink {
         }
     }
 
-    /// The VXLAN device must keep its IPv6 routes and neighbours. The kernel still tells IPv4 senders what fits the uplink.
+    /// Returns the MTU for the VXLAN device. If IPv6 is in use, it is at least IPv6's minimum, or
+    /// the kernel would remove the device's IPv6 routes and neighbours. The kernel still reports
+    /// the size that fits the uplink to IPv4 senders.
     pub(crate) fn device_mtu(&self, has_ipv6: bool) -> u32 {
         if has_ipv6 || self.tunnels_over_ipv6() {
             self.pod_mtu(true).max(IPV6_MTU_MIN)
@@ -120,7 +132,7 @@ impl Uplink {
         self.addresses.first().is_some_and(IpAddr::is_ipv6)
     }
 
-    /// Whether the address is in one of the link's networks.
+    /// Returns true if `address` is in one of the uplink's networks.
     pub fn is_on_link(&self, address: IpAddr) -> bool {
         self.networks
             .iter()
@@ -128,7 +140,8 @@ impl Uplink {
     }
 }
 
-/// Whether the link's reverse-path filter is strict.
+/// Returns true if the interface uses strict reverse-path filtering. The kernel applies the higher
+/// of the interface's own setting and the `all` setting.
 pub(crate) fn is_strict(link: &str) -> bool {
     let filters = ["all", link].map(|name| setting(&format!("ipv4/conf/{name}/rp_filter")));
     filters
@@ -138,7 +151,8 @@ pub(crate) fn is_strict(link: &str) -> bool {
         .is_some_and(|mode| mode == "1")
 }
 
-/// A link that has become a port of a bridge or bond has left its addresses to that.
+/// Finds the interface called `name`. If it has no addresses and is a port of a bridge or bond,
+/// returns that bridge or bond instead, because the addresses have moved there.
 pub(crate) fn named(
     kernel: &mut Kernel,
     name: &str,

@@ -1,20 +1,25 @@
-//! Waits for what the kernel finishes in the background, after it has acknowledged a change.
+//! Waits for work that the kernel finishes in the background after it has acknowledged a change.
 //!
-//! A link that gets its carrier drops all that it should send until `linkwatch` has activated its queue. An IPv6 address is deaf until
-//! `addrconf` has joined its multicast group and added its local route, even without duplicate address detection. On a busy node these
-//! workers are milliseconds late, and a lost ARP or ND request is repeated only after a second.
+//! An interface that has just gained its carrier drops all outgoing packets until the kernel's
+//! `linkwatch` worker activates its queue. A new IPv6 address receives nothing until `addrconf` has
+//! joined its multicast group and added its local route, even without duplicate address detection.
+//! On a busy node these workers run milliseconds late, and a lost ARP or ND request is not repeated
+//! for a second.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use super::{Item, Kernel};
 
-/// The longest that `linkwatch` puts an event off.
+/// The longest time to wait for activation. The kernel's `linkwatch` worker delays an event by at
+/// most one second.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How often to check whether an interface or address has become active.
 const LOOK_EVERY: Duration = Duration::from_micros(200);
 
 impl Kernel {
-    /// Returns when these added items carry packets. A link that stays without a carrier is no error: it may get one later.
+    /// Waits until the newly added interfaces and addresses in `items` can carry packets, or until
+    /// the timeout. An interface without a carrier is not an error, because it may get one later.
     pub fn wait_until_active<'a>(&mut self, items: impl IntoIterator<Item = &'a Item>) {
         let deadline = Instant::now() + PATIENCE;
         for item in items {
@@ -30,7 +35,8 @@ impl Kernel {
 
     fn is_pending(&mut self, item: &Item) -> bool {
         match *item {
-            // Newer kernels do linkwatch's work at once when they are asked for the link.
+            // On newer kernels, querying an interface also makes the kernel run its pending
+            // `linkwatch` work immediately.
             Item::Up { link } => matches!(self.link_at(link), Ok(Some(link)) if !link.is_active),
             Item::Address { link, address } => address.is_ipv6() && !self.receives(address, link),
             _ => false,

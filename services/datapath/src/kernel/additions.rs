@@ -1,4 +1,4 @@
-//! Finds local addresses, routes and rules that may take a Service's packets.
+//! Finds local addresses, routes and routing rules that may intercept packets for a Service.
 
 use ipnet::IpNet;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
@@ -8,18 +8,21 @@ use super::foreign::LOCAL_TABLE;
 use super::{Kernel, Message, Protocol};
 use crate::Error;
 
-/// RTPROT_REDIRECT, RTPROT_KERNEL, RTPROT_RA, and Berth's own.
+/// The routing protocols whose routes are normal in a pod: `RTPROT_REDIRECT`, `RTPROT_KERNEL`,
+/// `RTPROT_RA`, and Berth's own.
 const EXPECTED_PROTOCOLS: [u8; 4] = [1, 2, 9, Protocol::Pods as u8];
 
 impl Kernel {
-    /// What the namespace delivers to itself, except by this link: its addresses, and routes of type `local`.
+    /// Returns the destinations that this namespace delivers locally: its own addresses, and routes
+    /// of type `local`. Those on the interface `except` are left out.
     pub fn local_networks(&mut self, except: Option<u32>) -> Result<Vec<IpNet>, Error> {
         let mut question = RouteMessage::default();
         question.attributes = vec![RouteAttribute::Table(LOCAL_TABLE)];
         self.dump_routes(question, |route| local_network(route, except))
     }
 
-    /// Whether it has a rule beside the kernel's three, or another program's route. For pods: it lists all routes.
+    /// Returns true if the namespace has a routing rule other than the kernel's three default ones,
+    /// or a route from another program. Use this only in pods, because it lists all routes.
     pub fn has_foreign_routing(&mut self) -> Result<bool, Error> {
         let is_added = |one: &RuleAttribute| matches!(one, RuleAttribute::Priority(1..32_766));
         let is_foreign = |message| match message {
@@ -42,7 +45,8 @@ impl Kernel {
     }
 }
 
-/// None for loopback and IPv6's link-local addresses, which every namespace has.
+/// Returns the destination of a `local` route. Returns `None` for loopback and IPv6 link-local
+/// addresses, which every namespace has.
 fn local_network(route: RouteMessage, except: Option<u32>) -> Option<IpNet> {
     let mut address = None;
     for attribute in route.attributes {

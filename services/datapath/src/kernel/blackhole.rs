@@ -1,4 +1,5 @@
-//! Blackhole routes. They have no link, so no link's flap or removal deletes them.
+//! Adds, lists and removes blackhole routes. They are not tied to an interface, so they survive
+//! when an interface goes down or is removed.
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
@@ -16,7 +17,8 @@ pub struct Blackhole {
 }
 
 impl Kernel {
-    /// Those of this socket's protocol, in one table or in all.
+    /// Returns the blackhole routes that have this socket's routing protocol number, from the given
+    /// table or from all tables.
     pub fn blackholes(&mut self, table: Option<u32>) -> Result<Vec<Blackhole>, Error> {
         let (own, mut all) = (protocol(self.protocol), Vec::new());
         for is_ipv6 in [false, true] {

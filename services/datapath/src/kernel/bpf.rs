@@ -1,4 +1,4 @@
-//! eBPF objects and their pinned maps.
+//! Loads eBPF objects, and gives access to their pinned maps.
 
 mod layout;
 
@@ -21,16 +21,17 @@ use tracing::{debug, info};
 
 use crate::model::error::{During, Error};
 
-/// BPF_FS_MAGIC
+/// The file system type of a BPF file system (`BPF_FS_MAGIC` in the kernel).
 const BPF_FILE_SYSTEM: u32 = 0xcafe_4a11;
 
 static REFUSED: Mutex<BTreeMap<&'static str, u64>> = Mutex::new(BTreeMap::new());
 
-/// A parsed object, whose maps exist and are pinned.
+/// A parsed eBPF object file whose maps have been created and pinned.
 #[derive(Debug)]
 pub struct Object(Ebpf);
 
-/// A loaded tc program. The descriptor lives as long as its [`Object`].
+/// A tc program that has been loaded into the kernel. Its file descriptor is valid as long as the
+/// [`Object`] that loaded it exists.
 #[derive(Clone, Copy, Debug)]
 pub struct Classifier {
     pub name: &'static str,
@@ -38,19 +39,20 @@ pub struct Classifier {
     pub descriptor: RawFd,
 }
 
-/// The name of a pinned map, with the types of its keys and values.
+/// Declares a pinned eBPF map: its name, and the types of its keys and values.
 pub struct Pinned<K, V> {
     pub name: &'static str,
     types: PhantomData<(K, V)>,
 }
 
-/// An open hash map, array or prefix trie. The kernel has the same calls for all three.
+/// An open eBPF hash map, array or LPM trie. One type covers all three, because the kernel uses the
+/// same system calls for them.
 pub struct Map<K: Layout, V: Layout> {
     name: &'static str,
     entries: HashMap<MapData, K::Bytes, V::Bytes>,
 }
 
-/// By map: how many entries did not fit since the last call.
+/// Returns, for each eBPF map, how many entries did not fit into it since the last call.
 pub fn take_refused_entries() -> BTreeMap<&'static str, u64> {
     std::mem::take(&mut REFUSED.lock().unwrap_or_else(PoisonError::into_inner))
 }
@@ -60,7 +62,8 @@ pub fn count_refused_entry(map: &'static str) {
     *refused.entry(map).or_default() += 1;
 }
 
-/// Before Linux 5.11, maps and programs count as locked memory. If the limit stays, loading fails and says so.
+/// Removes the limit on locked memory, against which eBPF maps and programs count before Linux
+/// 5.11. A failure is only logged, because loading will then fail with its own error.
 pub fn allow_locked_memory() {
     let unlimited = Rlimit {
         current: None,
@@ -71,7 +74,8 @@ pub fn allow_locked_memory() {
     }
 }
 
-/// Keeps the system's error. The end of a verifier's text goes to the log.
+/// Converts an error from the `aya` library to an `io::Error`, keeping the OS error code if there
+/// is one. If the verifier rejected a program, the last lines of its output are logged.
 pub fn cause(error: impl std::error::Error + 'static) -> io::Error {
     let first: &dyn std::error::Error = &error;
     let mut chain = std::iter::successors(Some(first), |error| error.source());
@@ -97,15 +101,20 @@ pub fn cause(error: impl std::error::Error + 'static) -> io::Error {
     )
 }
 
-/// Whether the folder, or the nearest one above it that exists, is on a bpf file system.
+/// Returns true if `folder` is on a BPF file system. If `folder` does not exist, its nearest
+/// existing ancestor is checked.
 pub fn is_on_bpf_file_system(folder: &Path) -> bool {
     let mut above = folder.ancestors();
     let found = above.find_map(|path| rustix::fs::statfs(path).ok());
     found.is_some_and(|system| system.f_type as u32 == BPF_FILE_SYSTEM)
 }
 
-/// The objects need none of the kernel's types, but a new loader always parses /sys/kernel/btf/vmlinux. That takes 20 MB, which malloc
-/// keeps. So it is made on a thread whose root is `folder`, where that file is missing.
+/// Creates an eBPF loader that has not read the kernel's type information (BTF), which Berth's
+/// programs do not need.
+///
+/// A new loader always parses `/sys/kernel/btf/vmlinux`. That allocates 20 MB, which malloc never
+/// returns to the system. So the loader is created on a thread that is chrooted to `folder`, where
+/// the file does not exist.
 fn loader_without_kernel_types(folder: &Path) -> EbpfLoader<'static> {
     let make = || {
         #[expect(deprecated, reason = "only unsharing the file descriptors is unsound")]
@@ -121,8 +130,9 @@ fn loader_without_kernel_types(folder: &Path) -> EbpfLoader<'static> {
 }
 
 impl Object {
-    /// Reuses the maps that are pinned in `folder`, and makes the others. `bytes` come from `aya::include_bytes_aligned!`.
-    /// `sizes` overrides the object's, but a map that is pinned already keeps its size.
+    /// Parses an eBPF object and creates its maps, reusing those that are already pinned in
+    /// `folder`. `bytes` must come from `aya::include_bytes_aligned!`. `sizes` overrides the
+    /// capacities of maps, but a map that is already pinned keeps its capacity.
     pub fn load(
         bytes: &[u8],
         folder: &Path,
@@ -154,7 +164,7 @@ impl Object {
         found.during(format_args!("find the eBPF program {name}"))
     }
 
-    /// Hands the program to the kernel's verifier.
+    /// Loads the tc program `name` into the kernel, which runs the verifier on it.
     pub fn classifier(&mut self, name: &'static str) -> Result<Classifier, Error> {
         let load = |program: &mut Program| {
             let program: &mut SchedClassifier = program.try_into()?;
@@ -170,7 +180,7 @@ impl Object {
     }
 }
 
-/// Names the step that failed, and the map.
+/// Builds an error that names the failed operation and the eBPF map.
 fn failed(step: &str, map: &str, error: MapError) -> Error {
     Error::System {
         step: format!("{step} the eBPF map {map}"),
@@ -188,7 +198,8 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
         MapData::from_pin(folder.join(self.name)).and_then(AnyMap::from_map_data)
     }
 
-    /// Fails if the map's keys or values have another size.
+    /// Opens the map that is pinned in `folder`. Fails if the sizes of its keys or values differ
+    /// from those of `K` and `V`.
     pub fn open(&self, folder: &Path) -> Result<Map<K, V>, Error> {
         let name = self.name;
         let entries = self.untyped(folder).and_then(|map| match map {
@@ -200,7 +211,7 @@ impl<K: Layout, V: Layout> Pinned<K, V> {
     }
 }
 
-/// For an array with one element.
+/// Methods for an eBPF array that holds a single value.
 impl<V: Layout> Pinned<u32, V> {
     pub fn read(&self, folder: &Path) -> Result<V, Error> {
         let bytes = self.open(folder)?.entries.get(&[0; 4], 0);
@@ -216,7 +227,7 @@ impl<V: Layout> Pinned<u32, V> {
 }
 
 impl Pinned<u32, u64> {
-    /// The sums of a per-processor array.
+    /// Reads a per-CPU array, and returns each element summed over all CPUs.
     pub fn sums(&self, folder: &Path) -> Result<Vec<u64>, Error> {
         let map = self.untyped(folder);
         let array = map.and_then(PerCpuArray::<MapData, u64>::try_from);
@@ -231,7 +242,8 @@ impl<K: Layout, V: Layout> Map<K, V> {
         Some(V::read(self.entries.get(&key.to_bytes(), 0).ok()?.as_ref()))
     }
 
-    /// If an entry goes meanwhile, the kernel may begin again, so keys may repeat.
+    /// Iterates over the map's keys. A key may appear more than once, because the kernel can
+    /// restart the iteration if an entry is deleted meanwhile.
     pub fn keys(&self) -> impl Iterator<Item = K> {
         let keys = self.entries.keys().map_while(Result::ok);
         keys.map(|bytes| K::read(bytes.as_ref()))
@@ -241,14 +253,14 @@ impl<K: Layout, V: Layout> Map<K, V> {
         self.keys().filter_map(|key| Some((key, self.get(&key)?)))
     }
 
-    /// Adds or replaces. A failure is counted for the metrics.
+    /// Adds an entry, or replaces an existing one. Failures are counted for the agent's metrics.
     pub fn insert(&mut self, key: &K, value: &V) -> Result<(), Error> {
         let inserted = self.entries.insert(key.to_bytes(), value.to_bytes(), 0);
         let inserted = inserted.inspect_err(|_| count_refused_entry(self.name));
         inserted.map_err(|error| failed("add an entry to", self.name, error))
     }
 
-    /// It need not be there.
+    /// Removes an entry. It is not an error if the key does not exist.
     pub fn remove(&mut self, key: &K) -> Result<(), Error> {
         let removed = self.entries.remove(&key.to_bytes());
         match removed.map_err(|error| failed("remove an entry from", self.name, error)) {

@@ -1,4 +1,5 @@
-//! Deletes tracked connections, which would otherwise go on translating packets for a pod that is gone.
+//! Reads and changes the kernel's connection tracking table. Most functions here delete entries,
+//! which would otherwise keep translating packets for a pod that is gone.
 
 pub mod activity;
 mod entries;
@@ -14,7 +15,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use super::netlink::{Attributes, Socket, find, find_number, netfilter_body, netfilter_message};
 use super::{from_octets, octets};
 
-// See linux/netfilter/nfnetlink_conntrack.h.
+// Message types and attribute numbers from `linux/netfilter/nfnetlink_conntrack.h`.
 const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const ORIGINAL: u16 = 1;
@@ -30,17 +31,18 @@ const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
 const ICMP_ID: u16 = 4;
 const ICMPV6_ID: u16 = 7;
-// Bits of a filter; see nf_conntrack_netlink.c.
+// Flags that select which fields a dump filter compares. They are defined in the kernel's
+// `nf_conntrack_netlink.c`.
 const BY_SOURCE: u32 = 1 << 0;
 const BY_PROTOCOL_AND_DESTINATION_PORT: u32 = 1 << 3 | 1 << 5;
-// Bits of an entry's status.
+// Bits in the status of a conntrack entry.
 const ANSWERED: u32 = 1 << 1;
 const DESTINATION_TRANSLATED: u32 = 1 << 5;
 pub const TCP: u8 = 6;
 pub const UDP: u8 = 17;
 pub const SCTP: u8 = 132;
 
-/// A tracked connection, as its first packet was.
+/// A tracked connection, with the addresses that its first packet had.
 pub struct Flow {
     pub source: IpAddr,
     pub destination: IpAddr,
@@ -48,20 +50,23 @@ pub struct Flow {
     pub is_answered: bool,
 }
 
-/// A tracked connection, as the called host sees it.
+/// A tracked connection, with the addresses that the server sees after NAT.
 #[derive(Clone, Copy, Debug)]
 pub struct Translation {
-    /// The source before any translation.
+    /// The source address before NAT.
     pub source: IpAddr,
-    /// The source that the host sees. A ping's identifier stands for its port.
+    /// The source address and port that the server sees. For a ping, the port is the ICMP
+    /// identifier.
     pub seen_as: SocketAddr,
-    /// The host behind any Service. A ping's port is 0.
+    /// The server's real address and port, after any Service address has been translated. For a
+    /// ping, the port is 0.
     pub destination: SocketAddr,
     pub protocol: u8,
     pub is_answered: bool,
 }
 
-/// Shows `visit` each connection, perhaps twice, and deletes those for which it returns true.
+/// Calls `visit` for each conntrack entry of one IP family, and deletes the entries for which it
+/// returns true. An entry may be visited twice.
 pub fn sweep(is_ipv6: bool, mut visit: impl FnMut(&Translation) -> bool) -> io::Result<()> {
     delete(is_ipv6, Attributes::new(), |entry| {
         translation(entry).is_some_and(|translation| visit(&translation))
@@ -88,14 +93,16 @@ fn translation(entry: &[u8]) -> Option<Translation> {
     })
 }
 
-/// The connections that `is_meant` picks, except those to Services and host ports.
+/// Deletes the conntrack entries that match the given predicate. Connections with DNAT, such as
+/// those to Services and host ports, are never deleted.
 pub fn delete_flows(is_ipv6: bool, is_meant: impl Fn(&Flow) -> bool) -> io::Result<()> {
     delete(is_ipv6, Attributes::new(), |entry| {
         flow(entry).is_some_and(|flow| is_meant(&flow))
     })
 }
 
-/// The connections to this address that it has not answered, except those to Services and host ports.
+/// Deletes the conntrack entries of connections to `address` that have had no reply. Connections
+/// with DNAT, such as those to Services and host ports, are never deleted.
 pub fn delete_unanswered(address: IpAddr) -> io::Result<()> {
     let is_meant = |flow: &Flow| flow.destination == address && !flow.is_answered;
     if address.is_ipv6() {
@@ -108,7 +115,8 @@ pub fn delete_unanswered(address: IpAddr) -> io::Result<()> {
     })
 }
 
-/// The flows of datagrams whose source address is translated. `is_meant` gets their true source and destination.
+/// Deletes conntrack entries of datagram flows (anything but TCP and SCTP) whose source address is
+/// translated. The predicate selects which, and receives a flow's real source and destination.
 pub fn delete_translated_datagrams(
     is_ipv6: bool,
     is_meant: impl Fn(IpAddr, IpAddr) -> bool,
@@ -124,7 +132,7 @@ pub fn delete_translated_datagrams(
     })
 }
 
-/// The source and the destination of one direction.
+/// Returns the source and destination address of one direction of a conntrack entry.
 fn ends(entry: &[u8], direction: u16) -> Option<[IpAddr; 2]> {
     let addresses = find(entry, &[direction, ADDRESSES])?;
     let address = |ipv4, ipv6| from_octets(find(addresses, &[ipv4]).or(find(addresses, &[ipv6]))?);
@@ -142,7 +150,7 @@ fn flow(entry: &[u8]) -> Option<Flow> {
     })
 }
 
-/// Every connection that the address began or answered.
+/// Deletes the conntrack entries of all connections in which `address` is the client or the server.
 pub fn delete_address(address: IpAddr) -> io::Result<()> {
     let (source, bytes) = (if address.is_ipv6() { 3 } else { 1 }, octets(address));
     let is_meant = |entry: &[u8]| {
@@ -150,7 +158,8 @@ pub fn delete_address(address: IpAddr) -> io::Result<()> {
         [ORIGINAL, REPLY].iter().any(has)
     };
     if address.is_ipv6() {
-        // Older kernels invert a filter for an IPv6 address.
+        // For IPv6, list all entries and filter them here, because older kernels invert a filter on
+        // an IPv6 address.
         return delete(true, Attributes::new(), is_meant);
     }
     [ORIGINAL, REPLY].into_iter().try_for_each(|direction| {
@@ -159,7 +168,8 @@ pub fn delete_address(address: IpAddr) -> io::Result<()> {
     })
 }
 
-/// UDP flows to this port. A client that began before a host port existed would never be translated.
+/// Deletes the conntrack entries of UDP flows to `port`. Without this, a client that started
+/// sending before a host port was created would never be translated to the pod.
 pub fn delete_udp_port(is_ipv6: bool, port: u16) -> io::Result<()> {
     let ports = Attributes::new()
         .bytes(PROTOCOL, &[UDP])
@@ -180,7 +190,8 @@ fn filter(direction: u16, tuple: Attributes, bits: u32) -> Attributes {
         .nested(FILTER, flags)
 }
 
-/// `filter` only saves work; `is_meant` decides.
+/// Deletes the conntrack entries for which `is_meant` returns true. `filter` is passed to the
+/// kernel only to shorten the listing.
 fn delete(
     is_ipv6: bool,
     filter: Attributes,
@@ -193,7 +204,8 @@ fn delete(
     let request = netfilter_message(GET, NLM_F_DUMP, family, &filter.0);
     let found = socket.exchange(&request, |message| {
         let (_, entry) = netfilter_body(message).filter(|(_, entry)| is_meant(entry))?;
-        // Without a tuple the kernel would delete all entries.
+        // Always include the entry's tuple in the delete request. A request without one would flush
+        // the whole table.
         let tuple = Attributes(find(entry, &[ORIGINAL])?.to_vec());
         let more = [ID, ZONE].map(|kind| Some((kind, find(entry, &[kind])?)));
         let key = Attributes::new().nested(ORIGINAL, tuple);

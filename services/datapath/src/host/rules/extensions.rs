@@ -1,15 +1,19 @@
-//! iptables' matches and targets: by name, and as the structures of linux/netfilter/xt_*.h that iptables-nft stores. Pure.
+//! Converts iptables matches and targets into the common rule model. They are identified by name,
+//! and their options are decoded from the structs of `linux/netfilter/xt_*.h` that iptables-nft
+//! stores. This module does no I/O.
 
 use super::Lookups;
 use super::model::{Effect, Field, LOCAL, Rule, STATES, Step, UNICAST, Verdict};
 use super::values::{Values, padded};
 use crate::kernel::nftables::IpSet;
 
-/// What a match means if its options are not understood.
+/// Returns the conservative meaning of the iptables match `name`, for use when its options cannot
+/// be interpreted.
 pub fn any_match(name: &str) -> Step {
     match name {
         "comment" | "nfacct" => Step::Constant(true),
-        // Packets with such an IPv6 header pass the stack.
+        // These matches test IPv6 extension headers. They never match a fast-path packet, because
+        // packets with such headers go through the network stack.
         "rt" | "frag" | "hbh" | "dst" => Step::Constant(false),
         "addrtype" | "connmark" | "conntrack" | "devgroup" | "iprange" | "ipvs" | "mac"
         | "multiport" | "physdev" | "policy" | "set" => Step::PerFlow,
@@ -17,7 +21,8 @@ pub fn any_match(name: &str) -> Step {
     }
 }
 
-/// What a match does besides matching.
+/// Returns the side effect that the iptables match `name` has in addition to matching packets, if
+/// any.
 pub fn side_effect(name: &str) -> Option<Step> {
     match name {
         "connlimit" | "connlabel" => Some(Step::Effect(Effect::Track)),
@@ -100,7 +105,8 @@ impl Extension<'_> {
     }
 
     pub fn as_target(&self) -> Step {
-        // To clear a mark, or to restore it from the connection, leaves it 0.
+        // A target that clears the mark, or restores it from the connection, has no effect here,
+        // because the mark is 0 before and after.
         let is_idle = match (self.name, self.revision) {
             ("MARK", 2) => self.word(0) == Some(0),
             ("CONNMARK", 1) => self.byte(12) == Some(2),
@@ -153,11 +159,12 @@ impl Extension<'_> {
                 vec![Step::Constant(self.word(0)? == 0).inverted_if(self.word(4)? != 0)]
             }
             ("rpfilter", 0) => vec![Step::Constant(self.byte(0)? & 8 == 0)],
-            // --physdev-is-bridged
+            // The option `--physdev-is-bridged`, which never matches a routed packet.
             ("physdev", 0) if self.byte(65)? & !self.byte(64)? & 4 != 0 => {
                 vec![Step::Constant(false)]
             }
-            // The rest has options for the set's counters.
+            // Interpret the match only if all bytes after the first four are zero. Those bytes hold
+            // options for the ipset's counters.
             ("set", 1..=4) if self.options.iter().skip(4).all(|byte| *byte == 0) => {
                 let flags = self.byte(3)?;
                 let name = lookups.ip_set_name(self.half(0)?)?;
@@ -167,14 +174,16 @@ impl Extension<'_> {
         })
     }
 
-    /// The part of the destination that a match looks at in a way that may not be understood.
+    /// Returns the destination field (address or port) that this match tests, for matches whose
+    /// exact condition may not be interpreted.
     fn tested_destination(&self) -> Option<Field> {
         match self.name {
-            // XT_MULTIPORT_EITHER
+            // `XT_MULTIPORT_EITHER`: the match tests both the source and the destination port.
             "multiport" if self.byte(0)? == 2 => Some(Field::DestinationPort),
-            // IPRANGE_DST
+            // `IPRANGE_DST`: the match tests the destination address.
             "iprange" if self.byte(64)? & 2 != 0 => Some(Field::Destination),
-            // struct xt_set_info has its dimensions, and from bit 1 on which of them are sources.
+            // In `struct xt_set_info`, byte 2 is the number of dimensions. Byte 3 has one bit per
+            // dimension, starting at bit 1, which is set if that dimension uses the source.
             "set" if (self.byte(3)? >> 1).trailing_ones() < self.byte(2)?.into() => {
                 Some(Field::Destination)
             }
@@ -182,7 +191,7 @@ impl Extension<'_> {
         }
     }
 
-    /// struct xt_conntrack_mtinfo3
+    /// Decodes the options of the `conntrack` match, which are a `struct xt_conntrack_mtinfo3`.
     fn conntrack(&self) -> Option<Rule> {
         const STATE: u16 = 1;
         const STATE_ALIAS: u16 = 1 << 13;

@@ -1,4 +1,5 @@
-//! Reads what `iptables-legacy --list-rules` prints. Pure.
+//! Parses the output of `iptables-legacy --list-rules` into the common rule model. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,12 +12,13 @@ use super::model::{BaseChain, Field, Hook, Rule, Step, Table, Verdict};
 use super::values::Values;
 use crate::kernel::nftables::TableId;
 
-// Each in the order of its bits.
+// In each of the next three lists, a name's index is its bit number in the kernel's mask.
 const STATES: [&str; 4] = ["INVALID", "ESTABLISHED", "RELATED", "NEW"];
 const ADDRESS_TYPES: [&str; 3] = ["UNSPEC", "UNICAST", "LOCAL"];
 const TCP_FLAGS: [&str; 6] = ["FIN", "SYN", "RST", "PSH", "ACK", "URG"];
 const PER_SERVICE: [&str; 2] = ["KUBE-SVC-", "KUBE-SEP-"];
-/// These matches mean nothing but their options.
+/// The iptables matches that have no effect by themselves, so that only their options need to be
+/// interpreted.
 const BY_OPTIONS: [&str; 12] = [
     "addrtype",
     "conntrack",
@@ -35,7 +37,7 @@ const BY_OPTIONS: [&str; 12] = [
 #[derive(Debug, Default)]
 pub struct Listing {
     pub bases: Vec<BaseChain>,
-    /// Each chain's rules, as text.
+    /// Maps each chain's name to its rules, as lines of text.
     chains: BTreeMap<String, Vec<String>>,
 }
 
@@ -45,7 +47,8 @@ impl Listing {
         for line in without_texts(text).lines() {
             let mut parts = line.splitn(3, ' ');
             let [command, name, rest] = [(); 3].map(|()| parts.next().unwrap_or_default());
-            // These chains are most of a large table, and only packets to Services reach them.
+            // Skip kube-proxy's per-Service chains. They make up most of a large table, and only
+            // packets to Services reach them.
             if PER_SERVICE.iter().any(|prefix| name.starts_with(prefix)) {
                 continue;
             }
@@ -91,7 +94,8 @@ impl Listing {
 
     fn rule(&self, line: &str, lookups: &mut dyn Lookups) -> Rule {
         let words = Vec::from_iter(line.split_whitespace());
-        // An option with its `!` and its values. A text may begin with a dash too.
+        // Group the words into options, each with its leading `!` and its values. The word after
+        // `--comment` is always a value, even if it starts with a dash.
         let options = words.chunk_by(|word, next| {
             ["!", "--comment"].contains(word) || !next.starts_with(['-', '!'])
         });
@@ -152,7 +156,8 @@ impl Listing {
     }
 }
 
-/// Empties the quotes, in which a comment may look like a rule.
+/// Removes quoted text from an iptables listing, because a quoted comment could be mistaken for a
+/// rule.
 fn without_texts(listing: &str) -> String {
     let mut kept = String::new();
     let mut is_quoted = false;
@@ -195,7 +200,7 @@ fn condition(module: &str, option: &[&str]) -> Option<Step> {
             tcp_flags(bits(&TCP_FLAGS, mask) as u8, bits(&TCP_FLAGS, set) as u8)
         }
         ("icmp" | "icmp6", [_, kind]) => {
-            // A ping's code is 0.
+            // If no ICMP code is given, assume 0, which is the code of a ping.
             let (kind, code) = kind.split_once('/').unwrap_or((kind, "0"));
             Step::Is(
                 Field::SourcePort,
@@ -216,7 +221,8 @@ fn condition(module: &str, option: &[&str]) -> Option<Step> {
     })
 }
 
-/// None for the name of one that is never fast.
+/// Converts a protocol name or number to its number. Returns `None` for the name of a protocol that
+/// the fast path never carries.
 fn protocol(name: &str) -> Option<u8> {
     match name {
         "icmp" => Some(1),
@@ -236,7 +242,9 @@ fn ports(list: &str) -> Option<Values> {
         .collect()
 }
 
-/// Other names are of what no fast packet has.
+/// Converts a comma-separated list of names to a bit mask, where a name's bit is its index in
+/// `names`. Other names are ignored, because they describe states or flags that no fast-path packet
+/// has.
 fn bits(names: &[&str], list: &str) -> u16 {
     let places = list
         .split(',')

@@ -1,4 +1,6 @@
-//! Runs iptables-legacy, which has no netlink interface. A run copies the whole table and locks it, so all readers share its listings.
+//! Lists iptables-legacy tables by running the binary, because there is no netlink interface for
+//! them. Each run locks and copies a whole table, so the output is cached and shared by all
+//! readers.
 
 use std::collections::BTreeMap;
 use std::process::Command;
@@ -13,12 +15,14 @@ use crate::kernel::nftables::{Family, TableId};
 
 #[derive(Debug, Default)]
 pub struct LegacyTables {
-    /// kube-proxy can make these very long, which must not slow the polling of the others.
+    /// The cached `nat` tables. They are cached separately because kube-proxy can make them very
+    /// long, and that must not slow down the polling of the other tables.
     nat: Mutex<Listings>,
     others: Mutex<Listings>,
 }
 
-/// The listings are dropped together, as often as the time of their runs allows.
+/// A group of cached table listings that expire together. The longer it took to list them, the
+/// longer they are kept.
 #[derive(Debug, Default)]
 struct Listings {
     by_table: BTreeMap<TableId, Arc<Listing>>,
@@ -27,7 +31,8 @@ struct Listings {
 }
 
 impl LegacyTables {
-    /// None if the kernel has no such table.
+    /// Returns the rules of an iptables-legacy table, from the cache if possible. Returns `None` if
+    /// the kernel has no such table.
     pub fn get(&self, id: &TableId) -> io::Result<Option<Arc<Listing>>> {
         if !has_legacy_table(id) {
             return Ok(None);
@@ -57,13 +62,14 @@ impl LegacyTables {
     }
 }
 
-/// Ask this first, because a run would create the table.
+/// Returns true if the kernel has this iptables-legacy table. Check this before running
+/// iptables-legacy, because running it would create the table.
 pub fn has_legacy_table(id: &TableId) -> bool {
     let path = format!("/proc/thread-self/net/{}_tables_names", id.family.name());
     fs::read_to_string(path).is_ok_and(|names| names.lines().any(|name| name == id.name))
 }
 
-/// Returns what iptables-legacy prints.
+/// Runs `iptables-legacy` or `ip6tables-legacy` with the given arguments, and returns its output.
 pub fn run_legacy(family: Family, arguments: &str) -> io::Result<String> {
     let program = format!("{}tables-legacy", family.name());
     let words = ["--wait", "2"].into_iter().chain(arguments.split(' '));

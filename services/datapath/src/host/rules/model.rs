@@ -1,18 +1,19 @@
-//! What nftables' and iptables' rules have in common. Pure.
+//! A common model for nftables and iptables rules. This module does no I/O.
 
 use std::fmt;
 
 use super::values::Values;
 use crate::kernel::nftables::TableId;
 
-// The bits of `ct state`.
+// The conntrack state bits, as used by `ct state`.
 pub const INVALID: u8 = 1;
 pub const ESTABLISHED: u8 = 2;
 pub const NEW: u8 = 8;
 pub const STATES: [u8; 3] = [INVALID, ESTABLISHED, NEW];
-// RTN_UNICAST and RTN_LOCAL
+// The kernel's address types `RTN_UNICAST` and `RTN_LOCAL`.
 pub const UNICAST: u8 = 1;
 pub const LOCAL: u8 = 2;
+/// The netfilter priority at which conntrack runs.
 const CONNTRACK_PRIORITY: i32 = -200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -22,13 +23,15 @@ pub enum Field {
     SourceType,
     DestinationType,
     Protocol,
-    /// Of ICMP: the type and the code, which are in its place.
+    /// The source port. For ICMP this holds the type and the code, which are at the same position
+    /// in the header.
     SourcePort,
     DestinationPort,
     TcpFlags,
     InLink,
     OutLink,
-    /// What the connection's first packet had. Behind kube-proxy's translation, that is how a rule names a Service.
+    /// The destination of the connection's first packet, before NAT. A rule that runs after
+    /// kube-proxy's DNAT uses this to match a Service.
     OriginalDestination,
     OriginalPort,
     State,
@@ -36,19 +39,21 @@ pub enum Field {
 
 pub const FIELDS: usize = Field::State as usize + 1;
 
-/// A packet takes a rule's steps in order, until a condition fails or it gets a verdict.
+/// A netfilter rule, as a list of steps. They are evaluated in order until a condition fails or the
+/// packet gets a verdict.
 pub type Rule = Vec<Step>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     Is(Field, Values),
-    /// The same for all fast packets.
+    /// A condition that has this same result for all fast-path packets.
     Constant(bool),
-    /// A test of the packet's mark, and its result for the mark 0.
+    /// A test of the packet's mark. The value is the test's result for an unmarked packet.
     Mark(bool),
-    /// An unknown condition with one result for a whole direction of a flow.
+    /// A condition that cannot be evaluated, but has the same result for all packets in one
+    /// direction of a flow.
     PerFlow,
-    /// Any other unknown condition.
+    /// A condition that cannot be evaluated, and whose result may differ from packet to packet.
     PerPacket,
     Effect(Effect),
     Verdict(Verdict),
@@ -59,9 +64,10 @@ pub enum Effect {
     Drop,
     Log,
     Mark,
-    /// It needs conntrack to see the whole connection, even if the rule sees only the first packet.
+    /// An effect that requires conntrack to see the whole connection, even if the rule itself
+    /// matches only the first packet.
     Track,
-    /// By the name of its statement or target.
+    /// Any other effect, identified by the name of its nftables statement or iptables target.
     Other(String),
 }
 
@@ -99,7 +105,7 @@ pub struct BaseChain {
     pub hook: Hook,
     pub priority: i32,
     pub is_nat: bool,
-    /// The links of the hooks ingress and egress.
+    /// The interfaces to which the chain is attached, if its hook is ingress or egress.
     pub links: Vec<String>,
     pub has_drop_policy: bool,
 }
@@ -120,7 +126,8 @@ impl Table {
 }
 
 impl Effect {
-    /// In a NAT chain. Masquerading leaves the node's own address as it is.
+    /// Returns true if this effect, in a NAT chain, may change the addresses of a packet that the
+    /// node itself sends. Masquerading does not, because the source is already the node's address.
     pub fn may_translate(&self) -> bool {
         matches!(self, Self::Other(name) if name != "masq" && name != "MASQUERADE")
     }
@@ -136,12 +143,14 @@ impl Step {
         }
     }
 
-    /// The condition that every packet meets. It shows that a condition which is not understood looks at this field.
+    /// Returns a condition on `field` that every packet satisfies. It records that the rule tests
+    /// this field in a way that cannot be interpreted.
     pub fn tests(field: Field) -> Self {
         Self::Is(field, Values::range(0..=u128::MAX))
     }
 
-    /// The values that the step asks of this field.
+    /// Returns the values that this step requires `field` to have, or `None` if the step does not
+    /// test that field.
     pub fn values(&self, field: Field) -> Option<&Values> {
         match self {
             Self::Is(tested, values) if *tested == field => Some(values),
@@ -149,7 +158,7 @@ impl Step {
         }
     }
 
-    /// The chain that the step jumps or goes to.
+    /// Returns the target chain if this step is a jump or a goto.
     pub fn next_chain(&self) -> Option<&str> {
         match self {
             Self::Verdict(Verdict::Jump(chain) | Verdict::Goto(chain)) => Some(chain),

@@ -1,6 +1,9 @@
-//! What nftables' expressions load, and what a comparison with it means. The numbers are those of linux/netfilter/nf_tables.h. Pure.
+//! Models the values that nftables expressions load into registers, and turns comparisons with them
+//! into conditions. The numeric constants come from `linux/netfilter/nf_tables.h`. This module does
+//! no I/O.
 //!
-//! A register's content is a number whose highest bytes are the loaded ones.
+//! A register's content is represented as a `u128` whose most significant bytes are the loaded
+//! bytes.
 
 use super::Lookups;
 use super::model::{Field, LOCAL, STATES, Step, UNICAST};
@@ -14,18 +17,21 @@ pub struct Loaded {
 
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// The first `bits` of a field.
+    /// The register holds the first `bits` bits of a packet field.
     Prefix {
         field: Field,
         field_bits: u32,
         bits: u32,
     },
-    /// For each value of the field, the content. Without a field it may be any of them.
+    /// The register holds one of a list of values. Each entry pairs a value of the field with the
+    /// resulting content. If there is no field, the content may be any of the listed ones.
     OneOf(Option<Field>, Vec<(u8, u128)>),
     LinkIndex(Field),
-    /// What has become of the packet's mark 0.
+    /// The register holds the packet's mark. The value is the content for an unmarked packet, after
+    /// any bitwise operations.
     Mark(u128),
-    /// The same for the connection's.
+    /// The register holds the connection's mark. The value is the content for an unmarked
+    /// connection, after any bitwise operations.
     ConnectionMark(u128),
     PerFlow,
 }
@@ -67,7 +73,8 @@ impl Loaded {
         }
     }
 
-    /// The bases are 1 for the IP header and 2 for the next one.
+    /// Models a load from a packet header. `base` is 1 for the IP header and 2 for the transport
+    /// header.
     pub fn payload(base: u32, offset: u32, bytes: u32, is_ipv6: bool) -> Option<Self> {
         match (base, offset, is_ipv6) {
             (1, 9, false) | (1, 6, true) => Self::prefix(Field::Protocol, 1, bytes),
@@ -75,7 +82,8 @@ impl Loaded {
             (1, 16, false) => Self::prefix(Field::Destination, 4, bytes),
             (1, 8, true) => Self::prefix(Field::Source, 16, bytes),
             (1, 24, true) => Self::prefix(Field::Destination, 16, bytes),
-            // No fast packet is a fragment.
+            // The IPv4 flags and fragment offset. Fast-path packets are never fragments, so only
+            // the "don't fragment" flag can be set.
             (1, 6, false) if bytes == 2 => Some(Self::one_of(None, [0, 0x40], |flags| [flags, 0])),
             (2, 0, _) => Self::prefix(Field::SourcePort, 2, bytes),
             (2, 2, _) => Self::prefix(Field::DestinationPort, 2, bytes),
@@ -90,7 +98,7 @@ impl Loaded {
 
     pub fn meta(key: u32, is_ipv6: bool) -> Option<Self> {
         match key {
-            // protocol
+            // Key 1 is `meta protocol`, the packet's EtherType.
             1 => Some(Self::constant(if is_ipv6 {
                 &[0x86, 0xdd]
             } else {
@@ -101,12 +109,12 @@ impl Loaded {
             5 => Some(Self::word(Content::LinkIndex(Field::OutLink))),
             6 => Self::prefix(Field::InLink, 16, 16),
             7 => Self::prefix(Field::OutLink, 16, 16),
-            // The links' types and groups
+            // These keys are the types and groups of the input and output interfaces.
             8 | 9 | 21 | 22 => Some(Self::word(Content::PerFlow)),
-            // nfproto
+            // Key 15 is `meta nfproto`, the packet's IP family.
             15 => Some(Self::constant(if is_ipv6 { &[10] } else { &[2] })),
             16 => Self::prefix(Field::Protocol, 1, 1),
-            // pkttype is `host`.
+            // Key 19 is `meta pkttype`, which is always `host` for fast-path packets.
             19 => Some(Self::constant(&[0])),
             _ => None,
         }
@@ -115,7 +123,8 @@ impl Loaded {
     pub fn conntrack(key: u32, is_original: bool, is_ipv6: bool) -> Option<Self> {
         let address_bytes = if is_ipv6 { 16 } else { 4 };
         match key {
-            // NFT_CT_DST, and the same for one family
+            // `NFT_CT_DST`, or its IPv4 or IPv6 variant: the connection's original destination
+            // address.
             9 | 20 | 22 if is_original && (key == 9 || is_ipv6 == (key == 22)) => {
                 Self::prefix(Field::OriginalDestination, address_bytes, address_bytes)
             }
@@ -123,12 +132,15 @@ impl Loaded {
             0 => Some(Self::one_of(Some(Field::State), STATES, |state| {
                 u32::from(state).to_ne_bytes()
             })),
-            // The status has any of seen-reply, assured, confirmed and "NAT is done", but no translation.
+            // The connection's status. It can have any combination of the bits "seen reply",
+            // "assured", "confirmed" and "NAT done", but a fast-path connection is never
+            // translated.
             2 => Some(Self::one_of(None, 0..32, |bits| {
                 ((u32::from(bits & 7) << 1) | (u32::from(bits >> 3) << 7)).to_ne_bytes()
             })),
             3 => Some(Self::word(Content::ConnectionMark(0))),
-            // The direction, protocols, ports and addresses
+            // These keys are the connection's direction, protocols, ports and addresses, which are
+            // constant for each direction of a flow.
             1 | 7 | 10..=12 | 19 | 20 => Some(Self::word(Content::PerFlow)),
             21 | 22 => Some(Self {
                 content: Content::PerFlow,
@@ -150,7 +162,8 @@ impl Loaded {
             })
         };
         match (result, flags & !(MARK | PRESENT)) {
-            // A reverse path filter: a fast packet came by the way on which its answer leaves.
+            // This is a reverse-path check. It always succeeds, because a fast-path packet arrives
+            // on the interface through which its reply leaves.
             (1, SOURCE | SOURCE_BY_INPUT) if flags & PRESENT != 0 => Some(Self::constant(&[1])),
             (1, SOURCE_BY_INPUT) => Some(Self::word(Content::LinkIndex(Field::InLink))),
             (3, SOURCE) => Some(kind(Field::SourceType)),
@@ -160,7 +173,8 @@ impl Loaded {
         }
     }
 
-    /// The field that was loaded, if its value is unchanged.
+    /// Returns the packet field that the register holds, or `None` if it holds anything other than
+    /// a field or a prefix of one.
     pub fn field(&self) -> Option<Field> {
         match self.content {
             Content::Prefix { field, .. } => Some(field),
@@ -186,7 +200,8 @@ impl Loaded {
         self
     }
 
-    /// Whether it is 0 for a packet and a connection without marks.
+    /// Returns true if the register is known to be 0, given that the packet and its connection are
+    /// unmarked.
     pub fn is_zero(&self) -> bool {
         match &self.content {
             Content::Mark(content) | Content::ConnectionMark(content) => *content == 0,
@@ -195,7 +210,7 @@ impl Loaded {
         }
     }
 
-    /// The condition that the content is one of `wanted`.
+    /// Returns the condition that holds if the register's content is one of `wanted`.
     pub fn is_in(&self, wanted: &Values, lookups: &mut dyn Lookups) -> Step {
         match &self.content {
             Content::Prefix {
@@ -233,7 +248,7 @@ impl Loaded {
                 Step::Is(*field, Values::of_links(names))
             }
             Content::Mark(content) => Step::Mark(wanted.contains(*content)),
-            // A NAT chain may have set the connection's mark.
+            // The connection's mark counts as unknown, because a NAT chain may have set it.
             Content::LinkIndex(_) | Content::ConnectionMark(_) | Content::PerFlow => Step::PerFlow,
         }
     }

@@ -1,4 +1,5 @@
-//! Sets of numbers, which stand for addresses, ports, links' names and flags alike. Pure.
+//! Sets of numbers, stored as ranges. The rule model uses them for addresses, ports, interface
+//! names and flags alike. This module does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
@@ -6,7 +7,7 @@ use std::rc::Rc;
 
 use ipnet::IpNet;
 
-/// Sorted ranges with gaps between them, each as its first and last number.
+/// A set of numbers, stored as sorted inclusive ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Values(Rc<[[u128; 2]]>);
 
@@ -50,7 +51,7 @@ impl Values {
             .collect()
     }
 
-    /// A `+` at the end of a name matches any rest, as in iptables.
+    /// Builds a set from interface names. As in iptables, a trailing `+` matches any suffix.
     pub fn of_links(names: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let range = |name: &str| match name.strip_suffix('+') {
             Some(prefix) => starting_with(prefix.as_bytes()),
@@ -143,7 +144,7 @@ impl Values {
         })
     }
 
-    /// None if they include a wildcard.
+    /// Converts the set back to interface names. Returns `None` if it includes a wildcard.
     pub fn links(&self) -> Option<Vec<String>> {
         let name = |number: u128| {
             String::from_utf8(
@@ -162,7 +163,8 @@ impl Values {
     }
 }
 
-/// The number whose highest bytes are these, so that numbers compare as nftables compares bytes.
+/// Returns the number whose most significant bytes are `bytes`, padded with `filler`. Comparing
+/// such numbers gives the same order as the bytewise comparison in nftables.
 pub fn padded(bytes: &[u8], filler: u8) -> u128 {
     u128::from_be_bytes(std::array::from_fn(|at| {
         bytes.get(at).copied().unwrap_or(filler)

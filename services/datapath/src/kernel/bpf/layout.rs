@@ -1,25 +1,27 @@
-//! Keys and values of eBPF maps as Rust types, converted without unsafe code. Pure.
+//! Converts the keys and values of eBPF maps between Rust types and bytes, without unsafe code.
+//! This module does no I/O.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// A type with the bytes of a C type.
+/// A Rust type that can be converted to and from the bytes of a C type.
 pub trait Field: Copy {
     const SIZE: usize;
 
-    /// Both use the first `SIZE` bytes.
+    /// Writes the value into the first `SIZE` bytes of `bytes`. `read` uses the same bytes.
     fn write(&self, bytes: &mut [u8]);
     fn read(bytes: &[u8]) -> Self;
 
-    /// The path and the size of each innermost field, in the order of their bytes.
+    /// Returns the path and the size of every innermost field, in memory order.
     #[cfg(test)]
     fn leaves(path: &str) -> Vec<(String, usize)> {
         vec![(path.into(), Self::SIZE)]
     }
 }
 
-/// A whole key or value.
+/// A type that can be the complete key or value of an eBPF map.
 pub trait Layout: Field {
-    /// `[u8; SIZE]`, which generic code cannot spell.
+    /// Always `[u8; SIZE]`. It is an associated type because generic code cannot use `SIZE` as an
+    /// array length.
     type Bytes: aya::Pod + AsRef<[u8]> + AsMut<[u8]>;
     const ZEROS: Self::Bytes;
 
@@ -30,7 +32,8 @@ pub trait Layout: Field {
     }
 }
 
-/// Declares mirrors of C structs. Fields follow each other without gaps, so padding needs a field of its own.
+/// Declares Rust structs that mirror C structs in the eBPF programs. Fields are laid out without
+/// gaps, so any C padding must be declared as an explicit field.
 macro_rules! c_structs {
     ($($(#[$doc:meta])* struct $name:ident { $($(#[$note:meta])* $field:ident: $kind:ty,)+ })+) => {$(
         $(#[$doc])*
@@ -111,7 +114,8 @@ impl<const N: usize> Layout for [u8; N] {
     const ZEROS: Self = [0; N];
 }
 
-/// As `struct address` has it. `to_canonical` is the way back.
+/// Converts an address to the form that `struct address` in the eBPF programs uses, where IPv4
+/// addresses are IPv4-mapped. `to_canonical` converts it back.
 pub fn mapped(address: IpAddr) -> Ipv6Addr {
     match address {
         IpAddr::V4(address) => address.to_ipv6_mapped(),
@@ -119,7 +123,8 @@ pub fn mapped(address: IpAddr) -> Ipv6Addr {
     }
 }
 
-/// A `char[N]`. A longer name is cut off, since only people read it.
+/// Encodes `text` as a C `char[N]`. Longer text is truncated, which is harmless because the name is
+/// only displayed.
 pub fn name<const N: usize>(text: &str) -> [u8; N] {
     std::array::from_fn(|at| text.as_bytes().get(at).copied().unwrap_or(0))
 }

@@ -1,4 +1,5 @@
-//! Streams all tracked connections, each with the time for which it has been unused. It keeps none of them in memory.
+//! Iterates over all conntrack entries, and reports how long each has been idle. The entries are
+//! streamed, and are not kept in memory.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,18 +16,19 @@ use crate::kernel::{from_octets, setting};
 
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
-// These states are in nf_conntrack_tcp.h.
+// TCP connection states from the kernel's `nf_conntrack_tcp.h`.
 const SYN_SENT: u8 = 1;
 const SYN_RECV: u8 = 2;
 const LAST_ACK: u8 = 6;
 const TIME_WAIT: u8 = 7;
 const CLOSE: u8 = 8;
 
-/// One caller and one port of one destination, behind the destination's translation.
+/// Identifies the connections from one client to one port of one server. The destination is the
+/// real server, after DNAT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Pair {
     pub source: IpAddr,
-    /// The source that the destination sees.
+    /// The source address that the server sees, after NAT.
     pub seen_as: IpAddr,
     pub destination: IpAddr,
     pub protocol: u8,
@@ -37,14 +39,17 @@ pub struct Activity<'a> {
     entry: &'a [u8],
     pub protocol: u8,
     pub is_answered: bool,
-    /// The entry is an established or half-closed connection, or a stream of datagrams.
+    /// True if the entry is an established or half-closed TCP connection, or an ongoing stream of
+    /// datagrams.
     pub is_open: bool,
-    /// The last use was at least so long ago. An open TCP connection is always in use.
+    /// A lower bound for the time since the last packet. It is 0 for an open TCP connection, which
+    /// always counts as in use.
     pub idle_seconds: u32,
     pub expires_in_seconds: u32,
 }
 
-/// The time-outs of this namespace, in seconds. Each packet renews one, so its remainder dates the last packet.
+/// The conntrack timeouts of this network namespace, in seconds. Every packet resets its entry's
+/// timeout, so the remaining time shows when the last packet passed.
 pub struct Timeouts {
     syn_sent: u32,
     syn_recv: u32,
@@ -58,7 +63,8 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    /// An unreadable time-out is 0, so that its entries count as in use.
+    /// Reads the timeouts from the sysctls. A timeout that cannot be read is set to 0, which makes
+    /// its entries count as still in use.
     pub fn read() -> Self {
         let read = |name: &str| {
             let text = setting(&format!("netfilter/nf_conntrack_{name}"));
@@ -77,7 +83,7 @@ impl Timeouts {
         }
     }
 
-    /// An entry stays at least so long after its connection's end.
+    /// Returns the minimum time for which a conntrack entry remains after its connection has ended.
     pub fn shortest_seconds(&self) -> u32 {
         self.close.min(self.time_wait).min(self.udp)
     }
@@ -96,7 +102,7 @@ impl<'a> Activity<'a> {
     fn decode(entry: &'a [u8], timeouts: &Timeouts) -> Option<Self> {
         let protocol = *find(entry, &[ORIGINAL, PORTS, PROTOCOL])?.first()?;
         let is_answered = find_number(entry, &[STATUS])? & ANSWERED != 0;
-        // An entry in a flowtable may lack its time-out and its state.
+        // An entry that is offloaded to a flowtable may have no timeout and no TCP state.
         let expires_in_seconds = find_number(entry, &[TIMEOUT]).unwrap_or(u32::MAX);
         let (is_lasting, timeout_seconds) = match protocol {
             TCP => match find(entry, &[PROTOCOL_INFO, TCP_INFO, TCP_STATE]) {
@@ -118,13 +124,15 @@ impl<'a> Activity<'a> {
             protocol,
             is_answered,
             is_open: is_lasting && is_answered,
-            // The kernel rounds the remainder down.
+            // Add one second, because the kernel rounds the remaining time down.
             idle_seconds: timeout_seconds.saturating_sub(expires_in_seconds.saturating_add(1)),
             expires_in_seconds,
         })
     }
 
-    /// Decodes the addresses only now, because most entries of a busy node have ended long ago. The kernel lists the source first.
+    /// Decodes the entry's addresses and port. This is done only on demand, because most entries on
+    /// a busy node belong to connections that ended long ago. It relies on the kernel listing the
+    /// source address before the destination.
     pub fn pair(&self) -> Option<Pair> {
         let reply = find(self.entry, &[REPLY])?;
         let mut requested = attributes(find(self.entry, &[ORIGINAL, ADDRESSES])?);

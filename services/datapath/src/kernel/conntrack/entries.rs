@@ -1,4 +1,4 @@
-//! Lists, finds, adds and removes single tracked connections.
+//! Lists, looks up, adds and removes individual conntrack entries.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,8 @@ use crate::kernel::netlink::{
 };
 use crate::kernel::octets;
 
-// See linux/netfilter/nfnetlink_conntrack.h, nf_conntrack_common.h and nf_conntrack_tcp.h.
+// Constants from `nfnetlink_conntrack.h`, `nf_conntrack_common.h` and `nf_conntrack_tcp.h` in
+// `linux/netfilter`.
 const NEW: u16 = 0x100;
 pub(super) const PROTOCOL_INFO: u16 = 4;
 const HELPER: u16 = 5;
@@ -31,11 +32,12 @@ const TCP_FLAGS_ORIGINAL: u16 = 4;
 const TCP_FLAGS_REPLY: u16 = 5;
 const ESTABLISHED: u8 = 3;
 const CLOSE_WAIT: u8 = 5;
-/// From FIN_WAIT to CLOSE.
+/// The conntrack TCP states of a closing connection, from `FIN_WAIT` to `CLOSE`.
 const CLOSING: RangeInclusive<u8> = 4..=8;
-/// This flag makes the kernel accept any sequence number.
+/// The conntrack TCP flag that makes the kernel accept any sequence number.
 const BE_LIBERAL: u8 = 8;
-/// This flag says that a FIN was sent. Without it, a later SYN with the same ends is not new.
+/// The conntrack TCP flag that records that a FIN was sent. Without it, conntrack does not treat a
+/// later SYN with the same addresses and ports as a new connection.
 const CLOSE_INIT: u8 = 4;
 const ANSWERED_ASSURED_AND_CONFIRMED: u32 = 0x0e;
 
@@ -46,7 +48,8 @@ pub struct Tuple {
     pub destination: SocketAddr,
 }
 
-/// What conntrack knows of a connection. The default is that of one without an entry.
+/// The state of a connection in conntrack. The default value describes a connection that has no
+/// entry.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Entry {
     pub phase: Phase,
@@ -54,7 +57,7 @@ pub struct Entry {
     pub mark: u32,
 }
 
-/// How far conntrack has followed a TCP connection.
+/// The stage that a TCP connection has reached, according to conntrack.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
@@ -89,7 +92,7 @@ impl Tuple {
             .nested(PORTS, ports)
     }
 
-    /// Reads one direction of an entry.
+    /// Decodes the tuple for one direction of a conntrack entry.
     fn decode(entry: &[u8], direction: u16) -> Option<Self> {
         let [source, destination] = ends(entry, direction)?;
         let ports = find(entry, &[direction, PORTS])?;
@@ -107,7 +110,8 @@ impl Conntrack {
         Socket::open(NETLINK_NETFILTER).map(Self)
     }
 
-    /// The requests of established TCP connections to which no rule has given a translation, zone, mark, label or helper.
+    /// Returns the client-to-server tuples of the established TCP connections that match
+    /// `is_wanted`. Connections that have NAT, a zone, a mark, a label or a helper are left out.
     pub fn established(&mut self, is_wanted: impl Fn(Tuple) -> bool) -> io::Result<Vec<Tuple>> {
         let request = netfilter_message(GET, NLM_F_DUMP, (0, 0), &[]);
         self.0.exchange(&request, |message| {
@@ -129,7 +133,7 @@ impl Conntrack {
         })
     }
 
-    /// The entry whose first packet had this tuple.
+    /// Looks up the conntrack entry whose original direction has the tuple `request`.
     pub fn find(&mut self, request: Tuple) -> io::Result<Option<Entry>> {
         let key = Attributes::new().nested(ORIGINAL, request.encode());
         let found = self.0.exchange(&message(GET, 0, request, &key), |message| {
@@ -151,7 +155,8 @@ impl Conntrack {
         }
     }
 
-    /// An entry that has just ended stays away.
+    /// Sets the timeout of an existing conntrack entry. An entry that has just been deleted is not
+    /// recreated.
     pub fn set_timeout(&mut self, request: Tuple, timeout_seconds: u32) -> io::Result<()> {
         let entry = Attributes::new()
             .nested(ORIGINAL, request.encode())
@@ -162,8 +167,9 @@ impl Conntrack {
         )
     }
 
-    /// Adds an untranslated connection that is under way. It replaces whatever has the same ends. A closing one lacks only
-    /// its second FIN.
+    /// Adds a conntrack entry without NAT for a connection that is already in progress. It replaces
+    /// any entry with the same addresses and ports. With `Phase::Closing`, the entry is waiting
+    /// only for the second FIN.
     pub fn insert(
         &mut self,
         request: Tuple,
@@ -184,7 +190,7 @@ impl Conntrack {
                 Phase::Closing => (CLOSE_WAIT, BE_LIBERAL | CLOSE_INIT),
                 Phase::Opening | Phase::Established => (ESTABLISHED, BE_LIBERAL),
             };
-            // The second byte is the flags' mask.
+            // Each flags attribute has two bytes: the flags, and a mask of the flags to set.
             let tcp = Attributes::new()
                 .bytes(TCP_STATE, &[state])
                 .bytes(TCP_FLAGS_ORIGINAL, &[flags; 2])
@@ -196,14 +202,14 @@ impl Conntrack {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 self.remove(request)?;
                 self.remove(request.reversed())?;
-                // A packet may have added it meanwhile.
+                // A packet may have recreated the entry in the meantime, which is not an error.
                 ignore(io::ErrorKind::AlreadyExists, add(self))
             }
             added => added,
         }
     }
 
-    /// The connection that has this tuple in either direction, if there is one.
+    /// Deletes the conntrack entry that has `tuple` in either direction, if there is one.
     pub fn remove(&mut self, tuple: Tuple) -> io::Result<()> {
         let key = Attributes::new().nested(ORIGINAL, tuple.encode());
         ignore(io::ErrorKind::NotFound, self.change(DELETE, 0, tuple, &key))
