@@ -1,4 +1,4 @@
-//! Reads and removes the routing rules and routes that are not Berth's.
+//! Reads and removes routes and routing rules that Berth did not create.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -20,21 +20,23 @@ pub(super) const OWN: [Protocol; 4] = [
     Protocol::Overlay,
     Protocol::Pods,
 ];
-/// The kernel's table of the node's own addresses.
+/// The kernel's `local` routing table, which holds the node's own addresses.
 pub const LOCAL_TABLE: u32 = 255;
 
+/// A routing rule that Berth did not create.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignRule {
     pub priority: u32,
     pub from: IpNet,
     pub to: IpNet,
     pub mark: Mark,
-    /// The input link. "lo" stands for the node's own packets, as in `ip rule`.
+    /// The input interface that the rule matches. As in `ip rule`, "lo" means packets that the node
+    /// itself sends.
     pub input: Option<String>,
-    /// Such as a protocol or ports.
+    /// True if the rule has further selectors, such as a protocol or ports.
     pub has_more_selectors: bool,
     pub is_inverted: bool,
-    /// Routes with a prefix of at most this length do not count.
+    /// The rule's `suppress_prefixlength`: it ignores routes whose prefix is this long or shorter.
     pub suppressed_length: Option<u8>,
     pub action: Action,
 }
@@ -50,22 +52,25 @@ pub enum Action {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForeignRoute {
     pub to: IpNet,
-    /// Empty = it refuses packets.
+    /// The indexes of the route's outgoing interfaces. The list is empty if the route rejects
+    /// packets.
     pub links: Vec<u32>,
     pub is_encapsulating: bool,
-    /// The unspecified address stands for several, or for one of the other family.
+    /// The route's gateway. It is the unspecified address if the route has several next hops, or a
+    /// gateway of the other IP family.
     pub gateway: Option<IpAddr>,
     pub mtu: Option<u32>,
     pub hop_limit: Option<u32>,
 }
 
-/// A UDP packet of the node's own, whose route is asked for.
+/// Describes a UDP packet sent by the node, for a route lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct UdpProbe {
     pub from: IpAddr,
     pub to: SocketAddr,
     pub mark: u32,
-    /// The table's entry, instead of one next hop with its learned MTU.
+    /// If true, the lookup returns the matching entry of the routing table. Otherwise it returns a
+    /// single next hop, with any path MTU that the kernel has learned.
     pub wants_entry: bool,
 }
 
@@ -90,7 +95,8 @@ impl ForeignRule {
 }
 
 impl Kernel {
-    /// In each family's order, with the kernel's own rule for the main table.
+    /// Returns the routing rules that are not Berth's, including the kernel's default rule for the
+    /// main table. Within each IP family they are in evaluation order.
     pub fn foreign_rules(&mut self) -> Result<Vec<ForeignRule>, Error> {
         self.dump(Message::GetRule(RuleMessage::default()), |message| {
             let is_own = OWN.iter().any(|own| read(message.clone(), *own).is_some());
@@ -101,7 +107,8 @@ impl Kernel {
         })
     }
 
-    /// One by one, because a table may have a million.
+    /// Calls `visit` for each route in `table` that is not Berth's. The routes are not collected,
+    /// because a table may hold a million of them.
     pub fn visit_foreign_routes(
         &mut self,
         table: u32,
@@ -111,7 +118,8 @@ impl Kernel {
         let mut question = RouteMessage::default();
         question.header.address_family = family(is_ipv6);
         question.attributes = vec![RouteAttribute::Table(table)];
-        // The overlay's table is too long to read, so the kernel picks what was added by hand.
+        // The overlay's table is too large to read in full. Have the kernel return only the routes
+        // with the protocols that manually added routes have.
         let makers: &[RouteProtocol] = if table == POD_TABLE {
             &[RouteProtocol::Boot, RouteProtocol::Static]
         } else {
@@ -126,7 +134,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// Removes the routes that lead only through this link, if `is_meant` accepts their table and destination.
+    /// Removes other programs' routes whose only interface is `link`, if `is_meant` returns true
+    /// for their table and destination.
     pub fn remove_foreign_routes(
         &mut self,
         link: u32,
@@ -138,7 +147,8 @@ impl Kernel {
             self.dump_routes(question, |route| Some((read_route(route.clone())?, route)))?;
         for (route, mut message) in routes {
             if route.links == [link] && is_meant(table(&message), route.to) {
-                // The kernel refuses some of the flags and attributes that it lists.
+                // Keep only the attributes that identify the route. The kernel rejects a delete
+                // request that has some of the flags and attributes that it lists.
                 message.header.flags = RouteFlags::empty();
                 message.attributes.retain(|attribute| {
                     use RouteAttribute::*;
@@ -156,7 +166,8 @@ impl Kernel {
         Ok(())
     }
 
-    /// None = there is no route, or it refuses the packet. It sends none.
+    /// Looks up the route that a UDP packet would take, without sending anything. Returns `None` if
+    /// there is no route, or if the route rejects the packet.
     pub fn route_for(&mut self, probe: UdpProbe) -> Option<ForeignRoute> {
         let UdpProbe {
             from,
@@ -185,7 +196,8 @@ pub(super) fn unspecified(family: AddressFamily) -> Option<IpAddr> {
     }
 }
 
-/// None for rules that cannot lead a packet elsewhere: those for the local table, for VRFs and for multicast.
+/// Decodes a routing rule. Returns `None` for rules that cannot divert a pod's packet: those for
+/// the `local` table, for VRFs and for multicast.
 fn read_rule(message: RuleMessage) -> Option<ForeignRule> {
     let header = message.header;
     let all = IpNet::new_assert(unspecified(header.family)?, 0);
@@ -205,7 +217,8 @@ fn read_rule(message: RuleMessage) -> Option<ForeignRule> {
             FwMark(value) => rule.mark.value = value,
             FwMask(mask) => rule.mark.mask = mask,
             Iifname(name) => rule.input = Some(name),
-            // A forwarded packet has no socket.
+            // A rule that selects by output interface or by user can match only the node's own
+            // packets, because a forwarded packet has no socket.
             Oifname(_) => rule.input = Some("lo".into()),
             UidRange(users) if users.start > 0 => rule.input = Some("lo".into()),
             SuppressPrefixLen(length) => rule.suppressed_length = length.try_into().ok(),
@@ -222,7 +235,9 @@ fn read_rule(message: RuleMessage) -> Option<ForeignRule> {
     (!is_idle).then_some(rule)
 }
 
-/// None for a `throw`, which leaves the packet to the next rule, and for Berth's routes unless somebody has added to them.
+/// Decodes another program's route. Returns `None` for a `throw` route, which passes the packet on
+/// to the next rule. Also returns `None` for Berth's own routes, unless an MTU or an encapsulation
+/// has been added to them.
 fn read_route(message: RouteMessage) -> Option<ForeignRoute> {
     let route = read_any_route(&message)?;
     let is_own = OWN.map(protocol).contains(&message.header.protocol)

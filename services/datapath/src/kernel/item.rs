@@ -1,4 +1,5 @@
-//! Everything beside links and nftables that a data path consists of, as values that can be added and removed.
+//! Represents routes, rules, addresses, neighbours and sysctls as values that can be added to the
+//! kernel and removed. This covers all of the data path except creating interfaces and nftables.
 
 use std::borrow::Borrow;
 use std::net::IpAddr;
@@ -14,32 +15,39 @@ use super::{Kernel, Mark, Message};
 use crate::model::attachment::{Mac, SIDE_PREFIX};
 use crate::model::error::{During, Error};
 
-/// The kernel's main routing table.
+/// The number of the kernel's main routing table.
 pub const MAIN: u32 = 254;
-/// The overlay's table: one route for each address on another node, and for each pod of this one.
+/// The overlay's routing table. It has one route for each pod address on another node, and one for
+/// each local pod.
 pub const POD_TABLE: u32 = 97_000;
-/// One for each announced subnet that has a router.
+/// The routing tables for source-based routing. Each announced subnet that has a router uses one of
+/// them.
 pub const SOURCE_TABLES: Range<u32> = 97_100..98_000;
-/// The priorities of the rules for egress claims, behind the overlay's.
+/// The priorities of the routing rules for egress claims (fixed source addresses for outgoing
+/// traffic). These rules are evaluated after the overlay's.
 pub const EGRESS_IP_PRIORITIES: Range<u32> = 980..983;
 
-/// Marks routes, rules and proxy entries as Berth's: `ip route show table all proto 98`. Each part removes only its own.
+/// The routing protocol numbers that tag routes, rules and proxy entries as Berth's. For example,
+/// `ip route show table all proto 98` lists the pods' routes. Each feature removes only objects
+/// with its own number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// The kernel's defaults, which Terway uses, and so may other programs.
+    /// The kernel's default protocol (`boot`). Terway's routes have it, but so may those of other
+    /// programs.
     Terway = 3,
     EgressIp = 94,
-    /// Routes that only a routing daemon reads.
+    /// Routes that are exported for a routing daemon to read, and are not used for forwarding.
     Export = 95,
     Announce = 96,
     Overlay = 97,
     Pods = 98,
 }
 
-/// They sort in an order in which they can be added.
+/// A piece of kernel network state, such as a route or a sysctl. Items sort in dependency order, so
+/// they can be added in sorted order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Item {
-    /// A file below /proc/sys/net.
+    /// A sysctl. `path` is relative to `/proc/sys/net`.
     Setting {
         path: String,
         value: &'static str,
@@ -55,7 +63,7 @@ pub enum Item {
         link: u32,
         address: IpAddr,
     },
-    /// A VXLAN device sends frames for this MAC to that node.
+    /// A VXLAN forwarding database entry, which sends frames for `mac` to the address `node`.
     Fdb {
         link: u32,
         mac: Mac,
@@ -73,7 +81,7 @@ pub enum Item {
         table: u32,
         metric: u32,
     },
-    /// A route in the main table that refuses packets.
+    /// An `unreachable` route in the main table, which rejects packets.
     Unreachable {
         to: IpNet,
         metric: u32,
@@ -83,7 +91,7 @@ pub enum Item {
         selector: Selector,
         table: u32,
     },
-    /// The node answers ARP or ND for the address.
+    /// A proxy neighbour entry, which makes the node reply to ARP or ND requests for `address`.
     Proxy {
         link: u32,
         address: IpAddr,
@@ -102,7 +110,8 @@ pub enum Selector {
         mark: Mark,
     },
     FromMarked(IpNet, Mark),
-    /// Packets that arrive by the side link with this MAC.
+    /// Matches packets that arrive on a pod's side link, which is the extra veth between the node
+    /// and a pod that has its own ENI or ipvlan interface. The link's name is derived from `mac`.
     SideLink {
         is_ipv6: bool,
         mac: Mac,
@@ -110,24 +119,26 @@ pub enum Selector {
     },
 }
 
-/// In the calling thread's namespace.
+/// Reads a sysctl below `/proc/sys/net` in the calling thread's network namespace.
 pub fn setting(path: &str) -> Option<String> {
     let text = fs::read_to_string(format!("/proc/sys/net/{path}")).ok()?;
     Some(text.trim().to_owned())
 }
 
-/// A setting of one link, or of "all".
+/// Builds the item for a per-interface sysctl. `link` is an interface name or "all".
 pub fn set(folder: &str, link: &str, key: &str, value: &'static str) -> Item {
     let path = format!("{folder}/{link}/{key}");
     Item::Setting { path, value }
 }
 
 impl Kernel {
-    /// A batch of so many items fits the socket's default buffer.
+    /// The maximum number of items in one batch. A batch of this size fits into the socket's
+    /// default send buffer.
     pub const BATCH_ITEMS: usize = 256;
 
-    /// Adds or replaces routes, neighbours and FDB entries with one system call. Returns false if an item is of another kind or was
-    /// refused. Then [`Self::add`] can repeat each, and names the cause.
+    /// Adds or replaces routes, neighbours and FDB entries with a single system call. Returns false
+    /// if an item is of any other kind, or if the kernel rejected one. The caller can then retry
+    /// each item with [`Self::add`], which reports the cause.
     pub fn replace_batch(&mut self, items: &[impl Borrow<Item>]) -> bool {
         let requests = items.iter().map(|item| match item.borrow() {
             item @ (Item::Route { .. } | Item::Neighbour { .. } | Item::Fdb { .. }) => {
@@ -140,10 +151,11 @@ impl Kernel {
         requests.is_some_and(|requests| self.socket.send_batch(&requests.concat()).is_ok())
     }
 
-    /// An item that exists already is no error.
+    /// Adds an item to the kernel. It is not an error if the item already exists.
     pub fn add(&mut self, item: &Item) -> Result<(), Error> {
         let flags = match *item {
-            // A write has side effects even if nothing changes.
+            // Do not write a sysctl that already has the value, because a write can have side
+            // effects even if nothing changes.
             Item::Setting { ref path, value } if setting(path).as_deref() == Some(value) => {
                 return Ok(());
             }
@@ -158,7 +170,9 @@ impl Kernel {
             Item::Up { link } => return self.set_up(link, true),
             Item::Address { .. } | Item::Rule { .. } => NLM_F_EXCL,
             Item::Fdb { .. } | Item::Neighbour { .. } | Item::Proxy { .. } => NLM_F_REPLACE,
-            // A moved address must never be without a route. A local pod's has another metric, and stays.
+            // Replace an existing route atomically, so that an address that moves between nodes is
+            // never without a route. The route to a local pod has a different metric, so it is not
+            // replaced.
             Item::Route { .. }
                 if [Protocol::Overlay, Protocol::EgressIp].contains(&self.protocol) =>
             {
@@ -176,12 +190,13 @@ impl Kernel {
         }
     }
 
-    /// An item that is gone already is no error. Settings stay, because other programs may rely on them by now.
+    /// Removes an item from the kernel. It is not an error if the item is already gone. Sysctls are
+    /// never reset, because other programs may rely on them by now.
     pub fn remove(&mut self, item: &Item) -> Result<(), Error> {
         encode(item, self.protocol, false).map_or(Ok(()), |message| self.delete(message, item))
     }
 
-    /// Removes the route to one address, whatever its next hop.
+    /// Removes the host route to `to` from `table`, whatever its next hop is.
     pub fn remove_route(&mut self, to: IpAddr, table: u32) -> Result<(), Error> {
         let message = Message::DelRoute(any_route(to.into(), table, self.protocol));
         self.delete(message, format_args!("route {to}"))
@@ -201,7 +216,7 @@ impl Kernel {
 }
 
 impl Item {
-    /// Whether it serves only the pod that has this address.
+    /// Returns true if this item exists only for the pod with the address `pod`.
     pub fn is_for(&self, pod: IpAddr) -> bool {
         match self {
             Self::Proxy { address, .. } => *address == pod,
@@ -214,7 +229,8 @@ impl Item {
         }
     }
 
-    /// Whether the kernel stores it with a [`Protocol`].
+    /// Returns true if the kernel stores this kind of item with a routing protocol number
+    /// ([`Protocol`]).
     pub fn has_protocol(&self) -> bool {
         matches!(
             self,
@@ -230,7 +246,7 @@ impl Item {
     }
 }
 
-/// As `ip` shows it.
+/// Formats the item in a syntax similar to that of the `ip` command.
 impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,4 +1,4 @@
-//! Finds, makes, moves and deletes links.
+//! Finds, creates, moves and deletes network interfaces.
 
 use std::net::IpAddr;
 use std::os::fd::AsRawFd;
@@ -15,11 +15,12 @@ use super::{Kernel, Message, Namespace};
 use crate::model::attachment::{Mac, TERWAY_PREFIX, Veth};
 use crate::model::error::{During, Error};
 
-/// The node's VXLAN device.
+/// The name of the overlay's VXLAN device.
 pub const DEVICE: &str = "vxlan.berth";
-/// In its mode `ipvs`, kube-proxy puts all Services' addresses on this link.
+/// The interface on which kube-proxy puts all Service addresses in IPVS mode.
 pub const IPVS_LINK: &str = "kube-ipvs0";
-/// Below it the kernel removes IPv6 from a link, with its settings (RFC 8200 §5).
+/// The minimum MTU for IPv6 (RFC 8200 §5). If an interface's MTU is lower, the kernel disables IPv6
+/// on it and removes its IPv6 settings.
 pub const IPV6_MTU_MIN: u32 = 1280;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,42 +31,46 @@ pub struct Link {
     pub mac: Mac,
     pub mtu: u32,
     pub is_up: bool,
-    /// The kernel has noticed its carrier, and lets it send.
+    /// True if the kernel has detected the interface's carrier, so that it can send packets.
     pub is_active: bool,
-    /// As a VPN's link: it ignores a route's gateway.
+    /// True if the interface does not use ARP, as is typical for a VPN. Such an interface ignores a
+    /// route's gateway.
     pub lacks_arp: bool,
     pub is_loopback: bool,
-    /// It may have the MAC of a link below it, so it is no ENI.
+    /// True for any virtual interface other than a veth, such as a VLAN or ipvlan. It may share the
+    /// MAC address of its parent, so it must not be mistaken for an ENI.
     pub is_stacked: bool,
     pub is_bridge: bool,
-    /// A network card, or a bond or VLAN of such.
+    /// True for a network card, a bond or a VLAN.
     pub is_physical: bool,
-    /// 0 = the driver names no limit.
+    /// The largest MTU that the driver supports, or 0 if it reports no limit.
     pub max_mtu: u32,
-    /// The bridge or bond of which it is a port.
+    /// The index of the bridge or bond that this interface is a port of.
     pub controller: Option<u32>,
     pub vxlan: Option<Vxlan>,
-    /// A VXLAN device that writes other headers than one that Berth has just made.
+    /// True for a VXLAN device with options that make its outer headers differ from those of a
+    /// device as Berth creates it.
     pub has_header_options: bool,
     pub has_xdp: bool,
-    /// It takes smaller merged packets than the kernel's default.
+    /// True if the interface's GSO size or segment limit is lower than the kernel's default.
     pub has_gso_limit: bool,
 }
 
-/// What cannot be changed of a VXLAN device.
+/// The properties of a VXLAN device that cannot be changed after it has been created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Vxlan {
     pub vni: u32,
     pub port: u16,
-    /// The source of its packets.
+    /// The source address of the outer packets.
     pub local: IpAddr,
 }
 
-/// A link on top of an ENI.
+/// The type of a virtual interface that is created on top of an ENI.
 #[derive(Clone, Copy, Debug)]
 pub enum Stacked {
     Ipvlan,
-    /// It has the trunk's MAC, the only source that the VPC is known to accept.
+    /// A VLAN interface with this ID. It inherits the trunk ENI's MAC address, which is the only
+    /// source MAC that the VPC is known to accept.
     Vlan(u16),
 }
 
@@ -111,18 +116,21 @@ impl Link {
                 _ => {}
             }
         }
-        // Some drivers never report a state. A veth does, but a new one may not have yet.
+        // Treat the state "unknown" as active, because some drivers never report a state. A veth
+        // does report one, so for a veth "unknown" means that it is not ready yet.
         let is_veth = !link.is_physical && !link.is_stacked;
         link.is_active = state == State::Up || state == State::Unknown && !is_veth;
         Some(link)
     }
 
-    /// Such links may have a copy of the node's address.
+    /// Returns true if Berth created this interface. Such an interface may have a copy of the
+    /// node's address.
     pub fn is_berths(&self) -> bool {
         self.mac.marks(&self.name) || self.name == DEVICE
     }
 
-    /// Terway gives its veths no alias.
+    /// Returns true if this is a veth that Berth has taken over from Terway. Terway sets no alias
+    /// on its veths, so an alias shows that Berth has adopted it.
     pub fn is_adopted(&self) -> bool {
         self.name.starts_with(TERWAY_PREFIX) && !self.alias.is_empty()
     }
@@ -208,7 +216,8 @@ impl Kernel {
         }
     }
 
-    /// The pod's end is made inside the pod: to move a link takes the kernel tens of milliseconds.
+    /// Creates a veth pair. The pod's end is created directly in the pod's network namespace,
+    /// because moving an interface there takes the kernel tens of milliseconds.
     pub fn add_veth(
         &mut self,
         veth: &Veth,
@@ -220,7 +229,8 @@ impl Kernel {
                 Attribute::IfName(name.to_owned()),
                 Attribute::Address(mac.0.to_vec()),
             );
-            // By default the kernel makes a queue for each processor, and then waits while it takes all but one away.
+            // Request a single queue explicitly. By default the kernel creates one queue per CPU,
+            // and then blocks while it removes all but one.
             message(
                 0,
                 vec![
@@ -314,7 +324,8 @@ impl Kernel {
             .during(format_args!("create interface {name}"))
     }
 
-    /// It arrives down, without addresses, under this name.
+    /// Moves an interface into the namespace `to`, and renames it to `name`. It arrives in the down
+    /// state and without addresses.
     pub fn move_link(&mut self, link: &Link, to: &Namespace, name: &str) -> Result<(), Error> {
         self.set_link(
             link.index,

@@ -1,4 +1,5 @@
-//! Reads routes, rules, neighbours and addresses. The kernel filters the lists, because a node may have a million foreign routes.
+//! Reads routes, rules, neighbours and addresses from the kernel. The kernel does the filtering,
+//! because a node may have a million routes from other programs.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,33 +17,36 @@ use super::netlink::HEADER_BYTES;
 use super::{Item, Kernel, MAIN, Message, decode, encode};
 use crate::model::error::{During, Error};
 
-/// Of `ifa_scope` in an address's message.
+/// The offset of the field `ifa_scope` in a netlink address message.
 const SCOPE_OFFSET: usize = HEADER_BYTES + 3;
 
-/// Unassigned addresses of IPv4 and IPv6, so only a default route leads there.
+/// An unassigned IPv4 and an unassigned IPv6 address. Only a default route matches them, so looking
+/// them up finds the default route.
 pub const FAR_AWAY: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(240, 0, 0, 1)),
     IpAddr::V6(Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// How the node would send a packet.
+/// The result of a route lookup: how the node would send a packet.
 #[derive(Clone, Copy, Debug)]
 pub struct Way {
     pub link: u32,
     pub source: Option<IpAddr>,
-    /// None also if it is of the other family.
+    /// The route's gateway. It is `None` if the route has no gateway, or has one of the other IP
+    /// family.
     pub gateway: Option<IpAddr>,
 }
 
 impl Kernel {
-    /// The routes, rules and proxy entries of this socket's protocol, and all addresses and links that are up.
+    /// Returns the routes, rules and proxy entries that have this socket's routing protocol number.
+    /// The result also includes all addresses, and all interfaces that are up.
     pub fn items(&mut self) -> Result<BTreeSet<Item>, Error> {
         let mut items = self.small_items()?;
         items.extend(self.routes(|_| true)?);
         Ok(items)
     }
 
-    /// The same without routes.
+    /// Returns the same items as `items`, except for the routes, which can be very numerous.
     pub fn small_items(&mut self) -> Result<BTreeSet<Item>, Error> {
         let mut items = self.proxies()?;
         items.extend(self.rules()?);
@@ -56,7 +60,7 @@ impl Kernel {
         Ok(items)
     }
 
-    /// Those of this socket's protocol.
+    /// Returns the routing rules that belong to this socket's routing protocol number.
     pub fn rules(&mut self) -> Result<Vec<Item>, Error> {
         let own = self.protocol;
         self.dump(Message::GetRule(RuleMessage::default()), |message| {
@@ -64,7 +68,7 @@ impl Kernel {
         })
     }
 
-    /// The proxy entries of this socket's protocol.
+    /// Returns the proxy neighbour entries that have this socket's routing protocol number.
     pub fn proxies(&mut self) -> Result<BTreeSet<Item>, Error> {
         let (own, mut question) = (self.protocol, NeighbourMessage::default());
         question.header.flags = NeighbourFlags::Proxy;
@@ -72,7 +76,8 @@ impl Kernel {
         Ok(BTreeSet::from_iter(found))
     }
 
-    /// Those that `keep` accepts. It may see a route twice, if the list has to be read again.
+    /// Returns the routes with this socket's routing protocol number for which `keep` returns true.
+    /// `keep` may be called twice for a route if the dump has to be repeated.
     pub fn routes(&mut self, mut keep: impl FnMut(&Item) -> bool) -> Result<Vec<Item>, Error> {
         let own = self.protocol;
         let mut question = RouteMessage::default();
@@ -82,7 +87,8 @@ impl Kernel {
         })
     }
 
-    /// The other ends of a VXLAN device's tunnels. The kernel has them before the agent has heard from a server.
+    /// Returns the remote endpoints in a VXLAN device's forwarding database. They are available in
+    /// the kernel even before the agent has reached a server.
     pub fn tunnel_peers(&mut self, device: u32) -> Result<BTreeSet<IpAddr>, Error> {
         let node = |entry| match entry {
             Item::Fdb { node, .. } => Some(node),
@@ -95,7 +101,7 @@ impl Kernel {
             .collect())
     }
 
-    /// The permanent neighbours and the FDB of one link.
+    /// Returns the permanent neighbour entries and the FDB entries of one interface.
     pub fn neighbours(&mut self, link: u32) -> Result<Vec<Item>, Error> {
         let (mut neighbours, mut fdb) = (NeighbourMessage::default(), NeighbourMessage::default());
         neighbours.attributes = vec![NeighbourAttribute::IfIndex(link)];
@@ -108,7 +114,7 @@ impl Kernel {
         Ok(items)
     }
 
-    /// Global ones, each with its link.
+    /// Returns all addresses of global scope, each with the index of its interface.
     pub fn addresses(&mut self) -> Result<Vec<(u32, IpNet)>, Error> {
         let global = self
             .scoped_addresses(Some(AddressScope::Universe))?
@@ -116,7 +122,9 @@ impl Kernel {
         Ok(global.map(|(link, network, _)| (link, network)).collect())
     }
 
-    /// None = of any scope. Every pod's veth has link-local addresses, and decoding those would make each ADD slower than the last.
+    /// Lists the addresses with the given scope, or all addresses if `scope` is `None`. The scope
+    /// is checked before a message is decoded. Every pod's veth has link-local addresses, and
+    /// decoding those would make each CNI ADD slower as pods are added.
     fn scoped_addresses(
         &mut self,
         scope: Option<AddressScope>,
@@ -132,7 +140,8 @@ impl Kernel {
             let Message::NewAddress(message) = decode(bytes)? else {
                 return None;
             };
-            // The local one follows the peer's, if both are there.
+            // Use the last address attribute. If a message has both a peer address and a local
+            // address, the local one comes second.
             let mut attributes = message.attributes.into_iter().rev();
             let address = attributes.find_map(|attribute| match attribute {
                 AddressAttribute::Address(address) | AddressAttribute::Local(address) => {
@@ -146,18 +155,19 @@ impl Kernel {
         listed.during("list the kernel's network state")
     }
 
-    /// An address that another program has added.
+    /// Removes an address that another program has added to an interface.
     pub fn remove_address(&mut self, link: u32, network: IpNet) -> Result<(), Error> {
         let message = Message::DelAddress(address(link, network));
         self.delete(message, format_args!("address {network}"))
     }
 
-    /// None = there is no route. It sends no packet.
+    /// Looks up the route to `address`, without sending a packet. Returns `None` if there is no
+    /// route.
     pub fn way_to(&mut self, address: IpAddr) -> Option<Way> {
         way(self.route_to(address, None)?)
     }
 
-    /// Whether packets to this address on this link are delivered locally.
+    /// Returns true if the kernel delivers packets for `address` on the interface `link` locally.
     pub(super) fn receives(&mut self, address: IpAddr, link: u32) -> bool {
         self.route_to(address, Some(link))
             .is_some_and(|route| route.header.kind == RouteType::Local)
@@ -169,12 +179,12 @@ impl Kernel {
         self.get_route(address, question)
     }
 
-    /// For IPv4 and for IPv6.
+    /// Returns whether the node has a default route, for IPv4 and for IPv6.
     pub fn has_default_routes(&mut self) -> [bool; 2] {
         FAR_AWAY.map(|address| self.way_to(address).is_some())
     }
 
-    /// At most one for each family.
+    /// Returns the node's default routes: at most one for IPv4 and one for IPv6.
     pub fn default_ways(&mut self) -> Vec<Way> {
         FAR_AWAY
             .into_iter()
@@ -182,7 +192,8 @@ impl Kernel {
             .collect()
     }
 
-    /// The link of the best default route, of IPv4 if there is one.
+    /// Returns the index of the interface of the best default route. An IPv4 route is preferred
+    /// over an IPv6 one.
     pub fn default_link(&mut self) -> Result<Option<u32>, Error> {
         let mut question = RouteMessage::default();
         question.header.address_family = family(false);
@@ -195,7 +206,8 @@ impl Kernel {
                 header.table.into(),
             ) == (0, RouteType::Unicast, MAIN)
         };
-        // IPv4 lists the default routes first, and the best of them before the others.
+        // Read only the first part of the dump. For IPv4, the kernel lists default routes first,
+        // starting with the best.
         let request = encode(Message::GetRoute(question), NLM_F_DUMP);
         let first = Self::open()?
             .socket
@@ -210,7 +222,8 @@ impl Kernel {
     }
 }
 
-/// Of a multipath route, its first path.
+/// Extracts the interface, source address and gateway from a route. For a multipath route, it uses
+/// the first path's interface.
 fn way(route: RouteMessage) -> Option<Way> {
     let mut link = None;
     let mut source = None;

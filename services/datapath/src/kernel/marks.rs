@@ -1,16 +1,20 @@
-//! Berth's bits of a packet's mark. The manual lists those of other programs, which these avoid.
+//! The bits of the packet mark that Berth uses. They avoid the bits of other programs, which the
+//! manual lists.
 
 use std::fmt;
 
-/// Packets with this bit skip the pods' source rules, and are routed like the node's own. AWS's plugin uses it for the same, so other
-/// programs avoid it.
+/// Packets with this mark bit skip the source-based routing rules for pods, and are routed like the
+/// node's own packets. The AWS VPC CNI plugin uses the same bit for the same purpose, so other
+/// programs already avoid it.
 pub const MARK: u32 = 0x80;
-/// On packets of a fast flow that pass the node's stack, which must neither track nor judge them.
+/// The mark bit for packets of a fast-path flow that have to pass through the node's network stack.
+/// nftables must neither track them nor check them against NetworkPolicies.
 pub const FAST_MARK: u32 = 0x10;
-/// Packets with this bit go back to their pod, and leave by its ENI.
+/// Packets with this mark bit are routed back into the pod that sent them, so that they leave
+/// through the pod's own ENI.
 pub const VIA_POD_MARK: u32 = 0x08;
 
-/// What a routing rule asks of a packet's mark. The default matches every packet.
+/// A routing rule's condition on the packet mark. The default value matches every packet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Mark {
     pub value: u32,
@@ -44,7 +48,7 @@ impl Mark {
     }
 }
 
-/// As `ip rule` takes it.
+/// Formats the condition in the syntax of `ip rule`.
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "fwmark {:#x}/{:#x}", self.value, self.mask)

@@ -1,4 +1,4 @@
-//! Items as netlink messages, and back.
+//! Converts routes, rules and other [`Item`] values to and from netlink messages.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -29,8 +29,13 @@ pub fn protocol(own: Protocol) -> RouteProtocol {
     RouteProtocol::from(own as u8)
 }
 
-/// systemd-networkd deletes all other rules when it restarts. So the overlay's are known by their priorities, 970 to 979, or
-/// by their tables, 97000 and 97001; those of announced subnets by [`SOURCE_TABLES`]; and those of egress claims by their priorities.
+/// Returns the routing protocol number to put on the rules of `own`.
+///
+/// systemd-networkd deletes all rules whose protocol is not `kernel` when it restarts, so several
+/// features use that protocol. Their rules are recognised in other ways:
+/// - the overlay's by the priorities 970 to 979, or by the tables 97000 and 97001,
+/// - those of announced subnets by [`SOURCE_TABLES`], and
+/// - those of egress claims by their priorities.
 fn rule_protocol(own: Protocol) -> RouteProtocol {
     match own {
         Protocol::Announce | Protocol::Overlay | Protocol::EgressIp => RouteProtocol::Kernel,
@@ -47,7 +52,8 @@ pub fn ip(address: RouteAddress) -> Option<IpAddr> {
     }
 }
 
-/// The message that adds or removes the item; none for settings and a link's state.
+/// Builds the netlink message that adds or removes `item`. Returns `None` for sysctls and for an
+/// interface's MTU and up state.
 pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
     use Message::*;
     fn either<T>(adds: bool, [add, remove]: [fn(T) -> Message; 2], body: T) -> Option<Message> {
@@ -103,14 +109,16 @@ pub fn encode(item: &Item, own: Protocol, adds: bool) -> Option<Message> {
     }
 }
 
-/// The ledger has made sure that it is unique; duplicate address detection would only cost a second.
+/// Builds the netlink message for an address. Duplicate address detection is disabled, because the
+/// ledger already guarantees that the address is unique, and the check would take a second.
 pub fn address(link: u32, network: IpNet) -> AddressMessage {
     let (address, mut message) = (network.addr(), AddressMessage::default());
     message.header.family = family(address.is_ipv6());
     message.header.prefix_len = network.prefix_len();
     message.header.index = link;
     if matches!(address, IpAddr::V4(address) if address.is_link_local()) {
-        // The node answers ARP for the pods' gateway, but must never choose it as a source.
+        // Give the pods' link-local gateway address host scope. The node must reply to ARP for it,
+        // but must never choose it as a source address.
         message.header.scope = AddressScope::Host;
     }
     message.attributes = vec![
@@ -138,7 +146,8 @@ fn neighbour(link: u32, address: IpAddr, more: NeighbourAttribute) -> NeighbourM
     message
 }
 
-/// Without a next hop and a scope. In a deletion it matches any.
+/// Builds a route message without a next hop or a scope. In a delete request, it matches a route
+/// with any next hop and scope.
 pub fn any_route(to: IpNet, table: u32, own: Protocol) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = family(to.addr().is_ipv6());
@@ -206,7 +215,8 @@ fn rule(priority: u32, selector: Selector, table: u32, own: Protocol) -> RuleMes
     message
 }
 
-/// None for a route, rule or proxy entry of another protocol.
+/// Decodes a netlink message into an item. Returns `None` for a route, rule or proxy entry that
+/// does not belong to the protocol `own`.
 pub fn read(message: Message, own: Protocol) -> Option<Item> {
     match message {
         Message::NewRoute(route) if route.header.protocol == protocol(own) => read_route(route),
@@ -318,7 +328,7 @@ fn neighbour_ip(address: NeighbourAddress) -> Option<IpAddr> {
     match address {
         NeighbourAddress::Inet(address) => Some(address.into()),
         NeighbourAddress::Inet6(address) => Some(address.into()),
-        // In an FDB only the length tells the family.
+        // In an FDB entry, only the length of the address shows whether it is IPv4 or IPv6.
         NeighbourAddress::Other(bytes) => <[u8; 4]>::try_from(&bytes[..])
             .map(IpAddr::from)
             .or(<[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from))

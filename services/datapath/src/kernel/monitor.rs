@@ -1,4 +1,5 @@
-//! The kernel's notifications of changes: the sockets that receive them, and what each means.
+//! Opens the netlink sockets that receive the kernel's change notifications, and decodes those
+//! notifications.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,21 +16,26 @@ use super::netlink::{HEADER_BYTES, find, find_text, messages, netfilter_body};
 use super::nftables::{ForeignChain, TableId, foreign_table};
 use super::{POD_TABLE, Protocol};
 
-/// RTM_NEWLINK and RTM_DELLINK, and the same for addresses, routes and forwarding settings.
+/// The message types `RTM_NEWLINK` and `RTM_DELLINK`. The next constants are the equivalent pairs
+/// for addresses, routes and forwarding settings.
 const LINK_MESSAGES: [u16; 2] = [16, 17];
 const ADDRESS_MESSAGES: [u16; 2] = [20, 21];
 const ROUTE_MESSAGES: [u16; 2] = [24, 25];
 const NETCONF_MESSAGES: [u16; 2] = [80, 81];
 const RTA_TABLE: u16 = 15;
 const NETCONFA_IFINDEX: u16 = 1;
-/// In place of an index: the settings "all", or filters that links share.
+/// A special interface index that means "every interface". It is used for the `all` sysctls, and
+/// for tc filters that several interfaces share.
 const ALL_LINKS: u32 = u32::MAX;
-/// After an overflow of nftables' queue, all chains are listed again.
+/// The size of the receive buffer for nftables notifications. It is large because an overflow
+/// forces all chains to be listed again.
 const RULES_QUEUE_BYTES: usize = 2 << 20;
-/// More than a queue holds, so only a flood is cut short.
+/// The maximum number of reads when draining a notification socket. This is more than a full queue
+/// holds, so the limit is reached only if notifications keep flooding in.
 const READS_MAX: usize = 8_192;
 
-/// Each has a socket of its own, so that a flood of routes or rules loses no news of a link.
+/// A kind of kernel notification. Each kind has its own socket, so that a flood of route or rule
+/// changes cannot cause an interface notification to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Links,
@@ -38,49 +44,55 @@ pub enum Source {
     Nftables,
 }
 
-/// Links by their indexes. The default has none.
+/// A set of changed interfaces, identified by index. The default value is empty.
 #[derive(Clone, Debug, Default)]
 pub struct ChangedLinks(BTreeSet<u32>);
 
-/// The details of some notifications.
+/// Describes what has changed, according to one or more kernel notifications.
 #[derive(Clone, Debug, Default)]
 pub struct HostChanges {
-    /// The links that have come, gone or changed.
+    /// The interfaces that were added, removed or changed.
     pub links: ChangedLinks,
-    /// All of `links`, and the links whose addresses have changed.
+    /// The interfaces in `links`, plus those whose addresses have changed.
     pub addresses: ChangedLinks,
-    /// All of `links`, and the links whose qdiscs, filters or forwarding settings have changed.
+    /// The interfaces in `links`, plus those whose qdiscs, filters or forwarding settings have
+    /// changed.
     pub settings: ChangedLinks,
-    /// The watched pods whose routes or rules have changed.
+    /// The IDs of the watched pod namespaces whose routes or rules have changed.
     pub namespaces: BTreeSet<u64>,
 }
 
-/// Tells which of nftables' notifications matter. Those about kube-proxy's chains for single Services hardly ever do.
+/// Decides which nftables notifications are relevant. Those about kube-proxy's per-Service chains
+/// almost never are.
 #[derive(Debug, Default)]
 pub struct RuleFilter {
-    /// The base chains as last listed, and those that were announced since.
+    /// The base chains from the last listing, plus those that notifications have reported since.
     pub bases: Vec<ForeignChain>,
-    /// A counter that grows with each change of a table or a base chain.
+    /// A counter that is incremented whenever a table or a base chain changes.
     pub bases_version: u64,
-    /// The chains and sets whose changes somebody waits for.
+    /// The names of the chains and sets, by table, whose changes are reported to listeners.
     pub watched: BTreeMap<TableId, BTreeSet<String>>,
-    /// The same for NAT. They are apart, because they change with every Service.
+    /// The chains and sets whose changes are reported to NAT listeners. They are tracked separately
+    /// from `watched`, because they change whenever a Service does.
     pub watched_nat: BTreeMap<TableId, BTreeSet<String>>,
-    /// One of `watched_nat` has changed since this was last reset.
+    /// True if something relevant to NAT listeners has changed since this flag was last reset.
     pub has_nat_change: bool,
 }
 
 impl Source {
-    /// Subscribes in the calling thread's namespace.
+    /// Opens a socket that receives this kind of notification for the calling thread's network
+    /// namespace.
     pub fn subscribe(self) -> io::Result<Socket> {
         let (protocol, groups): (_, &[u32]) = match self {
-            // RTNLGRP_LINK, RTNLGRP_TC, and both families' IFADDR and NETCONF
+            // The groups `RTNLGRP_LINK` and `RTNLGRP_TC`, and the `IFADDR` and `NETCONF` groups of
+            // IPv4 and IPv6.
             Self::Links => (NETLINK_ROUTE, &[1, 4, 5, 9, 24, 25]),
-            // Both families' RTNLGRP ROUTE and RULE. A new address brings a local route.
+            // The `ROUTE` and `RULE` groups of IPv4 and IPv6. They also reveal new addresses,
+            // because each one adds a local route.
             Self::Routing => (NETLINK_ROUTE, &[7, 8, 11, 19]),
-            // XFRMNLGRP_POLICY
+            // The group `XFRMNLGRP_POLICY`, for changes to IPsec policies.
             Self::Ipsec => (NETLINK_XFRM, &[4]),
-            // NFNLGRP_NFTABLES
+            // The group `NFNLGRP_NFTABLES`, for changes to nftables.
             Self::Nftables => (NETLINK_NETFILTER, &[7]),
         };
         let mut socket = Socket::new(protocol)?;
@@ -89,25 +101,28 @@ impl Source {
             socket.add_membership(*group)?;
         }
         if self == Self::Nftables {
-            // A node in a user namespace may not, and makes do with the default.
+            // Ignore errors. A node that runs in a user namespace is not allowed to enlarge the
+            // buffer, and keeps the default size.
             set_socket_recv_buffer_size_force(&socket, RULES_QUEUE_BYTES).ok();
         }
         if self == Self::Routing {
-            // The filter only saves work, because `is_pods_route` ignores the same messages.
+            // Ignore errors. The socket filter is only an optimisation, because `is_pods_route`
+            // discards the same messages.
             SockRef::from(&socket).attach_filter(&route_filter()).ok();
         }
         Ok(socket)
     }
 }
 
-/// A classic BPF program that drops the notifications of the overlay's routes to pods. They would wake the monitor for every pod
-/// of the cluster, and overflow its queue.
+/// Builds a classic BPF socket filter that drops notifications about the overlay's routes to pods.
+/// Without it, every pod in the cluster would wake the monitor, and the queue would overflow.
 fn route_filter() -> [SockFilter; 6] {
     const LOAD_BYTE: u16 = 0x30;
     const LOAD_WORD: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
-    // A rule's message has a reserved zero in the protocol's place. The table is a route's first attribute.
+    // The offset of a route's protocol. Rule messages have a reserved zero byte there, so they
+    // never match. The table's offset below relies on the table being a route's first attribute.
     const PROTOCOL_OFFSET: u32 = HEADER_BYTES as u32 + 5;
     const TABLE_OFFSET: u32 = HEADER_BYTES as u32 + 16;
     [
@@ -120,7 +135,8 @@ fn route_filter() -> [SockFilter; 6] {
     ]
 }
 
-/// Hands each waiting message to `read`, and None for those that were lost or cut. Returns false if they keep coming.
+/// Calls `read` for each queued notification, or with `None` if notifications were lost or
+/// truncated. Returns false if more keep arriving, so that the queue could not be emptied.
 pub fn drain(socket: &Socket, mut read: impl FnMut(Option<&[u8]>)) -> bool {
     let mut buffer = [0u8; 16_384];
     for _ in 0..READS_MAX {
@@ -152,7 +168,7 @@ impl ChangedLinks {
         self.0.is_empty()
     }
 
-    /// None if any link may have changed.
+    /// Returns the indexes of the changed interfaces, or `None` if any interface may have changed.
     pub(crate) fn indexes(&self) -> Option<&BTreeSet<u32>> {
         (!self.0.contains(&ALL_LINKS)).then_some(&self.0)
     }
@@ -166,7 +182,8 @@ impl HostChanges {
         self.namespaces.extend(&other.namespaces);
     }
 
-    /// Takes a message of [`Source::Links`]. A lost one may have been about any link.
+    /// Records a notification from [`Source::Links`]. `None` stands for a lost notification, which
+    /// counts as a change to every interface.
     pub(crate) fn note_link(&mut self, message: Option<&[u8]>) {
         let link = message.and_then(link_of).unwrap_or(ALL_LINKS);
         let kind = message.map_or(LINK_MESSAGES[0], kind);
@@ -190,7 +207,9 @@ fn link_of(message: &[u8]) -> Option<u32> {
     index.first_chunk().copied().map(u32::from_ne_bytes)
 }
 
-/// Pods' routes come and go with every pod of the cluster. The overlay's route to a new node does matter.
+/// Returns true if the notification is about a pod's route, which listeners should ignore. Such
+/// routes change whenever any pod in the cluster starts or stops. The overlay's route to a new node
+/// is not ignored.
 pub fn is_pods_route(message: &[u8]) -> bool {
     let Some((header, attributes)) = message[HEADER_BYTES..].split_first_chunk::<12>() else {
         return false;
@@ -207,7 +226,8 @@ pub fn is_pods_route(message: &[u8]) -> bool {
 }
 
 impl RuleFilter {
-    /// Whether a message of [`Source::Nftables`] matters. A lost one may have been about a base chain.
+    /// Returns true if a notification from [`Source::Nftables`] is relevant. `None` stands for a
+    /// lost notification, which counts as a change to the base chains.
     pub fn matters(&mut self, message: Option<&[u8]>) -> bool {
         let Some(message) = message else {
             self.bases_version += 1;
@@ -221,9 +241,9 @@ impl RuleFilter {
         let (family, body) = netfilter_body(message)?;
         let table = foreign_table(family, body)?;
         let changes_bases = match kind(message) & 0xff {
-            // NFT_MSG_NEWTABLE, DELTABLE and DESTROYTABLE
+            // `NFT_MSG_NEWTABLE`, `NFT_MSG_DELTABLE` and `NFT_MSG_DESTROYTABLE`.
             0 | 2 | 26 => true,
-            // NFT_MSG_NEWCHAIN, which may repeat what is there
+            // `NFT_MSG_NEWCHAIN`. Ignore it if it only repeats a base chain that is already known.
             3 => {
                 let new = ForeignChain::of(family, body).filter(|new| !self.bases.contains(new))?;
                 self.bases
@@ -231,13 +251,14 @@ impl RuleFilter {
                 self.bases.push(new);
                 true
             }
-            // NFT_MSG_DELCHAIN and DESTROYCHAIN
+            // `NFT_MSG_DELCHAIN` and `NFT_MSG_DESTROYCHAIN`.
             5 | 27 => {
                 let name = find_text(body, &[3])?;
                 let mut bases = self.bases.iter();
                 bases.any(|known| known.table == table && known.name == name)
             }
-            // A rule names its chain there, and an element its set.
+            // For other messages, attribute 2 holds the name of a rule's chain or of an element's
+            // set.
             _ => {
                 let name = find_text(body, &[2])?;
                 let has = |names: &BTreeSet<String>| names.contains(name);

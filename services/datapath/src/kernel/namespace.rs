@@ -1,4 +1,5 @@
-//! The one way into another network namespace.
+//! Runs code inside another network namespace. All code in this crate enters namespaces through
+//! this module.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -14,7 +15,8 @@ use crate::model::error::{During, Error};
 #[derive(Debug)]
 pub struct Namespace {
     pub(super) file: File,
-    /// The kernel's number for it. A later namespace may get the same one.
+    /// The inode number that identifies the namespace. The kernel may reuse it for a later
+    /// namespace.
     pub inode: u64,
 }
 
@@ -29,10 +31,12 @@ impl Namespace {
         Self::at("/proc/thread-self/ns/net")
     }
 
-    /// Runs `work` on a thread that ends with it, so no other code is ever in a pod's namespace by mistake.
+    /// Runs `work` inside this network namespace, on a new thread that exits afterwards. That way,
+    /// no other code can run in a pod's namespace by mistake.
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let enter = || {
-            // The kernel refuses an ordinary user even the namespace that the thread is in.
+            // Ignore an error if the thread is already in this namespace. The kernel does not let
+            // an unprivileged user enter even the current one.
             let is_current = || Self::current().is_ok_and(|own| own.inode == self.inode);
             match move_into_link_name_space(self.file.as_fd(), Some(LinkNameSpaceType::Network)) {
                 Err(error) if !is_current() => Err(error.into()),
@@ -43,7 +47,8 @@ impl Namespace {
         outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
-    /// The same with an rtnetlink socket in the namespace.
+    /// Runs `work` inside this network namespace like `run`, and passes it an rtnetlink socket for
+    /// that namespace.
     pub(crate) fn inside<T: Send>(
         &self,
         work: impl FnOnce(&mut Kernel) -> Result<T, Error> + Send,

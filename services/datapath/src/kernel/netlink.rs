@@ -1,4 +1,5 @@
-//! A netlink socket. The kernel handles a request while it is sent, so nothing here is asynchronous.
+//! A netlink socket, and helpers that encode and decode netlink attributes. The kernel processes a
+//! request during the `send` call, so nothing here needs to be asynchronous.
 
 use std::io;
 
@@ -14,31 +15,35 @@ use {
 #[cfg(test)]
 use super::tests::fake::{RawSocket, recv, send, set_socket_send_buffer_size_force};
 
-/// The kernel fills at most 32 KiB of a dump at a time.
+/// The size of the receive buffer. The kernel returns at most 32 KiB of a dump at a time.
 const BUFFER_BYTES: usize = 32 * 1024;
+/// The size of a netlink message header.
 pub const HEADER_BYTES: usize = 16;
-/// A dump that is interrupted more often than this fails.
+/// The number of times to try a dump that keeps being interrupted by concurrent changes. After
+/// that, the dump fails.
 const DUMP_TRIES: usize = 10;
-/// NLA_F_NESTED
+/// The attribute flag `NLA_F_NESTED`.
 const NESTED: u16 = 0x8000;
-/// An attribute's type without its two flags.
+/// The mask that removes the two flag bits from an attribute's type.
 const TYPE_MASK: u16 = 0x3fff;
 
-/// It stays in the network namespace of the thread that opened it.
+/// A netlink socket. It always operates on the network namespace of the thread that opened it.
 #[derive(Debug)]
 pub struct Socket {
     socket: RawSocket,
     buffer: Vec<u8>,
 }
 
-/// Encoded attributes, for netfilter. Its numbers are big-endian.
+/// A buffer of encoded netlink attributes for netfilter. Numeric values are big-endian, as
+/// netfilter requires.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes(pub Vec<u8>);
 
 impl Socket {
     pub fn open(protocol: isize) -> io::Result<Self> {
         let socket = RawSocket::new(protocol)?;
-        // Without strict checking the kernel ignores a dump's filter, as it does before Linux 4.20. Callers filter again.
+        // Enable strict checking, without which the kernel ignores a dump's filter. Kernels before
+        // 4.20 do not support it, so callers also filter the results themselves.
         drop(socket.set_netlink_get_strict_chk(true));
         socket.set_cap_ack(true)?;
         Ok(Self {
@@ -47,7 +52,8 @@ impl Socket {
         })
     }
 
-    /// Sends a dump request or one with NLM_F_ACK, and returns what `read` makes of the answers. `read` gets whole messages.
+    /// Sends a request, calls `read` with each complete reply message, and returns the values that
+    /// it produces. The request must be a dump or have the flag `NLM_F_ACK`.
     pub fn exchange<T>(
         &mut self,
         request: &[u8],
@@ -65,7 +71,8 @@ impl Socket {
         ))
     }
 
-    /// Only the first part of a dump. It takes the socket, because the rest stays unread.
+    /// Sends a dump request, and reads only the first datagram of the reply. This consumes the
+    /// socket, because the rest of the dump is left unread.
     pub fn first_part<T>(
         mut self,
         request: &[u8],
@@ -77,7 +84,8 @@ impl Socket {
         Ok(answers.filter_map(read).collect())
     }
 
-    /// Sends several requests without NLM_F_ACK, and returns the first error.
+    /// Sends several requests at once, and returns the first error. The requests must not have the
+    /// flag `NLM_F_ACK`.
     pub fn send_batch(&mut self, batch: &[u8]) -> io::Result<()> {
         if batch.len() > BUFFER_BYTES {
             set_socket_send_buffer_size_force(&self.socket, batch.len())?;
@@ -88,14 +96,16 @@ impl Socket {
             match self.datagram(RecvFlags::DONTWAIT) {
                 Ok(answers) => first = first.and(messages(answers).filter_map(outcome).collect()),
                 Err(Errno::AGAIN) => return first,
-                // There were more errors than the socket holds. The first ones are still there.
+                // There were more error replies than fit into the socket's buffer. Keep reading,
+                // because the first ones are still queued.
                 Err(Errno::NOBUFS) => {}
                 Err(error) => return Err(error.into()),
             }
         }
     }
 
-    /// False if the kernel's state changed during the dump, which may then lack entries.
+    /// Reads a complete reply, and calls `each` for every message. Returns false if the kernel's
+    /// state changed during a dump, in which case entries may be missing.
     fn receive(&mut self, each: &mut dyn FnMut(&[u8])) -> io::Result<bool> {
         let mut is_consistent = true;
         loop {
@@ -129,7 +139,7 @@ pub fn messages(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// None unless the message ends an answer.
+/// Returns the result of a request if `message` is the last one of its reply, and `None` otherwise.
 fn outcome(message: &[u8]) -> Option<io::Result<()>> {
     if ![NLMSG_DONE, NLMSG_ERROR].contains(&number(message, 4)) {
         return None;
@@ -141,20 +151,21 @@ fn outcome(message: &[u8]) -> Option<io::Result<()>> {
     })
 }
 
-/// Puts the netlink header before the body.
+/// Builds a netlink request by putting the netlink header in front of `body`.
 pub fn request(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
     let length = ((HEADER_BYTES + body.len()) as u32).to_ne_bytes();
     let flags = (flags | netlink_packet_core::NLM_F_REQUEST).to_ne_bytes();
     [&length[..], &kind.to_ne_bytes(), &flags, &[0; 8], body].concat()
 }
 
-/// A request to netfilter: both headers, then the attributes.
+/// Builds a netfilter request, which consists of the netlink header, the netfilter header and the
+/// attributes in `body`.
 pub fn netfilter_message(kind: u16, flags: u16, (family, id): (u8, u16), body: &[u8]) -> Vec<u8> {
     let body = [&[family, 0], &id.to_be_bytes(), body].concat();
     request(kind, flags, &body)
 }
 
-/// The address family and the attributes of an answer from netfilter.
+/// Returns the address family and the attributes of a netfilter reply message.
 pub fn netfilter_body(message: &[u8]) -> Option<(u8, &[u8])> {
     Some((
         *message.get(HEADER_BYTES)?,
@@ -172,14 +183,15 @@ pub fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     })
 }
 
-/// The value of a nested attribute, by the types that lead to it.
+/// Returns the value of a nested attribute. `path` lists the attribute types from the outermost to
+/// the innermost.
 pub fn find<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(bytes, |bytes, wanted| {
         attributes(bytes).find_map(|(kind, value)| (kind == *wanted).then_some(value))
     })
 }
 
-/// The same for a string.
+/// Returns the value of the nested attribute at `path` as a string.
 pub fn find_text<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a str> {
     Some(
         str::from_utf8(find(bytes, path)?)
@@ -188,7 +200,7 @@ pub fn find_text<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a str> {
     )
 }
 
-/// The same for one of netfilter's numbers.
+/// Returns the value of the nested attribute at `path` as a big-endian 32-bit number.
 pub fn find_number(bytes: &[u8], path: &[u16]) -> Option<u32> {
     Some(u32::from_be_bytes(*find(bytes, path)?.first_chunk()?))
 }
@@ -198,7 +210,8 @@ impl Attributes {
         Self::default()
     }
 
-    /// Callers keep values below 64 KiB, the most that an attribute holds.
+    /// Appends an attribute. `value` must be smaller than 64 KiB, which is the maximum size of an
+    /// attribute.
     pub fn bytes(mut self, kind: u16, value: &[u8]) -> Self {
         debug_assert!(value.len() < usize::from(u16::MAX) - 4);
         self.0.extend((value.len() as u16 + 4).to_ne_bytes());

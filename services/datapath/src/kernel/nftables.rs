@@ -1,7 +1,8 @@
-//! The one writer of nftables: tables as values, and transactions that send them by netlink.
+//! Represents nftables tables as values, and writes them to the kernel in netlink transactions. All
+//! of Berth's nftables changes go through this module.
 //!
-//! It runs no `nft`, because an older `nft` crashes on what a newer one on the host has written. The numbers are those of
-//! linux/netfilter/nf_tables.h.
+//! It does not run the `nft` tool, because an older `nft` crashes on rules that a newer one on the
+//! host has written. The numeric constants come from `linux/netfilter/nf_tables.h`.
 
 mod field;
 mod foreign;
@@ -29,7 +30,8 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use super::netlink::Socket;
 use crate::model::error::{During, Error};
 
-/// A socket in the namespace of the thread that opened it. Closing it waits until the kernel has freed what was deleted.
+/// An nftables socket for the network namespace of the thread that opened it. Closing it blocks
+/// until the kernel has freed the objects that were deleted.
 #[derive(Debug)]
 pub struct Nftables(Socket);
 
@@ -58,9 +60,11 @@ pub struct Table {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     pub name: String,
-    /// Type, hook and priority; none = only jumps lead to it.
+    /// The type, hook and priority of a base chain. It is `None` for a regular chain, which is
+    /// reached only by jumps.
     pub base: Option<(&'static str, Hook, i32)>,
-    /// Shared, so that a chain that has not changed costs nothing to copy or compare.
+    /// The chain's rules. They are reference-counted, so that an unchanged chain is cheap to clone
+    /// and to compare.
     pub rules: Arc<Vec<Rule>>,
 }
 
@@ -72,7 +76,7 @@ pub enum Hook {
     Output,
     Postrouting,
     ArpOutput,
-    /// Of this interface.
+    /// The egress hook of the interface with this name.
     Egress(String),
 }
 
@@ -110,7 +114,7 @@ impl std::fmt::Display for TableId {
 }
 
 impl Chain {
-    /// Only jumps lead to it.
+    /// Creates a regular chain, which has no hook and is reached only by jumps.
     pub fn regular(name: &str, rules: Vec<Rule>) -> Self {
         let (name, base) = (name.to_owned(), None);
         let rules = Arc::new(rules);
@@ -131,7 +135,7 @@ impl Chain {
 }
 
 impl Table {
-    /// Writing it deletes the table.
+    /// Creates a table without sets or chains. Writing such a table deletes it from the kernel.
     pub fn empty(id: TableId) -> Self {
         let (sets, chains) = (Vec::new(), Vec::new());
         Self { id, sets, chains }
@@ -148,7 +152,7 @@ impl Nftables {
         Ok(Self(socket))
     }
 
-    /// All of it takes effect at once, or none.
+    /// Applies a transaction atomically: either all of its changes take effect, or none do.
     pub fn commit(&mut self, transaction: Transaction) -> io::Result<()> {
         if transaction.is_empty() {
             return Ok(());
@@ -156,12 +160,13 @@ impl Nftables {
         self.0.send_batch(&transaction.encode(true))
     }
 
-    /// Whether the kernel would accept it.
+    /// Checks whether the kernel would accept a transaction, without applying it.
     pub fn check(&mut self, transaction: Transaction) -> io::Result<()> {
         self.0.send_batch(&transaction.encode(false))
     }
 
-    /// Shows whether a table was flushed, which leaves its chains.
+    /// Returns the number of rules in a table, or 0 if it cannot be read. This detects a flushed
+    /// table, which keeps its chains but loses its rules.
     pub fn rule_count(&mut self, table: &TableId) -> usize {
         self.rules(table, None).map_or(0, |rules| rules.len())
     }

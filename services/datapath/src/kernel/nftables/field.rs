@@ -1,4 +1,5 @@
-//! The parts of a packet that rules match on, and the expressions that load them. Pure.
+//! The packet fields that nftables rules can match, and the expressions that load them. This module
+//! does no I/O.
 
 use ipnet::IpNet;
 
@@ -9,14 +10,14 @@ use crate::kernel::octets;
 pub(super) const META_MARK: u32 = 3;
 pub(super) const CONNECTION_MARK: u32 = 3;
 
-/// What a rule can read of a packet.
+/// A property of a packet or of its connection that an nftables rule can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Field {
     Family,
     EtherType,
     Protocol,
     Mark,
-    /// The SO_PRIORITY of the socket that sent it.
+    /// The `SO_PRIORITY` value of the socket that sent the packet.
     Priority,
     InputIndex,
     InputName,
@@ -32,15 +33,15 @@ pub enum Field {
     Destination {
         is_ipv6: bool,
     },
-    /// Of the connection, before any translation.
+    /// The connection's source address before NAT.
     OriginalSource {
         is_ipv6: bool,
     },
-    /// The destination of the connection's first packet, before any NAT.
+    /// The connection's destination address before NAT.
     OriginalDestination {
         is_ipv6: bool,
     },
-    /// The connection's source after its translation.
+    /// The destination address of the connection's replies, which is its source address after NAT.
     ReplyDestination {
         is_ipv6: bool,
     },
@@ -48,11 +49,11 @@ pub enum Field {
     SourcePort,
     DestinationPort,
     IcmpType,
-    /// Of an ICMPv6 neighbour advertisement.
+    /// The target address of an ICMPv6 neighbour advertisement.
     NeighbourTarget,
-    /// Of a VXLAN packet.
+    /// The network identifier (VNI) of a VXLAN packet.
     Vni,
-    /// Counted from the start of the transport header.
+    /// Raw bytes at `offset` from the start of the transport header.
     Transport {
         offset: u8,
         bytes: u8,
@@ -61,15 +62,16 @@ pub enum Field {
     ConnectionDirection,
     ConnectionStatus,
     ConnectionMark,
-    /// Whether the route to the source leaves by the input link.
+    /// Non-zero if the route to the packet's source uses the interface on which the packet arrived.
     HasReversePath,
-    /// The same for the route to the destination.
+    /// Non-zero if the route to the packet's destination uses the interface on which the packet
+    /// arrived.
     HasPathBack,
-    /// The same, by the rules that apply to the packet's mark.
+    /// Like `HasPathBack`, but the route lookup also takes the packet's mark into account.
     HasMarkedPathBack,
-    /// The link by which the route to the destination leaves.
+    /// The name of the interface that the route to the packet's destination uses.
     RouteOutputName,
-    /// Local, unicast, broadcast and so on.
+    /// The type of the destination address, such as local, unicast or broadcast.
     DestinationType,
     SourceType,
 }
@@ -84,7 +86,7 @@ impl Field {
         }
     }
 
-    /// A link's name. One that ends in `*` is a prefix.
+    /// Matches if the field equals the interface name `name`. A trailing `*` matches any suffix.
     pub fn is_named(self, name: &str) -> Step {
         let mut bytes = name.trim_end_matches('*').as_bytes().to_vec();
         if !name.ends_with('*') {
@@ -106,7 +108,8 @@ impl Field {
         Step::lookup(vec![self], set)
     }
 
-    /// For a port.
+    /// Matches if the field, which must be a port, is in the range from `first` to `last`
+    /// inclusive.
     pub fn is_between(self, first: u16, last: u16) -> Step {
         match first == last {
             true => self.is(&first.to_be_bytes()),
@@ -114,7 +117,7 @@ impl Field {
         }
     }
 
-    /// The registers of four bytes that it fills as part of a key.
+    /// Returns the number of 4-byte registers that the field occupies in a set key.
     pub(super) fn words(self) -> u32 {
         match self {
             Self::Source { is_ipv6: true } | Self::Destination { is_ipv6: true } => 4,
@@ -141,7 +144,7 @@ impl Field {
         let start = || Attributes::new().number(1, register);
         let meta = |key| ("meta", start().number(2, key));
         let fib = |result, flags| ("fib", start().number(2, result).number(3, flags));
-        // The headers are 0 = link, 1 = network, 2 = transport.
+        // `header` is 0 for the link layer, 1 for the network layer and 2 for the transport layer.
         let payload = |header, offset, bytes| {
             let place = start().number(2, header).number(3, offset);
             ("payload", place.number(4, bytes))
@@ -187,7 +190,8 @@ impl Field {
             Self::ConnectionDirection => ("ct", start().number(2, 1)),
             Self::ConnectionStatus => ("ct", start().number(2, 2)),
             Self::ConnectionMark => ("ct", start().number(2, CONNECTION_MARK)),
-            // The flags are 1 = by source, 2 = by destination, 8 = with the input link.
+            // The `fib` flags select the inputs of the lookup: 1 is the source, 2 the destination,
+            // 4 the mark and 8 the input interface.
             Self::HasReversePath => fib(1, 1 | 8),
             Self::HasPathBack => fib(1, 2 | 8),
             Self::HasMarkedPathBack => fib(1, 2 | 4 | 8),

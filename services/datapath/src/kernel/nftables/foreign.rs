@@ -1,4 +1,4 @@
-//! Reads other programs' base chains, sets and ipsets.
+//! Reads the base chains, sets and ipsets of other programs.
 
 use std::io;
 
@@ -13,17 +13,17 @@ use crate::kernel::netlink::{
 };
 
 const GET_SET: u16 = 0xa0a;
-/// NFT_SET_INTERVAL
+/// The set flag `NFT_SET_INTERVAL`.
 const HAS_INTERVALS: u32 = 4;
-/// NFT_SET_ELEM_INTERVAL_END
+/// The element flag `NFT_SET_ELEM_INTERVAL_END`.
 const ENDS_INTERVAL: u32 = 1;
-// Of linux/netfilter/ipset/ip_set.h
+// Constants from `linux/netfilter/ipset/ip_set.h`.
 const IPSET_LIST: u16 = 0x607;
 const IPSET_GET_BY_INDEX: u16 = 0x60f;
 const IPSET_PROTOCOL: [u8; 1] = [7];
 const NET_BYTE_ORDER: u16 = 0x4000;
 
-/// Another program's base chain.
+/// An nftables base chain that belongs to another program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignChain {
     pub table: TableId,
@@ -31,7 +31,8 @@ pub struct ForeignChain {
     pub is_nat: bool,
     pub hook: u32,
     pub priority: i32,
-    /// A prefix ends with `+`.
+    /// The names of the interfaces to which the chain is attached. A trailing `+` marks a name
+    /// prefix.
     pub links: Vec<String>,
     pub has_drop_policy: bool,
 }
@@ -40,22 +41,26 @@ pub struct ForeignChain {
 pub struct ListedElement {
     pub first: Vec<u8>,
     pub last: Vec<u8>,
-    /// Still encoded. Empty except in a verdict map.
+    /// The element's verdict, still in netlink encoding. It is empty unless the set is a verdict
+    /// map.
     pub verdict: Vec<u8>,
-    /// It is the wildcard, or has a limit or a quota.
+    /// True if the element is a catch-all, or has a limit or a quota, so that its key alone does
+    /// not decide whether a packet matches.
     pub is_conditional: bool,
     ends_interval: bool,
 }
 
 #[derive(Debug)]
 pub struct IpSet {
-    /// Of each entry's first part.
+    /// The address or network in the first component of each entry.
     pub networks: Vec<IpNet>,
-    /// Every packet with such an address matches.
+    /// True if every packet with an address in `networks` matches the set, with no further
+    /// conditions.
     pub is_exact: bool,
 }
 
-/// The table that a message is about, unless it is Berth's or sees no routed IP packets.
+/// Returns the table that an nftables message refers to. Returns `None` for Berth's own tables, and
+/// for families that do not see routed IP packets.
 pub fn foreign_table(family: u8, body: &[u8]) -> Option<TableId> {
     let mut families = [Family::Inet, Family::Ip, Family::Ip6, Family::Netdev].into_iter();
     let name = find_text(body, &[1]).filter(|name| name.split('-').next() != Some("berth"))?;
@@ -69,7 +74,8 @@ impl ForeignChain {
     pub fn of(family: u8, chain: &[u8]) -> Option<Self> {
         let kind = find_text(chain, &[7])?;
         let links = attributes(find(chain, &[4, 4]).unwrap_or_default()).map(|(kind, name)| {
-            // NFTA_DEVICE_NAME, or else NFTA_DEVICE_PREFIX
+            // Attribute type 1 is `NFTA_DEVICE_NAME`. Any other type is `NFTA_DEVICE_PREFIX`, so
+            // append a `+`.
             String::from_utf8_lossy(name)
                 .trim_end_matches('\0')
                 .to_owned()
@@ -90,7 +96,7 @@ impl ForeignChain {
 }
 
 impl Nftables {
-    /// Without the dormant ones.
+    /// Returns the nftables tables of other programs, except dormant ones.
     pub fn foreign_tables(&mut self) -> io::Result<Vec<TableId>> {
         self.list(GET_TABLE, 0, Attributes::new(), |family, table| {
             foreign_table(family, table)
@@ -98,7 +104,8 @@ impl Nftables {
         })
     }
 
-    /// The kernel lists all chains for it, also those of every Service.
+    /// Returns the base chains of other programs. This can be slow, because the kernel lists all
+    /// chains, including kube-proxy's for every Service.
     pub fn foreign_base_chains(&mut self) -> io::Result<Vec<ForeignChain>> {
         self.list(GET_CHAIN, 0, Attributes::new(), ForeignChain::of)
     }
@@ -114,7 +121,9 @@ impl Nftables {
             has_key_ends |= find(one, &[10]).is_some();
             Some(element(one))
         })?;
-        // NFT_SET_CONCAT: each element has both ends.
+        // An interval set lists the start and the end of a range as separate elements. The
+        // exception is a concatenated set (`NFT_SET_CONCAT`, 0x80), in which each element has both
+        // ends.
         let has_boundaries = flags
             .first()
             .is_some_and(|flags| flags & (HAS_INTERVALS | 0x80) == HAS_INTERVALS);
@@ -141,7 +150,8 @@ impl Nftables {
         names.ok()?.pop()
     }
 
-    /// None unless its entries begin with an address.
+    /// Reads the ipset called `name`. Returns `None` if it cannot be read, or if its entries do not
+    /// start with an address.
     pub fn ip_set(&mut self, name: &str) -> Option<IpSet> {
         let filter = Attributes::new().bytes(1, &IPSET_PROTOCOL).text(2, name);
         let request = netfilter_message(IPSET_LIST, NLM_F_DUMP, (Family::Ip as u8, 0), &filter.0);
@@ -152,7 +162,8 @@ impl Nftables {
             })
             .ok()?;
         let header = parts.first()?;
-        // IPSET_ATTR_BITMASK and IPSET_ATTR_NETMASK widen the entries.
+        // Give up on a set with `IPSET_ATTR_BITMASK` or `IPSET_ATTR_NETMASK`, because its entries
+        // match more addresses than they list.
         if find(header, &[7, 12]).or(find(header, &[7, 20])).is_some() {
             return None;
         }
@@ -170,7 +181,7 @@ impl Nftables {
             let bits = find(entry, &[3]).and_then(<[u8]>::first).copied();
             set.networks
                 .push(IpNet::new(host.addr(), bits.unwrap_or(host.prefix_len())).ok()?);
-            // Flags, such as `nomatch`.
+            // An entry with flags, such as `nomatch`, makes the set inexact.
             set.is_exact &= find(entry, &[8]).is_none();
         }
         Some(set)
@@ -190,7 +201,8 @@ fn element(listed: &[u8]) -> ListedElement {
     }
 }
 
-/// Each interval ends just before the next boundary.
+/// Converts the boundary elements of an interval set into ranges. Each range ends just before the
+/// next boundary.
 fn intervals(mut boundaries: Vec<ListedElement>) -> Vec<ListedElement> {
     boundaries.sort_by(|one, other| {
         one.first
