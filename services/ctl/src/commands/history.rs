@@ -1,4 +1,4 @@
-//! `berthctl history`
+//! Implements `berthctl history`, which lists the changes that were made to the ledger.
 
 mod export;
 mod follow;
@@ -71,7 +71,8 @@ pub struct History {
     /// Only changes made by this caller: admin/ada, ada, or a role such as operator
     #[arg(long, value_name = "CALLER", value_parser = not_empty)]
     by: Option<String>,
-    /// Also show internal bookkeeping: records of deleted pods (tombstones), request ids, allocations, warm addresses, cloud jobs, sessions and the steps of imports
+    /// Also show internal bookkeeping: records of deleted pods (tombstones), request ids,
+    /// allocations, warm addresses, cloud jobs, sessions and the steps of imports
     #[arg(short, long)]
     verbose: bool,
     /// Keep printing new events as they happen
@@ -82,7 +83,8 @@ pub struct History {
 }
 
 impl History {
-    /// The newest that match, or page after page from the oldest on.
+    /// Returns the newest matching events. With `--all`, prints all matching events instead, page
+    /// by page from the oldest.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         if self.words.is_some() || self.eni.is_some() {
             session.check_release("ignore --words and --eni").await?;
@@ -93,13 +95,15 @@ impl History {
             return export::export(pages).await;
         }
         let mut events = pages.newest(if self.all { 1 } else { self.limit }).await?;
-        // With --follow, a start in the future is no mistake.
+        // Add hints that explain an empty result. Skip them if `--follow` is used with a start time
+        // in the future, which is a valid request.
         if !self.follow || pages.period.mistake().is_none() {
             hints::add(&pages, &mut events).await;
         }
         let mut limit = self.limit as usize;
         if self.all {
-            // `follow` reads all events itself, from the oldest on, and says which are no longer kept.
+            // With `--all --follow`, discard the events fetched so far. `follow` reads all events
+            // itself from the oldest, and reports which ones the server has pruned.
             let kept_since_wall_ms = events.answer.kept_since_wall_ms;
             events.answer = v1::ListHistoryResponse {
                 kept_since_wall_ms,
@@ -126,7 +130,8 @@ impl History {
             Some(Subject::Claim(claim)) => Some(("claim", claim.clone())),
             _ => None,
         };
-        // The timeline of one address, claim or ENI needs each of its changes.
+        // Hide internal bookkeeping events by default. Show them for a single address, claim or
+        // ENI, whose timeline needs every change.
         let is_brief =
             !(self.verbose || session.format().is_data() || only.is_some() || self.eni.is_some());
         let period = Period {
@@ -158,7 +163,8 @@ impl History {
         })
     }
 
-    /// Whoever looks for a refused pod looks here first, and it has no event.
+    /// Prints a hint if `pod` was refused an address. Users who look for such a pod try the history
+    /// first, but refusals are not recorded there.
     async fn note_refusals(&self, session: &Session, pod: &str) {
         let Ok(pod) = pod.parse::<PodName>() else {
             return;
@@ -169,7 +175,7 @@ impl History {
             stale: self.freshness.stale,
             ..Default::default()
         };
-        // It is only a hint, and older servers do not know the call.
+        // Ignore errors, because this is only a hint and older servers do not support the call.
         let answer = session.client().list_refused_pods(request).await;
         for one in answer.unwrap_or_default().pods {
             let (node, reason, count) = (one.node, one.reason, one.count);

@@ -1,4 +1,5 @@
-//! `berthctl holdings`
+//! Implements `berthctl holdings`, which lists which pod, claim or reservation held each address,
+//! and from when to when.
 
 pub mod pages;
 
@@ -17,7 +18,8 @@ use crate::session::Session;
 use crate::time::{self, Moment};
 use pages::Pages;
 
-/// Up to so many are sorted. A longer answer is printed as it is read.
+/// The maximum number of rows that are sorted before printing. A longer result is printed unsorted,
+/// as it arrives.
 const SORTED_MAX: usize = 10_000;
 
 const EXAMPLES: &str = "\
@@ -61,7 +63,8 @@ impl Holdings {
         }
         let request = self.into_request(period)?;
         let listing = session.listing();
-        // A period such as "1h ago" moves all the time, which --watch would take for a change.
+        // Omit the period from the output with `--watch`. A relative time such as "1h ago" moves
+        // constantly, which would count as a change on every refresh.
         let shown = |end: Option<Moment>| end.filter(|_| !listing.watch).map(Moment::rfc3339);
         let mut answer = holding::Holdings {
             since: shown(period.since),
@@ -111,7 +114,8 @@ impl Holdings {
     }
 }
 
-/// Adds what passes the filters of the next page, and returns the page's length.
+/// Reads the next page, and adds the entries that pass the filters to `answer`. Returns the number
+/// of entries on the page before filtering.
 async fn read(
     session: &Session,
     pages: &mut Pages<'_>,
@@ -165,7 +169,7 @@ async fn stream(
     Ok(Printed::default())
 }
 
-/// Returns the request that asks why a listing is empty.
+/// Builds the request that asks the server for hints on why `request` returned no results.
 pub fn question(request: v1::ListHoldingsRequest) -> v1::ListHintsRequest {
     v1::ListHintsRequest {
         address: request.address,

@@ -1,4 +1,5 @@
-//! `berthctl identity`: the names in callers' certificates, and which are revoked.
+//! Implements `berthctl identity`, which lists, revokes and restores the identities in clients'
+//! certificates.
 
 use berth_proto::v1;
 use clap::{Args, Subcommand};
@@ -10,15 +11,17 @@ use crate::output::Document;
 use crate::output::view::List;
 use crate::session::{PAGE_SIZE, Session};
 
-/// What can be done with identities.
+/// The subcommands of `berthctl identity`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Revoke all certificates with a name, including future ones, or a single certificate. Open connections are closed
+    /// Revoke all certificates with a name, including future ones, or a single certificate. Open
+    /// connections are closed
     #[command(
         after_help = "Examples:\n  berthctl identity revoke admin/bob --reason 'has left'\n  berthctl identity revoke node/worker-1 --serial 5F3A09"
     )]
     Revoke(Target),
-    /// Undo the revocation of a name (including a removed node's certificates), or of one serial number
+    /// Undo the revocation of a name (including a removed node's certificates), or of one serial
+    /// number
     #[command(after_help = "Example:\n  berthctl identity restore admin/bob")]
     Restore(Target),
     /// List what is revoked, and which certificate each node uses
@@ -26,12 +29,13 @@ pub enum Command {
     List(Freshness),
 }
 
-/// An identity, or one of its certificates.
+/// The arguments that select an identity, or one of its certificates.
 #[derive(Debug, Args)]
 pub struct Target {
     /// Role and name, as the history shows them: admin/bob, node/worker-1
     name: String,
-    /// Only this certificate, as `openssl x509 -noout -serial` or `berthctl identity list` prints it
+    /// Only this certificate, as `openssl x509 -noout -serial` or `berthctl identity list` prints
+    /// it
     #[arg(long, value_name = "HEX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     serial: Option<String>,
     #[command(flatten)]

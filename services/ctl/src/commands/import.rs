@@ -1,4 +1,5 @@
-//! Taking over what another plugin has given.
+//! Implements `berthctl import`, which takes over addresses that another plugin or tool has
+//! assigned.
 
 mod csv;
 mod host_local;
@@ -14,7 +15,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// Where the addresses are taken over from.
+/// The subcommands of `berthctl import`, one for each source of addresses.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Csv(csv::Csv),
@@ -24,7 +25,7 @@ pub enum Command {
     Terway(terway::Terway),
 }
 
-/// What the imports from Kubernetes share.
+/// The options that all imports from Kubernetes share.
 #[derive(Debug, Args)]
 pub struct Options {
     /// Change nothing, and list every duplicate, leak and conflict. Works before Berth is installed
@@ -41,7 +42,8 @@ pub struct Options {
 // === impl Command ===
 
 impl Command {
-    /// A dry run without Berth, which may not be installed yet; none = this is no such dry run.
+    /// Runs a dry run that needs no Berth server, for use before Berth is installed. Returns `None`
+    /// if the command is not a dry run that supports this.
     pub fn audit(&self) -> Option<Result<Box<dyn Document>, Error>> {
         match self {
             Self::Whereabouts(command) if command.options.dry_run => Some(command.audit(None)),
@@ -50,7 +52,7 @@ impl Command {
         }
     }
 
-    /// Runs the verb.
+    /// Runs the chosen import.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self {
             Self::Csv(command) => command.run(session).await,

@@ -1,4 +1,5 @@
-//! `berthctl history --all`
+//! Implements `berthctl history --all`, which prints every matching event, streaming the output if
+//! there are many.
 
 use berth_conventions::output::note;
 
@@ -10,9 +11,11 @@ use crate::output::Document;
 use crate::output::pieces::{Printed, Writer, note_interruption};
 use crate::output::view::event::{BOOKKEEPING, Events};
 
-/// Up to so many are printed at once, in columns of one width.
+/// The number of events to buffer before printing starts. A result up to this size is printed at
+/// once, so that its columns are aligned.
 const HELD_EVENTS: usize = 1_000;
-/// From here on, whoever needs all events in memory is told so.
+/// The number of events at which a warning about memory use is printed, if sorting or paging
+/// requires keeping all events in memory.
 const MANY_EVENTS: usize = 100_000;
 
 pub(super) async fn export(mut pages: Pages<'_>) -> Result<Box<dyn Document>, Error> {

@@ -1,4 +1,5 @@
-//! `berthctl history --follow`. It asks for pages, so it keeps its filters and its place when the leader changes.
+//! Implements `berthctl history --follow`. It polls for pages instead of opening a stream, so that
+//! it keeps its filters and its position when the leader changes.
 
 use std::time::Duration;
 
@@ -10,17 +11,19 @@ use crate::output::view::event::{BOOKKEEPING, Events, Followed};
 use crate::output::{Document, note_left_out};
 use crate::time::Moment;
 
+/// The pause between polls for new events.
 const PAUSE: Duration = Duration::from_millis(300);
+/// The additional pause before retrying while the servers are unavailable.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(2);
 
-/// Prints the first events and all after them, until nobody reads any more.
+/// Prints the events in `first`, and then each new event as it happens, until stdout is closed.
 pub(super) async fn follow(
     mut pages: Pages<'_>,
     first: Events,
 ) -> Result<Box<dyn Document>, Error> {
     let session = pages.session;
     pages.request.after_revision = first.answer.revision;
-    // Said once, for all that is to come.
+    // Print the notes about omitted events only once, since they also apply to all later output.
     let mut left_out = first.left_out();
     if pages.is_brief && !first.hides() {
         left_out.push(BOOKKEEPING.into());

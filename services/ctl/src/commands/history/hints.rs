@@ -1,4 +1,4 @@
-//! Says why no event matches.
+//! Produces hints that explain why a history query matched no events.
 
 use berth_proto::v1;
 use berth_proto::v1::list_history_request::Subject;
@@ -9,7 +9,8 @@ use crate::commands::holdings::question;
 use crate::commands::options::holders::holdings_request;
 use crate::output::view::event::Events;
 
-/// Does nothing if there is an event.
+/// Adds hints to `events` that explain why the result is empty. Does nothing if there is at least
+/// one event.
 pub(super) async fn add(pages: &Pages<'_>, events: &mut Events) {
     if !events.answer.groups.is_empty() {
         return;

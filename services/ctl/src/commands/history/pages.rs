@@ -1,4 +1,5 @@
-//! Reads the history page by page, and keeps what passes the filters.
+//! Reads the history from the server page by page, and keeps the events that pass the user's
+//! `--filter` options.
 
 use berth_proto::v1;
 
@@ -7,30 +8,34 @@ use crate::error::Error;
 use crate::output::view::event::Events;
 use crate::session::{PAGE_SIZE, Session};
 
-/// One question, and how far it is answered.
+/// A history query, together with the position up to which its results have been read.
 #[derive(Clone)]
 pub(super) struct Pages<'a> {
     pub session: &'a Session,
     pub request: v1::ListHistoryRequest,
-    /// All names and addresses that were asked for, including the request's subject.
+    /// All names and addresses that the user asked for, including the one that was chosen as the
+    /// request's subject.
     pub holders: v1::HolderFilter,
-    /// As it was typed. Filters may narrow the request's.
+    /// The time period as the user specified it. The period in `request` may be narrower, because
+    /// of filters on the time.
     pub period: Period,
-    /// See [`Events::only`].
+    /// The kind and name of the single address or claim that the query is about, if any. See
+    /// [`Events::only`].
     pub only: Option<(&'static str, String)>,
-    /// See [`Events::is_brief`].
+    /// True if internal bookkeeping should be hidden in the output. See [`Events::is_brief`].
     pub is_brief: bool,
 }
 
 impl Pages<'_> {
-    /// The newest so many that match, oldest first. A search may take many pages.
+    /// Returns the newest `limit` matching events, oldest first. Finding them may take many pages.
     pub async fn newest(&self, limit: u32) -> Result<Events, Error> {
         let (mut pages, limit) = (self.clone(), limit as usize);
         pages.request.newest_first = true;
         let is_filtered = !self.session.listing().filters().is_empty();
         let mut all = self.events(Default::default());
         loop {
-            // The server cannot decide every filter, so a whole page may yield one event.
+            // Request full pages if there are filters. The server cannot evaluate every filter, so
+            // a whole page may contain only one match.
             let missing = (limit - all.answer.groups.len()) as u32;
             pages.request.page_size = if is_filtered { PAGE_SIZE } else { missing };
             let mut page = pages.passing(pages.fetch().await?)?.answer;
@@ -52,7 +57,9 @@ impl Pages<'_> {
         }
     }
 
-    /// The next page from the oldest on, and whether more is there already. Release 0.1.0 gives no page tokens.
+    /// Fetches the next page in chronological order, and returns it with a flag that is true if
+    /// more events are already available. It also tracks the last revision, because servers of
+    /// release 0.1.0 return no page tokens.
     pub async fn next(&mut self) -> Result<(Events, bool), Error> {
         let page = self.fetch().await?;
         let before = self.request.after_revision;

@@ -1,4 +1,5 @@
-//! Hands `--filter` to the server, so that it sends few events that fail. The filters are applied to its answer all the same.
+//! Translates `--filter` options into conditions that the server can evaluate, so that it sends
+//! fewer non-matching events. The filters are still applied to the response.
 
 use berth_address::parse;
 use berth_proto::v1;
@@ -6,7 +7,7 @@ use berth_proto::v1;
 use crate::output::listing::Filter;
 use crate::time;
 
-/// Those that `ListHistory` takes conditions on.
+/// The event fields on which the `ListHistory` call accepts conditions.
 const FIELDS: [&str; 9] = [
     "cause",
     "reason",
@@ -18,17 +19,20 @@ const FIELDS: [&str; 9] = [
     "before",
     "after",
 ];
-/// The server's limits.
+/// The maximum number of conditions that the server accepts in one request.
 const CONDITIONS_MAX: usize = 16;
+/// The maximum length of a condition that the server accepts.
 const CONDITION_BYTES_MAX: usize = 512;
 
-/// Whether a filter asks for some value of one of these columns. What is asked for by name is not hidden as bookkeeping.
+/// Returns true if a non-negated filter applies to one of `columns`. Events that the user
+/// explicitly filters for must not be hidden as internal bookkeeping.
 pub(super) fn asks_for(filters: &[Filter], columns: &[&str]) -> bool {
     let mut positive = filters.iter().filter(|one| !one.operator.starts_with('!'));
     positive.any(|one| columns.iter().any(|column| one.is_on(column)))
 }
 
-/// Adds to the request only what every event that passes the filters meets.
+/// Narrows `request` using `filters`. Only adds conditions that every event which passes the
+/// filters also meets, so that no match is lost.
 pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
     let conditions = filters.iter().filter_map(condition);
     let conditions = conditions.filter(|one| one.len() <= CONDITION_BYTES_MAX);
@@ -44,12 +48,14 @@ pub(super) fn narrow(request: &mut v1::ListHistoryRequest, filters: &[Filter]) {
 fn condition(filter: &Filter) -> Option<String> {
     let field = FIELDS.into_iter().find(|field| filter.is_on(field))?;
     let value = &filter.value;
-    // `=` also finds an address in a range, and "yes" by "true".
+    // The `=` filter also matches an address inside a range, and treats "yes" and "true" as equal.
+    // Such values cannot be passed to the server as text.
     let is_text =
         parse::ranges(value).is_err() && !["yes", "no", "true", "false"].contains(&value.as_str());
     let operator = match filter.operator {
         "~" | "=~" => "~",
-        // And a pod without its namespace.
+        // Use a substring match for `=`, because it also matches a pod name that is given without
+        // its namespace.
         "=" | "==" if is_text => "~",
         "!=" if !value.contains(',') => "!=",
         "!~" => "!~",

@@ -1,4 +1,5 @@
-//! Who already held an address when a period began. No event of the period says so.
+//! Finds the pods and claims that already held an address at the start of a history query's period.
+//! The events within the period do not show them.
 
 use std::time::{Duration, Instant};
 
@@ -17,23 +18,28 @@ use crate::output::view::moment;
 use crate::session::Session;
 use crate::time::Moment;
 
-/// Those who have left since are found in all events up to today, however short the period is.
+/// The time limit for finding who held addresses at the start of the period. The search can be slow
+/// even for a short period, because finding holders that have left since requires scanning all
+/// events up to the present.
 const SEARCH_TIME: Duration = Duration::from_secs(5);
 
+/// A search for the pods and claims that held an address at the start of a history query's period.
 pub(super) struct Standing<'a> {
     session: &'a Session,
-    /// None = the answer names no holders.
+    /// The server's paged list of holders, or `None` if the output should not include any.
     pages: Option<holdings::Pages<'a>>,
     start: Moment,
-    /// The user chose the start. Otherwise it is that of the kept history.
+    /// True if the user specified the start time. Otherwise the start is the beginning of the
+    /// retained history.
     is_asked: bool,
-    /// No further page is asked for after it.
+    /// The time after which no further pages are requested, if there is a limit.
     deadline: Option<Instant>,
     left_out: Vec<String>,
 }
 
 impl<'a> Standing<'a> {
-    /// The holders that belong before these first events.
+    /// Prepares the search for the holders to show before `events`, which are the first events of
+    /// the query `asked`.
     pub fn before(asked: &Pages<'a>, events: &Events) -> Self {
         let Pages {
             session,
@@ -52,7 +58,8 @@ impl<'a> Standing<'a> {
             left_out: Vec::new(),
         };
         let has_start = standing.is_asked || start.0 > 0 && !events.answer.more;
-        // A holding has no caller, words or revision.
+        // Skip the search if the query filters by caller or by words, or prints only revisions,
+        // because a holder's record has none of these.
         let is_about_events =
             !request.by.is_empty() || !request.words.is_empty() || session.format() == Format::Name;
         if !has_start || is_about_events || period.mistake().is_some() {
@@ -62,7 +69,8 @@ impl<'a> Standing<'a> {
             return standing;
         }
         let wanted = v1::ListHoldingsRequest {
-            // With those that the period's first millisecond ended.
+            // Start one millisecond early, to include the holders that lost their address in the
+            // period's first millisecond.
             from_wall_ms: standing.start.0 - 1,
             until_wall_ms: standing.start.0,
             stale: request.stale,
@@ -92,7 +100,8 @@ impl<'a> Standing<'a> {
         self.pages.as_ref().is_none_or(holdings::Pages::is_read)
     }
 
-    /// The next ones that pass the filters: at least so many, or all that are left, or those found by the deadline.
+    /// Reads the next holders that pass the filters. Stops once at least `count` were found, none
+    /// are left, or the deadline has passed.
     pub async fn read(&mut self, count: usize) -> Result<Vec<v1::Holding>, Error> {
         let mut found = Vec::new();
         while found.len() < count
@@ -105,7 +114,8 @@ impl<'a> Standing<'a> {
             match pages.next().await.map_err(Error::from) {
                 Ok(None) => break,
                 Ok(Some(page)) => {
-                    // Among lost events, the holders may have been others.
+                    // Warn if events were lost or a clock was wrong at the start of the period,
+                    // because the real holders may then have been different.
                     let lost = page.gaps.iter().filter(|gap| {
                         is_first && ["recovery", "clock"].contains(&gap.cause.as_str())
                     });
@@ -136,7 +146,8 @@ impl<'a> Standing<'a> {
         Ok(found)
     }
 
-    /// JSON and YAML get a list beside the events. The other formats have only rows, so they get further ones.
+    /// Adds the holders in `found` to the output. JSON and YAML get them as a separate list. The
+    /// other formats only have rows, so the holders are inserted as extra rows before the events.
     pub fn add(&self, found: Vec<v1::Holding>, events: &mut Events) {
         events.left_out.clone_from(&self.left_out);
         events.hints.retain(|hint| !self.left_out.contains(hint));
@@ -152,7 +163,8 @@ impl<'a> Standing<'a> {
         }
     }
 
-    /// Reads and adds at most so many. Only `usize::MAX` waits for a long search.
+    /// Reads at most `limit` holders and adds them to `events`. The search is stopped after
+    /// `SEARCH_TIME`, unless `limit` is `usize::MAX`.
     pub async fn add_up_to(mut self, limit: usize, events: &mut Events) -> Result<(), Error> {
         self.deadline = (limit < usize::MAX).then(|| Instant::now() + SEARCH_TIME);
         let mut found = self.read(limit.saturating_add(1)).await?;
@@ -172,7 +184,8 @@ impl<'a> Standing<'a> {
     }
 }
 
-/// Whether a filter rejects a cell that all holders' rows share, so that the search can be saved.
+/// Returns true if a filter rejects a value that every row for an initial holder has. The search
+/// for those holders can then be skipped.
 fn hides_all(filters: &[Filter], start: Moment) -> bool {
     let time = moment(start.0);
     let shared = [

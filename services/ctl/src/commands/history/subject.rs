@@ -1,4 +1,5 @@
-//! Chooses the index that answers a question. Released servers know only one exact subject and a namespace.
+//! Chooses the server-side index that answers a history query. Older servers only support one exact
+//! subject (such as an address or a pod) plus a namespace, so that form is used where possible.
 
 use std::mem::take;
 use std::net::IpAddr;
@@ -9,7 +10,8 @@ use berth_proto::v1::list_history_request::Subject;
 use crate::commands::allocation::pod::PodName;
 use crate::commands::claim;
 
-/// Returns a request for these holders' events, and completes the name of a claim that becomes its subject.
+/// Builds the request for the events that match `holders` and `eni`. If a claim becomes the
+/// request's subject, its name in `holders` is expanded to the full name.
 pub(super) fn request(
     holders: &mut v1::HolderFilter,
     eni: Option<String>,
@@ -23,7 +25,8 @@ pub(super) fn request(
     if let Some(Subject::Claim(name)) = &subject {
         holders.claim.clone_from(name);
     }
-    // A vSwitch's index has only its settings, which match no other option.
+    // Use the vSwitch as the subject only if no other option was given. Its index contains only
+    // changes to its settings, which would match no other option.
     let only_vswitch = v1::HolderFilter {
         vswitch: holders.vswitch.clone(),
         ..Default::default()
@@ -39,7 +42,8 @@ pub(super) fn request(
     }
 }
 
-/// Removes the most selective field that an index can look up. The indexes of pods and claims compare letter case.
+/// Removes the most selective field that a server index can look up from `rest`, and returns it as
+/// the subject. Pod and claim names must be exact, because their indexes are case-sensitive.
 fn take_subject(rest: &mut v1::HolderFilter) -> Option<Subject> {
     if rest.address.parse::<IpAddr>().is_ok() {
         return Some(Subject::Address(take(&mut rest.address)));
@@ -61,7 +65,8 @@ fn is_literal(name: &str) -> bool {
     !name.is_empty() && !name.contains(['*', '?'])
 }
 
-/// Kubernetes' names have no capitals, but a claim's key may.
+/// Returns true if `name` can be looked up in a case-sensitive index. It must have no wildcards,
+/// and no uppercase letters except in a claim's key, since Kubernetes names are lowercase.
 fn is_exact(name: &str) -> bool {
     let before_key = name.split('=').next().unwrap_or(name);
     is_literal(name) && !before_key.contains(char::is_uppercase)

@@ -1,4 +1,5 @@
-//! Reads holdings page by page, and asks why there are none.
+//! Helpers for listing holdings (the periods in which a pod, claim or reservation held an address),
+//! and for explaining an empty result.
 
 use berth_address::parse;
 use berth_client::Error as CallError;
@@ -9,10 +10,10 @@ use crate::error::Error;
 use crate::output::view::holding::with_local_times;
 use crate::session::Session;
 
-/// A listing of holdings that is being read.
+/// A paged `ListHoldings` query that is being read from the server.
 pub type Pages<'a> = berth_client::Pages<'a, v1::ListHoldingsRequest>;
 
-/// Oldest first, then by address.
+/// Sorts the records of who held an address by start time, and then by address.
 pub fn sort(holdings: &mut [v1::Holding]) {
     holdings.sort_by_cached_key(|one| {
         let ranges = parse::ranges(&one.address).ok();
@@ -25,16 +26,18 @@ pub fn sort(holdings: &mut [v1::Holding]) {
     });
 }
 
-/// "10.0.3.7/24" is one address, as in `whohas`. Any other text is the server's to judge.
+/// Converts an address with a prefix length, such as "10.0.3.7/24", to the plain address, as
+/// `whohas` does. Any other text is returned unchanged for the server to validate.
 pub fn plain_address(text: String) -> String {
-    // The first address of a /31 or /127 is a host's too, but the text names both.
+    // Keep a CIDR that denotes several addresses. This matters for a /31 or /127, whose first
+    // address would otherwise be parsed as a single host.
     if parse::ranges(&text).is_ok_and(|ranges| ranges.iter().any(|range| range.size() > 1)) {
         return text;
     }
     parse::address(&text).map_or(text, |address| address.to_string())
 }
 
-/// Whether the server's release is older than the call.
+/// Returns true if the call failed because the server is too old to implement it.
 pub fn is_unknown_call(error: &Error) -> bool {
     matches!(
         error,
@@ -45,7 +48,8 @@ pub fn is_unknown_call(error: &Error) -> bool {
     )
 }
 
-/// The mistakes that the server finds in a question. The empty answer is true without them, so a failure is only a hint too.
+/// Asks the server for likely mistakes in a query that returned nothing. The hints are optional, so
+/// if this call fails, a generic hint is returned instead of an error.
 pub async fn hints(session: &Session, asked: v1::ListHintsRequest) -> Vec<String> {
     match session.client().list_hints(asked).await {
         Ok(answer) => answer.hints.iter().map(|hint| with_local_times(hint)).collect(),

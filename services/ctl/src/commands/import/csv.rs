@@ -1,4 +1,5 @@
-//! `berthctl import csv`: reads files into rows. The server decides what comes of each.
+//! Implements `berthctl import csv`, which parses spreadsheets into subnets, reservations and
+//! claims. The server decides whether each row is applied or refused.
 
 mod aws;
 mod collected;
@@ -52,20 +53,23 @@ only a CIDR becomes a subnet:
 Exports from NetBox, Infoblox, phpIPAM and AWS work too, as does the -o csv output of `vswitch list`, `reservation list` and `claim list`.
 Either all rows of all files are imported, or none. Nothing is deleted, and a second run changes nothing.";
 
-/// One value of a flag; clap would take `Vec<Vec<_>>` for groups of values.
+/// The ranges in one `--within` value. The alias is needed because clap would interpret
+/// `Vec<Vec<_>>` as groups of values.
 type Ranges = Vec<AddressRange>;
 
 /// Import subnets, reservations and fixed addresses from CSV files and Excel workbooks
 #[derive(Debug, Args)]
 #[command(visible_alias = "xlsx", after_help = EXAMPLES)]
 pub struct Csv {
-    /// Workbooks (.xlsx, .xls), or CSV files separated by commas, semicolons, tabs or bars; - is the standard input
+    /// Workbooks (.xlsx, .xls), or CSV files separated by commas, semicolons, tabs or bars; - is
+    /// the standard input
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Change nothing; show what would happen, and which rows would be refused and why
     #[arg(long)]
     dry_run: bool,
-    /// Read the column with this header as a field, such as cidr, address, owner, pod, description, tags.KEY or ignore; may be repeated
+    /// Read the column with this header as a field, such as cidr, address, owner, pod, description,
+    /// tags.KEY or ignore; may be repeated
     #[arg(long = "column", value_name = "HEADER=FIELD", value_parser = Mapping::parse)]
     columns: Vec<Mapping>,
     /// Read only this sheet of a workbook; may be repeated [default: all visible sheets]
@@ -80,16 +84,19 @@ pub struct Csv {
     /// The owner for new reservations whose CSV row names no owner
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
-    /// Leave an address free if its row has nothing else [default: only if the sheet lists its whole subnet]
+    /// Leave an address free if its row has nothing else [default: only if the sheet lists its
+    /// whole subnet]
     #[arg(long)]
     skip_bare_rows: bool,
     /// The Kubernetes cluster for claims whose CSV row names no cluster
     #[arg(long, value_name = "NAME", default_value = "default")]
     cluster: String,
-    /// The encoding of files that are not Unicode, such as gbk or windows-1251 [default: windows-1252]
+    /// The encoding of files that are not Unicode, such as gbk or windows-1251 [default:
+    /// windows-1252]
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
-    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by" and your user name]
+    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by"
+    /// and your user name]
     #[arg(long, value_name = "TEXT", value_parser = change::reason)]
     reason: Option<String>,
 }
@@ -102,7 +109,9 @@ fn encoding(name: &str) -> Result<&'static Encoding, String> {
     Encoding::for_label_no_replacement(name.as_bytes()).ok_or_else(unknown)
 }
 
-/// The servers limit the log's entry, which can be larger than the request.
+/// If the server rejected the import as too large, replaces its advice with a hint to use
+/// `--within`. This can happen despite the local size check, because the server limits the Raft log
+/// entry, which can be larger than the request.
 fn with_filter_hint(error: berth_client::Error) -> Error {
     let refusal = error.refusal().filter(|one| one.field == "rows");
     match refusal.and_then(|one| one.message.split_once("; split ")) {
@@ -112,7 +121,7 @@ fn with_filter_hint(error: berth_client::Error) -> Error {
 }
 
 impl Csv {
-    /// Reads all files, and sends their rows in one request.
+    /// Reads all files, and sends all their rows to the server in one request.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let collected = self.collect()?;
         let freshness = Freshness { stale: false };
@@ -121,7 +130,8 @@ impl Csv {
         let (reason, request_id) = (self.reason, None);
         let request = v1::ImportRowsRequest {
             reason: Change { reason, request_id }.reason_or_default(),
-            // The server still looks at the other rows, so that one run names all causes.
+            // If a row was already refused locally, send the other rows as a dry run, so that a
+            // single run reports all errors.
             dry_run: self.dry_run || all.rows.iter().any(|row| row.action == "refuse"),
             default_zone: self.zone,
             default_owner: self.owner.unwrap_or_default(),

@@ -1,9 +1,10 @@
-//! What is special in AWS' lists of subnets.
+//! Handles the specifics of subnet lists exported from AWS.
 
 use berth_address::{AddressRange, number, parse};
 use serde::Deserialize;
 
-/// AWS keeps the two addresses after the gateway for itself.
+/// Returns the range of the two addresses after the gateway, which AWS reserves in each subnet.
+/// Returns `None` if `cidr` is invalid or has fewer than 16 addresses.
 pub(super) fn kept_addresses(cidr: &str) -> Option<String> {
     let cidr = parse::network(cidr).ok()?;
     let first = number(cidr.network());
@@ -11,7 +12,8 @@ pub(super) fn kept_addresses(cidr: &str) -> Option<String> {
         .then(|| AddressRange::of(first + 2, first + 3).to_string())
 }
 
-/// The console shows a zone with its ID, as in `use1-az1 (us-east-1a)`. Nodes have the name.
+/// Extracts the zone name from text such as `use1-az1 (us-east-1a)`. The AWS console shows both the
+/// zone's ID and its name, but nodes are labelled with the name.
 pub(super) fn zone_name(text: &str) -> &str {
     match text.strip_suffix(')').and_then(|rest| rest.split_once('(')) {
         Some((id, name)) if id.contains("-az") => name.trim(),
@@ -20,13 +22,14 @@ pub(super) fn zone_name(text: &str) -> &str {
     }
 }
 
-/// The CIDRs in an `Ipv6CidrBlockAssociationSet`.
+/// Returns the CIDRs in the value of an `Ipv6CidrBlockAssociationSet` column.
 pub(super) fn associated_cidrs(text: &str) -> impl Iterator<Item = &str> {
     text.split(['"', '\''])
         .filter(|part| parse::network(part).is_ok())
 }
 
-/// `[{"Key": "team", "Value": "shop"}]`, also with Python's quotes.
+/// Parses AWS tags of the form `[{"Key": "team", "Value": "shop"}]`. Python-style single quotes are
+/// accepted too.
 pub(super) fn tags(text: &str) -> Result<impl Iterator<Item = (String, String)>, String> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]

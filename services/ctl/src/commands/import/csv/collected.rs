@@ -1,4 +1,5 @@
-//! Collects the rows of all files, merges those that name the same thing, and stops at the limit of one import.
+//! Collects the rows of all imported files, and merges rows that describe the same object. Stops
+//! with an error if the import exceeds the size limit.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Read;
@@ -17,26 +18,29 @@ use super::within::Within;
 use super::{free, prefixes};
 use crate::output::view::csv_import::Row;
 
-/// What the servers take at once.
+/// The maximum size of an import request that the servers accept.
 pub(super) const REQUEST_BYTES_MAX: usize = 896 * 1024;
-/// Of the report, which also has the rows that are skipped or refused.
+/// The maximum size of the import report in memory. Unlike the request, the report also contains
+/// the skipped and refused rows.
 const REPORT_BYTES_MAX: usize = 32 << 20;
-/// Of a reservation's owner, and of its comment.
+/// The maximum length of a reservation's owner, and of its comment.
 const TEXT_BYTES_MAX: usize = 256;
 pub(super) const SPLIT: &str = "nothing was imported; filter the rows with --within CIDR to the subnets that pods use, or import them in several parts that way";
 
+/// The rows that have been read from all files so far.
 #[derive(Default)]
 pub(super) struct Collected {
-    /// Without an entry if the row is refused, or merged into another.
+    /// Each report row with the object that it describes. The object is `None` if the row was
+    /// refused or was merged into another row.
     rows: Vec<(Row, Option<Entry>)>,
     pub notes: Vec<String>,
     within: Within,
-    /// Of all files, without headers.
+    /// The number of rows read from all files, not counting headers.
     rows_read: usize,
     rows_outside: usize,
-    /// The place of the first row of each subnet, range and claim.
+    /// Maps each subnet, range and claim to the index in `rows` of the first row that describes it.
     firsts: HashMap<String, usize>,
-    /// The names of all columns, in the form in which they are compared.
+    /// The names of all columns in all files, normalized for comparison.
     pub headers: HashSet<String>,
     implied: ImpliedValues,
     mentions: Mentions,
@@ -44,7 +48,8 @@ pub(super) struct Collected {
     report_bytes: usize,
 }
 
-/// A row's number in the request is its place in `rows`.
+/// The finished import request, with the rows and notes for the report. Each row number in
+/// `request` is an index into `rows`.
 #[derive(Default)]
 pub(super) struct Prepared {
     pub request: v1::ImportRowsRequest,
@@ -71,7 +76,8 @@ impl Collected {
         cluster: &str,
         mappings: &[Mapping],
     ) -> Result<(), Unreadable> {
-        // By Infoblox' object type. Any other file has one header.
+        // Keep one reader per Infoblox object type, since each type has its own header. Any other
+        // file has a single header, and so a single reader.
         let mut readers: BTreeMap<String, Reader> = BTreeMap::new();
         let (mut unused, mut other_types) = (Vec::new(), BTreeMap::<String, usize>::new());
         let rows_before = self.rows_read;
@@ -129,7 +135,9 @@ impl Collected {
         Ok(())
     }
 
-    /// `places`: the description of each column that has had an address.
+    /// Records the addresses that appeared in any cell read so far, for the later warning about
+    /// unreserved addresses. `places` caches the description of each column that has contained an
+    /// address.
     fn add_mentions(
         &mut self,
         file: &str,
@@ -229,13 +237,15 @@ impl Collected {
         let key = format!("{} {is_implied} {}", row.kind, row.name);
         let place = *self.firsts.entry(key).or_insert(self.rows.len());
         let Some((first_row, Some(first))) = self.rows.get_mut(place) else {
-            // An implied subnet may never be sent.
+            // Do not count a subnet that is only inferred from an address row, because it may never
+            // be sent.
             if !is_implied {
                 self.request_bytes += entry.size_bytes();
             }
             return self.push(row, Some(entry));
         };
-        // `vswitch list` has a line for each address family.
+        // Ignore an exact duplicate. The output of `vswitch list` has one line per address family,
+        // and both describe the same subnet.
         if *first == entry {
             self.report_bytes += size_of::<Row>();
             return;
@@ -264,7 +274,8 @@ impl Collected {
         self.rows.push((row, entry));
     }
 
-    /// `are_bare_rows_free`: the user has given `--skip-bare-rows`.
+    /// Resolves the collected rows against the `existing` subnets, and builds the import request.
+    /// `are_bare_rows_free` is true if the user passed `--skip-bare-rows`.
     pub fn finish(mut self, existing: &[v1::VSwitch], are_bare_rows_free: bool) -> Prepared {
         if self.rows_outside > 0 {
             self.notes.push(format!(
@@ -296,7 +307,8 @@ impl Collected {
     }
 }
 
-/// The inner error refuses only this row.
+/// Parses one row. An outer error aborts the whole file, while an inner error refuses only this
+/// row.
 fn read_row(
     sheet: &mut Sheet<impl Read>,
     reader: &mut Reader,
@@ -314,7 +326,8 @@ fn read_row(
     Ok(entries)
 }
 
-/// False if the two contradict each other.
+/// Merges `second` into `first`, which describes the same subnet or address range. Returns false if
+/// they conflict.
 fn merge(first: &mut Entry, second: Entry) -> bool {
     match (first, second) {
         (Entry::Implied(first, origin), Entry::Implied(second, other)) => {
@@ -344,7 +357,8 @@ fn merge(first: &mut Entry, second: Entry) -> bool {
     }
 }
 
-/// Adds the parts that the text lacks, and an ellipsis once no more fit.
+/// Appends each part of `more` that `text` does not contain yet. If a part would exceed the length
+/// limit, appends an ellipsis instead.
 fn append(text: &mut String, separator: &str, more: &str) {
     for part in more.split(separator).filter(|part| !part.is_empty()) {
         let room = TEXT_BYTES_MAX.saturating_sub(text.len());

@@ -1,21 +1,23 @@
-//! The names of columns: Berth's, NetBox's, phpIPAM's, AWS', what people call them, and `--column`.
+//! Maps column headers to fields. It recognizes the headers of Berth, NetBox, phpIPAM and AWS
+//! exports, common hand-written names, and mappings given with `--column`.
 
 use std::collections::HashSet;
 
 use super::infoblox::Object;
 
+/// The field that a column of an imported file contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Column {
     Name,
     Cidr,
     Ipv4Cidr,
     Ipv6Cidr,
-    /// AWS' list of a subnet's IPv6 CIDRs.
+    /// The list of a subnet's IPv6 CIDRs in an AWS export.
     Ipv6Associations,
     Mask,
-    /// Infoblox' list of gateways.
+    /// The list of a subnet's gateways in an Infoblox export.
     Routers,
-    /// Infoblox marks rows to delete with `D`.
+    /// Infoblox's import action column, in which `D` marks a row for deletion.
     ImportAction,
     Gateway,
     Ipv4Gateway,
@@ -35,7 +37,7 @@ pub(super) enum Column {
     OutsideRouters,
     Namespaces,
     Tags,
-    /// One tag, whose key the header names.
+    /// A single tag, whose key is the column's header.
     Tag,
     Address,
     Last,
@@ -51,12 +53,14 @@ pub(super) enum Column {
     Cluster,
     Policy,
     SecurityGroups,
-    /// What an export has counted or noted about the moment. Nobody misses it.
+    /// A computed or transient value in an export, such as a count or a state. It is ignored
+    /// without a warning.
     Derived,
     Unknown,
 }
 
-/// Without spaces and punctuation, in small letters.
+/// The recognized headers for each field, separated by spaces. They are written in lowercase,
+/// without spaces or punctuation.
 const NAMES: &[(Column, &str)] = &[
     (Column::Name, "name subnetname"),
     (Column::Cidr, "cidr prefix subnet subnetcidr networkaddress"),
@@ -74,7 +78,8 @@ const NAMES: &[(Column, &str)] = &[
     (Column::CloudId, "cloudid"),
     (Column::Fencing, "fencing"),
     (Column::AutoAssign, "autoassign"),
-    // Only with the prefix: another tool's "Interface" or "Announce" means something else.
+    // Recognize these columns only with the `outside` prefix, because "Interface" or "Announce"
+    // means something else in other tools' exports.
     (Column::Masquerade, "outsidemasquerade"),
     (Column::MasqueradeExempt, "outsidemasqueradeexempt"),
     (Column::Announce, "outsideannounce"),
@@ -114,7 +119,8 @@ const NAMES: &[(Column, &str)] = &[
     ),
 ];
 
-/// These count only if no column has one of the names above for the same field.
+/// Fallback headers for some fields. They are used only if no other column of the file has one of
+/// the headers in `NAMES` for the same field.
 const OTHER_NAMES: &[(Column, &str)] = &[
     (Column::Cidr, "cidrblock"),
     (Column::Ipv6Cidr, "ipv6cidrblock"),
@@ -127,17 +133,17 @@ const OTHER_NAMES: &[(Column, &str)] = &[
     ),
 ];
 
-/// A column of a file.
+/// A column's header in an imported file, with the field that it was mapped to.
 #[derive(Clone, Debug)]
 pub(super) struct Heading {
     pub column: Column,
-    /// As it is written.
+    /// The header's text, as it is written in the file.
     pub text: String,
-    /// The field that `--column` gives it.
+    /// The field name that a `--column` option assigned to this column, if any.
     mapped_to: Option<String>,
 }
 
-/// One `--column HEADER=FIELD`.
+/// A parsed `--column HEADER=FIELD` option.
 #[derive(Clone, Debug)]
 pub(super) struct Mapping {
     pub header: String,
@@ -160,7 +166,8 @@ impl Mapping {
                 field,
             })
         };
-        // FIELD=HEADER is understood too, unless the header is also a field's name.
+        // Also accept the reverse order, FIELD=HEADER, unless the header is itself the name of a
+        // field.
         let found = text
             .rsplit_once('=')
             .and_then(|(left, right)| mapping(left, right).or_else(|| mapping(right, left)));
@@ -168,7 +175,8 @@ impl Mapping {
     }
 }
 
-/// Without spaces and punctuation, in small letters.
+/// Normalizes `text` for comparison, by converting it to lowercase and removing everything but
+/// letters and digits.
 pub(super) fn comparable(text: &str) -> String {
     text.to_lowercase()
         .chars()
@@ -176,7 +184,8 @@ pub(super) fn comparable(text: &str) -> String {
         .collect()
 }
 
-/// "IP address (v4)" and "Owner *" are their first words.
+/// Normalizes a header for comparison, and drops anything from an opening parenthesis on. For
+/// example, "IP address (v4)" becomes "ipaddress" and "Owner *" becomes "owner".
 pub(super) fn letters(text: &str) -> String {
     comparable(text.split('(').next().unwrap_or_default())
 }
@@ -189,7 +198,8 @@ fn named(table: &[(Column, &str)], text: &str) -> Option<Column> {
     found.map(|(column, _)| *column)
 }
 
-/// What each cell of a header row means.
+/// Determines which field each column contains, from the `cells` of a header row and the user's
+/// `--column` mappings.
 pub(super) fn header(
     cells: &[String],
     object: Option<Object>,
@@ -220,7 +230,8 @@ pub(super) fn header(
             Column::Unknown => named(OTHER_NAMES, &one.text)
                 .filter(|column| !present.contains(column))
                 .unwrap_or(Column::Unknown),
-            // These take any number of columns. Of other fields, the mapped column replaces the usual one.
+            // These fields can come from several columns at once. For any other field, a column
+            // mapped with `--column` replaces the column that has the usual header.
             Column::Description
             | Column::Host
             | Column::Tag
@@ -251,7 +262,8 @@ impl Heading {
         }
     }
 
-    /// Whether a header with this column can say what its rows are.
+    /// Returns true if this column identifies what a row describes: an address, a subnet or a pod.
+    /// A header row needs at least one such column.
     pub fn is_key(&self) -> bool {
         use Column::{Address, Cidr, Ipv4Cidr, Ipv6Cidr, Network, Pod};
         matches!(
@@ -260,7 +272,8 @@ impl Heading {
         )
     }
 
-    /// Whether it is one of AWS' columns that earlier releases ignored.
+    /// Returns true if this is one of the AWS-specific columns, which earlier releases of berthctl
+    /// ignored.
     pub fn is_aws_only(&self) -> bool {
         let names = [
             "availabilityzone",
@@ -270,13 +283,15 @@ impl Heading {
             "ipv6cidrblock",
             "ipv6cidrblockassociationset",
         ];
-        // This runs for each row, so it must not read a huge name.
+        // Check the length first. This runs for every row, so it must not normalize a huge header
+        // each time.
         self.mapped_to.is_none()
             && self.text.len() <= 64
             && names.contains(&letters(&self.text).as_str())
     }
 
-    /// "team" of `TAGS.TEAM`, "site" of `Site`.
+    /// Returns the tag key for this column, such as "team" for the header `TAGS.TEAM` or "site" for
+    /// `Site`.
     pub fn tag_key(&self) -> String {
         let lower = self.mapped_to.as_ref().unwrap_or(&self.text).to_lowercase();
         let key = ["tags.", "tag:", "ea-"]

@@ -1,4 +1,5 @@
-//! Values that differ from their subnet's, and get a warning. Earlier releases ignored these columns, so a refusal would break their files.
+//! Warns about values in a row that differ from the settings of its subnet. They are not errors,
+//! because earlier releases ignored these columns, and files that worked then must still import.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +10,8 @@ use super::entry::Entry;
 use super::prefixes::{Rows, existing_spans, span, spans};
 use crate::output::view::csv_import::Row;
 
-/// Leaves out what a list from AWS adds to a row, if the existing subnet does not match it.
+/// Drops the AWS-specific settings (such as the zone and the reserved addresses) from each subnet
+/// row that conflicts with an existing subnet. Returns a warning for each such row.
 pub(super) fn keep_existing(rows: &mut Rows, existing: &[v1::VSwitch]) -> Vec<String> {
     let by_prefix: HashMap<_, _> = existing
         .iter()
@@ -61,12 +63,14 @@ fn aws_difference(
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-/// The first address row that names each CIDR, gateway and zone.
+/// Maps each combination of CIDR, gateway and zone found in address rows to the first row that
+/// contains it.
 #[derive(Default)]
 pub(super) struct ImpliedValues(BTreeMap<[String; 3], String>);
 
 impl ImpliedValues {
-    /// Returns the bytes that this adds.
+    /// Records the CIDR, gateway and zone that an address row states. Returns the approximate
+    /// memory used for that, which is 0 if they were already recorded.
     pub fn add(&mut self, row: &Row, settings: &v1::CreateVSwitchRequest) -> usize {
         let key = match settings.ipv4_cidr.is_empty() {
             false => [&settings.ipv4_cidr, &settings.ipv4_gateway, &settings.zone],
@@ -82,7 +86,8 @@ impl ImpliedValues {
         bytes
     }
 
-    /// Names the gateways and zones that their subnets will not have.
+    /// Returns a warning for each gateway or zone in an address row that differs from the one that
+    /// its subnet will have.
     pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
         let new = rows
             .iter()
@@ -99,7 +104,8 @@ impl ImpliedValues {
                 [&one.ipv6_cidr, &one.ipv6_gateway, &one.zone],
             ]
         });
-        // An existing subnet replaces its row.
+        // Insert the existing subnets last, so that their settings override those of an imported
+        // row for the same subnet.
         let mut subnets = BTreeMap::new();
         subnets.extend(new.chain(old).filter_map(|values| {
             span(values[0]).map(|prefix| (prefix.first, (prefix.last, values)))

@@ -1,4 +1,4 @@
-//! One row as a subnet, a reservation or a claim.
+//! Converts one row of an imported file to a subnet, a reservation or a claim.
 
 mod cells;
 mod date;
@@ -21,15 +21,16 @@ use implied::{Around, Origin};
 use reservation::reservations;
 use subnet::{label, subnet};
 
-/// What a row stands for.
+/// An object that a row of an imported file describes.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Entry {
     Subnet {
         request: Box<v1::ImportSubnetRequest>,
-        /// Of a row from AWS: the same without AWS' own columns and exclusions.
+        /// For a row from an AWS export, the same request without the AWS-specific columns and
+        /// exclusions.
         without_aws: Option<Box<v1::ImportSubnetRequest>>,
     },
-    /// The subnet around an address row.
+    /// A subnet that has no row of its own, but is inferred from an address row or a title.
     Implied(Box<v1::CreateVSwitchRequest>, Origin),
     Reservation(Reservation),
     Claim(v1::ImportClaimRequest),
@@ -37,7 +38,7 @@ pub(super) enum Entry {
         kind: &'static str,
         name: String,
         cause: String,
-        /// The CIDRs, if it is a subnet.
+        /// The subnet's CIDRs if the skipped row describes a subnet, and otherwise empty.
         prefixes: Vec<AddressRange>,
     },
 }
@@ -46,18 +47,20 @@ pub(super) enum Entry {
 pub(super) struct Reservation {
     pub request: v1::ImportReservationRequest,
     pub range: AddressRange,
-    /// It names an owner, and no role, VRF or section that would explain a second one.
+    /// True if the row names an owner, and has no role, VRF or section that could explain a second
+    /// owner of the same address.
     pub is_exclusive: bool,
     pub is_dns_record: bool,
-    /// Its mask is that of a loopback or a point-to-point link.
+    /// True if the row's mask is that of a loopback address or a point-to-point link.
     pub is_link: bool,
-    /// Whether the row has a single address, no status, and no text in a column that is not imported.
+    /// True if the row has a single address, no status, no end date, and no text in an unrecognized
+    /// column.
     pub is_bare: bool,
-    /// The row is from an export that lists only addresses in use.
+    /// True if the row comes from an export that lists only addresses that are in use.
     pub is_exported_as_used: bool,
 }
 
-/// The program that wrote a file, where that matters.
+/// The program that exported a file, for programs whose exports need special handling.
 #[derive(Clone, Copy, PartialEq)]
 enum Source {
     Berth,
@@ -67,13 +70,14 @@ enum Source {
     Other,
 }
 
-/// Reads the rows under one header. The work for a row does not depend on the size of the header.
+/// Parses the rows below one header. The cost of parsing a row does not grow with the size of the
+/// header.
 pub(super) struct Reader {
     header: Vec<Heading>,
     cluster: String,
     source: Source,
     is_claim_export: bool,
-    /// The places of the columns with a value that was not imported.
+    /// The indexes of the columns that contained a value which was not imported.
     unused: BTreeSet<usize>,
 }
 
@@ -101,7 +105,8 @@ impl Reader {
         }
     }
 
-    /// Reads the column of addresses as subnets, if each of these rows has a network's first address and its mask.
+    /// Treats the address column as a subnet column if every address in the `sample` rows is a
+    /// network address for the mask in its row.
     pub fn detect_subnets(&mut self, sample: &[Vec<String>], titles: &Titles) {
         let rows = sample
             .iter()
@@ -123,7 +128,7 @@ impl Reader {
         }
     }
 
-    /// Adds unnamed columns up to this width.
+    /// Pads the header with unnamed columns until it has at least `width` columns.
     pub fn widen(&mut self, width: usize) {
         let width = width.max(self.header.len());
         self.header.resize(width, Heading::of(Column::Unknown, ""));
@@ -161,7 +166,8 @@ impl Reader {
             vec![subnet(&mut cells)?]
         };
         if !matches!(entries.last(), Some(Entry::Skipped { .. })) {
-            // Both are in the same order, so one pass finds all places.
+            // The leftover cells are in the same order as the header, so a single pass finds the
+            // index of each.
             let mut header = self.header.iter().enumerate();
             for (left, _) in cells.left {
                 self.unused.extend(
@@ -192,10 +198,12 @@ fn listed(text: &str) -> Vec<String> {
     items.map(str::to_owned).collect()
 }
 
-/// The claim, after the subnet around its address.
+/// Parses a row that names a pod. Returns the claim, preceded by the subnet that contains its
+/// address if the row states one.
 fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>, String> {
     let (pod, namespace) = (cells.one(Column::Pod)?, cells.one(Column::Namespace)?);
-    // Only its name says whether an exported claim is for a key or a further interface.
+    // In Berth's own export, use the name column. Only the name shows whether the claim is for a
+    // key or a secondary interface.
     let pod = if is_export {
         cells.one(Column::Name)?
     } else {
@@ -223,7 +231,8 @@ fn claim(cells: &mut Cells, cluster: &str, is_export: bool) -> Result<Vec<Entry>
     let addresses =
         parse::addresses(written.iter().map(String::as_str)).map_err(|why| why.to_string())?;
     let mut entries = Vec::new();
-    // Two addresses need one dual-stack subnet, which only its own row can describe.
+    // Infer a subnet only for a single address. Two addresses need a dual-stack subnet, which only
+    // a subnet row can describe.
     if let [first] = addresses[..]
         && let Around::Subnet(subnet) = implied::around(
             cells,
@@ -256,7 +265,7 @@ pub(super) fn skipped(kind: &'static str, name: String, cause: String) -> Entry 
 }
 
 impl Entry {
-    /// Its kind and name.
+    /// Returns the entry's kind and name, as shown in the import report.
     pub fn label(&self) -> (&'static str, String) {
         match self {
             Self::Subnet { .. } | Self::Implied(..) => {
@@ -268,7 +277,7 @@ impl Entry {
         }
     }
 
-    /// Of a subnet that is not skipped.
+    /// Returns the subnet's settings, or `None` if this entry is not a subnet or was skipped.
     pub fn settings(&self) -> Option<&v1::CreateVSwitchRequest> {
         match self {
             Self::Subnet { request: one, .. } => one.settings.as_ref(),
@@ -277,7 +286,7 @@ impl Entry {
         }
     }
 
-    /// The CIDRs of a subnet, also of a skipped one.
+    /// Returns the CIDRs if this entry is a subnet, even a skipped one.
     pub fn prefixes(&self) -> Vec<AddressRange> {
         match self {
             Self::Skipped { prefixes, .. } => prefixes.clone(),
@@ -285,7 +294,7 @@ impl Entry {
         }
     }
 
-    /// What it adds to a request, at least.
+    /// Returns a lower bound for the number of bytes that this entry adds to the import request.
     pub fn size_bytes(&self) -> usize {
         let mut request = v1::ImportRowsRequest::default();
         self.clone().add_to(&mut request, 0);

@@ -1,4 +1,4 @@
-//! A row's cells by their columns.
+//! Gives access to the cells of an imported row by field, and tracks which cells have been used.
 
 use super::super::columns::{Column, Heading};
 use super::super::titles::Titles;
@@ -7,16 +7,18 @@ use super::Source;
 use super::implied::{is_length, plain_mask, prefix_length};
 use super::subnet::valid_name;
 
-/// Reading a cell takes it, so what is left in the end was not imported.
+/// The non-empty cells of one row. Reading a cell removes it from `left`, so the cells that remain
+/// at the end are those that were not imported.
 pub(super) struct Cells<'a> {
     pub source: Source,
     pub titles: &'a Titles,
     pub left: Vec<(&'a Heading, &'a str)>,
-    /// A prefix length that stands in another column than the mask's.
+    /// A prefix length that was found outside the mask column, for example under the header "CIDR".
     pub length: Option<&'a str>,
 }
 
-/// What people and programs write for "nothing".
+/// Returns true if `cell` is empty or contains a common way of writing "no value", such as "-" or
+/// "n/a".
 fn is_blank(cell: &str) -> bool {
     ["", "-", "–", "—", "n/a", "#n/a", "null", "[]", "<empty>"]
         .iter()
@@ -58,7 +60,8 @@ impl<'a> Cells<'a> {
         Ok(cells)
     }
 
-    /// A prefix length or a netmask, which is not taken; empty if there is none.
+    /// Returns the row's prefix length or netmask without marking it as used. Returns an empty
+    /// string if there is none.
     pub fn mask(&self) -> &'a str {
         let mask = self.peek(Column::Mask).or(self.length);
         plain_mask(mask.unwrap_or_default())
@@ -70,7 +73,7 @@ impl<'a> Cells<'a> {
             .any(|(heading, _)| heading.column == column)
     }
 
-    /// The first value, which is not taken.
+    /// Returns the first value of `column` without marking it as used.
     pub fn peek(&self, column: Column) -> Option<&'a str> {
         let found = self
             .left
@@ -94,7 +97,8 @@ impl<'a> Cells<'a> {
         Some(self.left.remove(place).1)
     }
 
-    /// Empty if there is none.
+    /// Takes the value of `column`, or returns an empty string if there is none. Fails if several
+    /// columns give different values for it.
     pub fn one(&mut self, column: Column) -> Result<&'a str, String> {
         let mut all = self.all(column);
         all.dedup();
@@ -107,7 +111,9 @@ impl<'a> Cells<'a> {
         }
     }
 
-    /// Beside an address, the column "subnet" is its vSwitch's name, or a CIDR, which the address implies.
+    /// Takes the vSwitch name from an address row. In such a row, the "subnet" column holds either
+    /// a vSwitch name or a CIDR. A CIDR is ignored, because the address already determines the
+    /// vSwitch.
     pub fn vswitch(&mut self) -> Result<String, String> {
         let subnets = self.all(Column::Cidr).into_iter();
         let names = [self.one(Column::VSwitch)?]

@@ -1,8 +1,9 @@
-//! The end of a reservation.
+//! Parses a reservation's end date in the formats that spreadsheets use.
 
 use crate::time;
 
-/// In English, German, French and Spanish. Three letters or more abbreviate a name.
+/// The names of each month in English, German, French and Spanish. A prefix of at least three
+/// letters is accepted as an abbreviation.
 const MONTHS: [&str; 12] = [
     "january januar janvier enero",
     "february februar février febrero",
@@ -19,7 +20,9 @@ const MONTHS: [&str; 12] = [
 ];
 const WEEKDAYS: &str = "monday tuesday wednesday thursday friday saturday sunday";
 
-/// Spreadsheets write a date as their country does. It is taken if day and month cannot be confused.
+/// Parses a reservation's end date into milliseconds since 1970. Returns `None` for empty text, and
+/// 0 for "never". Regional date formats are accepted as long as the day and month cannot be
+/// confused.
 pub(super) fn until(text: &str) -> Result<Option<u64>, String> {
     let (date, clock) = text.split_once(' ').unwrap_or((text, ""));
     let parts: Result<Vec<u16>, _> = date.split(['.', '/', '-']).map(str::parse).collect();
@@ -59,7 +62,8 @@ fn month(word: &str) -> Option<u8> {
     found.next().is_none().then_some(number)
 }
 
-/// `31 Mar 2031` or `Monday, March 31st, 2031 6:00 PM`, with the date as in ISO 8601.
+/// Rewrites a date with a month name, such as `31 Mar 2031` or `Monday, March 31st, 2031 6:00 PM`,
+/// in year-month-day order.
 fn with_month_name(text: &str) -> Option<String> {
     let clock_at = match text.split_once(':') {
         Some((before, _)) => before.rfind(' ')?,
@@ -77,7 +81,8 @@ fn with_month_name(text: &str) -> Option<String> {
         [day, name, year] => (year, name, day),
         _ => return None,
     };
-    // Excel's own format is 31-Mar-31, and an end lies in this century.
+    // Assume that a two-digit year is in this century, since it is an end date. Excel's default
+    // format looks like 31-Mar-31.
     let century = if year.len() == 2 { "20" } else { "" };
     let day = day.trim_end_matches(char::is_alphabetic);
     Some(format!("{century}{year}-{}-{day}{clock}", month(name)?))
