@@ -1,4 +1,5 @@
-//! `berthctl import host-local`
+//! Implements `berthctl import host-local`, which takes over the addresses that the `host-local`
+//! CNI plugin has assigned on this node.
 
 mod directory;
 mod live_addresses;
@@ -27,10 +28,12 @@ Run this after you have cordoned the node (kubectl cordon) and switched its CNI 
 runtime notifies Berth when an imported pod ends, and its address is freed. The directory is not modified, and the import can be repeated.
 The exit status is 1 if there is a conflict: the address may then be in use twice, and its row shows what to do.";
 
-/// Of one address: more has seldom happened to it since an import.
+/// The number of an address's most recent history events to search for an earlier import. An
+/// address rarely has more events than that since its import.
 const EVENTS_MAX: u32 = 100;
 
-/// Import the addresses that running pods got from the host-local plugin, so that no new pod gets them
+/// Import the addresses that running pods got from the host-local plugin, so that no new pod gets
+/// them
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct HostLocal {
@@ -40,10 +43,12 @@ pub struct HostLocal {
     /// Change nothing, and show what would be done
     #[arg(long)]
     dry_run: bool,
-    /// The network's name in the new CNI configuration, if it has changed [default: the directory's name]
+    /// The network's name in the new CNI configuration, if it has changed [default: the directory's
+    /// name]
     #[arg(long, value_name = "NAME")]
     network: Option<String>,
-    /// This machine's node name, as in berth-cni's configuration [default: the host name in lower case]
+    /// This machine's node name, as in berth-cni's configuration [default: the host name in lower
+    /// case]
     #[arg(long, value_name = "NAME", env = "BERTH_NODE")]
     node: Option<String>,
     /// The Kubernetes cluster, as in berth-cni's configuration
@@ -51,7 +56,7 @@ pub struct HostLocal {
     cluster: String,
 }
 
-/// What goes with each call.
+/// The connection and settings that every call of a host-local import needs.
 struct Importer<'a> {
     session: &'a Session,
     cluster: String,
@@ -62,7 +67,8 @@ struct Importer<'a> {
 // === impl HostLocal ===
 
 impl HostLocal {
-    /// One attachment after the other: what lives is bound to its container, as if it had asked now.
+    /// Imports the directory's attachments one at a time. Each address that is still in use is
+    /// allocated to its container, as if the container had just requested it.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let unreadable = |source| Error::Unreadable {
             path: self.directory.clone(),
@@ -127,7 +133,8 @@ impl Importer<'_> {
         Ok(rows)
     }
 
-    /// What becomes of it without a bind; none = it has to be bound.
+    /// Checks an address against the ledger. Returns the outcome and its reason if the address
+    /// needs no allocation or conflicts with one. Returns `None` if it should be allocated.
     async fn stands(
         &self,
         attachment: &Attachment,
@@ -171,7 +178,9 @@ impl Importer<'_> {
         Ok(Some((Outcome::Conflict, why)))
     }
 
-    /// Whether Berth had it for this container before: then the runtime has told Berth of the end, and host-local's file stays for ever.
+    /// Returns true if the history shows that Berth has already released this address for this
+    /// container. That means that the container has ended, and host-local's file remains only
+    /// because nothing deletes it any more.
     async fn has_ended(&self, attachment: &Attachment, address: &str) -> Result<bool, Error> {
         let request = v1::ListHistoryRequest {
             subject: Some(Subject::Address(address.to_owned())),
@@ -185,7 +194,8 @@ impl Importer<'_> {
         Ok(changes.any(|row| row.kind == "allocation" && row.after.is_empty() && is_its(&row.key)))
     }
 
-    /// As its pod's, and if a rule for pods is against that, as its container's: what counts is that nobody else gets it.
+    /// Allocates `addresses` to the attachment. If that is refused for the pod, retries without the
+    /// pod's identity, since all that matters is that no other pod gets the addresses.
     async fn adopt(
         &self,
         attachment: &Attachment,

@@ -1,4 +1,5 @@
-//! Finds the tables in the files: one in a CSV file, and one in each sheet of a workbook.
+//! Opens the files to import and finds their tables. A CSV file has one table, and a workbook has
+//! one per sheet.
 
 use std::fs::File;
 use std::io::Read;
@@ -92,7 +93,8 @@ impl Csv {
                         .map_err(refused)?;
                 }
                 Err(why) if is_named => return Err(refused(why)),
-                // Pods would get the addresses of a sheet that was left out.
+                // Fail on an unreadable sheet that contains addresses. If it were skipped, pods
+                // could be given those addresses.
                 Err(mut why) if csv.split('"').any(super::sheet::is_address) => {
                     why.remedy += "; or choose the other sheets with --sheet";
                     return Err(refused(why));
@@ -117,7 +119,8 @@ impl Csv {
         Ok(())
     }
 
-    /// An option that matches nothing is a typo.
+    /// Fails if a `--sheet`, `--column` or `--within` option matched nothing, since that is
+    /// probably a typo.
     fn check_options(&self, all: &Collected, sheets: &[String]) -> Result<(), Error> {
         let is_unknown = |name: &&String| !sheets.iter().any(|one| is_same_sheet(one, name));
         if let Some(name) = self.sheets.iter().find(is_unknown) {

@@ -1,4 +1,6 @@
-//! Many sheets have a row for every address of a subnet, and a free one has nothing beside it. This leaves those to pods.
+//! Detects the rows for free addresses in an imported sheet, so that they are not reserved. Many
+//! sheets have a row for every address of a subnet, and leave the other cells of a free address
+//! empty.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,21 +13,26 @@ use super::mentions::listing;
 use super::prefixes::{Rows, existing_spans, spans};
 use crate::output::view::csv_import::FREE_ROW;
 
-/// A list of a whole subnet may omit the network's address, the gateway and the broadcast address.
+/// The number of addresses that a sheet may omit and still count as listing a whole subnet. This
+/// allows for the network, gateway and broadcast addresses.
 const UNLISTED_MAX: u128 = 3;
 
-/// The address rows of one file.
+/// A summary of the address rows in one imported file.
 #[derive(Default)]
 struct Table {
-    /// The places of the rows with nothing but the address.
+    /// The index and address of each row that contains nothing but an address.
     bare: Vec<(usize, AddressRange)>,
-    /// The first address of each row that may belong to a list of a whole subnet.
+    /// The first address of each row. These are used to check whether the file lists a whole
+    /// subnet.
     listed: Vec<IpAddr>,
-    /// Whether a row says who has its address. A list of nothing but addresses names those in use.
+    /// True if at least one row says who uses its address. A file that contains only addresses is
+    /// taken to list addresses that are in use.
     has_host: bool,
 }
 
-/// Skips the free rows, and returns notes about bare ones. Unless the user says so, only a list of a whole subnet has free rows.
+/// Marks the rows that contain nothing but an address as skipped, so that those addresses stay
+/// free. This applies only if the file lists the whole subnet, or if `are_bare_rows_free` is true.
+/// Returns notes that tell the user how such rows were treated.
 pub(super) fn skip(
     rows: &mut Rows,
     existing: &[v1::VSwitch],
@@ -80,7 +87,7 @@ pub(super) fn skip(
     notes
 }
 
-/// The subnets whose addresses are listed one by one.
+/// Returns those `subnets` for which `listed` contains (almost) every address.
 fn whole_subnets(mut listed: Vec<IpAddr>, subnets: &[AddressRange]) -> Vec<AddressRange> {
     listed.sort_unstable();
     listed.dedup();

@@ -1,18 +1,20 @@
-//! Infoblox NIOS' CSV. Each row begins with its object type, and each type has a header of its own, such as `header-network`.
+//! Supports the CSV format of Infoblox NIOS. Each row starts with its object type, and each type
+//! has its own header row, such as `header-network`.
 
 use super::columns::{Column, Heading, letters};
 
-/// The object types that have addresses.
+/// The Infoblox object types that contain addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Object {
     Network,
     Container,
     Addresses,
-    /// Its address may be anywhere, also outside the company.
+    /// A DNS record. Its address may be in any network, even one outside the organization.
     DnsRecord,
 }
 
-/// "network" of `Header-Network`.
+/// Returns the object type if `cells` is an Infoblox header row, such as "network" for
+/// `Header-Network`.
 pub(super) fn header_type(cells: &[String]) -> Option<String> {
     let first = cells.first()?.to_lowercase();
     first.strip_prefix("header-").map(str::to_owned)
@@ -29,7 +31,8 @@ impl Object {
         })
     }
 
-    /// Several names mean something else here than in other files.
+    /// Maps a column header of this Infoblox object type to a field. Several headers have a
+    /// different meaning in Infoblox than in other files.
     pub fn heading(self, text: &str) -> Heading {
         let is_network = matches!(self, Self::Network | Self::Container);
         let (lower, name) = (text.to_lowercase(), letters(text));

@@ -1,4 +1,5 @@
-//! Finds the addresses in any cell of a sheet, and names those that the import would leave to pods.
+//! Finds the addresses that appear in any cell of a sheet, and warns about those that the import
+//! does not reserve, since pods could get them.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -10,27 +11,31 @@ use super::entry::Entry;
 use super::prefixes::{Rows, existing_spans, span, spans};
 use crate::commands::enrich::addresses;
 
-/// More than the rows of one import.
+/// The maximum number of addresses that are collected from the cells. It is more than the number of
+/// rows that fit into one import.
 pub(super) const MENTIONS_MAX: usize = 500_000;
-/// A range that lacks no more of a subnet describes that subnet.
+/// A range that covers all but this many addresses of a subnet is taken to describe the subnet
+/// itself, and causes no warning.
 const ENDS: u128 = 4;
 
-/// An address or a range in one cell.
+/// An address or range that was found in a cell of an imported sheet.
 pub(super) struct Mention {
     pub row: usize,
-    /// The cell's column; none in a title or a comment.
+    /// The index of the cell's column, or `None` if the cell is outside the table, as in a title or
+    /// a comment.
     pub column: Option<usize>,
     pub range: AddressRange,
 }
 
-/// The first mention of each address in all files, with the place where it stands: `plan.csv, column "iLO IP"`.
+/// Maps each address or range found in the imported files to its first occurrence: a description
+/// such as `plan.csv, column "iLO IP"`, and the row number.
 #[derive(Default)]
 pub(super) struct Mentions {
     all: BTreeMap<AddressRange, (Rc<str>, usize)>,
     is_cut: bool,
 }
 
-/// The addresses and ranges in a cell's text.
+/// Returns all addresses and ranges that appear in a cell's text.
 pub(super) fn in_cell(cell: &str) -> Vec<AddressRange> {
     let mut ranges = Vec::new();
     if !cell.contains(['.', ':']) {
@@ -65,9 +70,11 @@ impl Mentions {
         }
     }
 
-    /// One warning for each column or file with addresses that pods can get, and one for each subnet that has none left.
+    /// Returns a warning for each column or file that contains unreserved addresses, and for each
+    /// new subnet that has no address left for pods.
     pub fn warnings(&self, rows: &Rows, existing: &[v1::VSwitch]) -> Vec<String> {
-        // After a refusal nothing is imported, and the refused rows' addresses would look forgotten.
+        // Give no warnings if any row was refused. Nothing is imported in that case, and the
+        // refused rows' addresses would wrongly appear to be unreserved.
         if rows.iter().any(|(row, _)| row.action == "refuse") {
             return Vec::new();
         }
@@ -122,7 +129,7 @@ impl Mentions {
     }
 }
 
-/// Neighbours become one range.
+/// Formats `ranges` as a comma-separated list, merging adjacent ones.
 pub(super) fn listing(ranges: Vec<AddressRange>) -> String {
     Vec::from_iter(merge(ranges).iter().map(ToString::to_string)).join(", ")
 }
@@ -131,7 +138,7 @@ fn entries(rows: &Rows) -> impl Iterator<Item = &Entry> {
     rows.iter().filter_map(|(_, entry)| entry.as_ref())
 }
 
-/// Sorts the subnets, and drops repeats. Adjacent subnets stay apart.
+/// Sorts the subnets and removes duplicates. Adjacent subnets are not merged.
 fn sorted(subnets: impl Iterator<Item = AddressRange>) -> Vec<AddressRange> {
     let mut subnets = Vec::from_iter(subnets);
     subnets.sort_unstable();
@@ -139,7 +146,8 @@ fn sorted(subnets: impl Iterator<Item = AddressRange>) -> Vec<AddressRange> {
     subnets
 }
 
-/// The report names these rows already.
+/// Returns the ranges of the reservation rows that were skipped. They need no warning, because the
+/// report already lists them.
 fn skipped(rows: &Rows) -> impl Iterator<Item = AddressRange> {
     let skipped = rows
         .iter()
@@ -147,7 +155,8 @@ fn skipped(rows: &Rows) -> impl Iterator<Item = AddressRange> {
     skipped.filter_map(|(row, _)| span(&row.name))
 }
 
-/// The subnets' own addresses, the reservations and the imported claims.
+/// Returns the addresses that pods cannot get after the import: each subnet's network, broadcast,
+/// gateway and excluded addresses, all reservations, and the imported claims.
 fn kept_from_pods(
     rows: &Rows,
     existing: &[v1::VSwitch],
@@ -176,7 +185,8 @@ fn kept_from_pods(
                 (&new.ipv6_cidr, &new.ipv6_gateway),
             ] {
                 texts.push(gateway);
-                // The servers make the first host the gateway.
+                // If no gateway is given, the servers use the subnet's first host address as the
+                // gateway.
                 let first = span(cidr)
                     .filter(|_| gateway.is_empty())
                     .map(|subnet| berth_address::number(subnet.first) + 1);

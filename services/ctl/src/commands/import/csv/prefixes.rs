@@ -1,4 +1,5 @@
-//! Other IPAMs keep a tree of prefixes, but Berth's subnets cannot overlap. Only the innermost prefixes become subnets.
+//! Decides which of the imported prefixes become subnets. Other IP address managers store a tree of
+//! nested prefixes, but Berth's subnets cannot overlap, so only the innermost prefixes are used.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use crate::output::view::csv_import::Row;
 
 pub(super) type Rows = Vec<(Row, Option<Entry>)>;
 
-/// The addresses of a CIDR; none if the text is empty or has host bits.
+/// Returns the address range of a CIDR, or `None` if the text is empty or has host bits set.
 pub(super) fn span(cidr: &str) -> Option<AddressRange> {
     parse::ranges(cidr).ok()?.pop()
 }
@@ -31,7 +32,7 @@ pub(super) fn existing_spans(subnet: &v1::VSwitch) -> impl Iterator<Item = Addre
         .chain(span(&subnet.ipv6_cidr))
 }
 
-/// Sets the gateways that `to` lacks.
+/// Copies each gateway from `from` that `to` does not have yet.
 pub(super) fn fill_gateways(to: &mut v1::CreateVSwitchRequest, from: &v1::CreateVSwitchRequest) {
     for (to, from) in [
         (&mut to.ipv4_gateway, &from.ipv4_gateway),
@@ -43,7 +44,8 @@ pub(super) fn fill_gateways(to: &mut v1::CreateVSwitchRequest, from: &v1::Create
     }
 }
 
-/// Decides which prefixes become subnets, and skips the addresses that are then in none. Returns a warning about implied subnets.
+/// Decides which prefixes become subnets, and skips rows whose addresses are known to lie outside
+/// them. Returns a warning if any new subnet was only inferred from address rows or titles.
 pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String> {
     let existing = Prefixes::new(subnets.iter().flat_map(existing_spans).collect());
     drop_unneeded(rows, &existing);
@@ -58,7 +60,7 @@ pub(super) fn resolve(rows: &mut Rows, subnets: &[v1::VSwitch]) -> Option<String
 }
 
 struct Prefixes {
-    /// Each prefix is followed by those inside it.
+    /// The prefixes, sorted so that each is directly followed by the prefixes that it contains.
     sorted: Vec<AddressRange>,
     merged: Vec<AddressRange>,
 }
@@ -120,7 +122,8 @@ fn is_skipped(entry: &Entry) -> bool {
     matches!(entry, Entry::Skipped { .. })
 }
 
-/// A prefix's zone, VRF, VPC and network view, where it has them.
+/// The zone, VRF, VPC and Infoblox network view that a prefix belongs to. Each is `None` if it is
+/// not specified.
 struct Scope([Option<String>; 4]);
 
 impl Scope {
@@ -131,7 +134,7 @@ impl Scope {
                 .filter(|(key, _)| keys.contains(&comparable(key).as_str()));
             found.map(|(_, value)| value.to_lowercase()).min()
         };
-        // "default" spans all zones.
+        // Treat the zone "default" as unspecified, because it spans all zones.
         let zone = (!["", "default"].contains(&zone)).then(|| zone.to_lowercase());
         Self([
             zone,
@@ -169,7 +172,9 @@ fn scopes(rows: &Rows, subnets: &[v1::VSwitch]) -> HashMap<AddressRange, Scope> 
     scopes
 }
 
-/// Prefixes of different scopes are not parent and child. They collide, which the server refuses.
+/// Skips each imported prefix that contains another prefix of the same scope (zone, VRF, VPC and
+/// network view). Nested prefixes of different scopes are not parent and child but a real conflict,
+/// which is left for the server to refuse.
 fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
     let (imported, scopes) = (Prefixes::of(rows, is_subnet), scopes(rows, subnets));
     for (row, entry) in rows {
@@ -179,7 +184,8 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
         else {
             continue;
         };
-        // A row with a name asks for just that subnet, so a collision with an existing one remains an error.
+        // If the row has a name, do not skip it because of an existing subnet inside it. A named
+        // row asks for exactly that subnet, so the overlap must remain an error.
         let child = |prefix: &AddressRange| {
             let old = existing
                 .children(*prefix)
@@ -209,7 +215,9 @@ fn skip_parents(rows: &mut Rows, existing: &Prefixes, subnets: &[v1::VSwitch]) {
     }
 }
 
-/// Masks and titles are often imprecise, so they never compete with a subnet that Berth has or that a file names as a CIDR.
+/// Removes the subnets inferred from masks or titles if they overlap an existing subnet or one that
+/// a file states as a CIDR, because masks and titles are often imprecise. Such a subnet is kept if
+/// a reservation would otherwise have no subnet.
 fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
     let named = Prefixes::of(rows, |entry| {
         !matches!(entry, Entry::Implied(_, Origin::Context | Origin::Suffix))
@@ -229,7 +237,9 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
         .iter()
         .any(|(_, entry)| matches!(entry, Some(Entry::Subnet { .. })));
     rows.retain(|(_, entry)| match entry {
-        // Every address from NetBox has a length. That must not bring back the prefixes that were filtered out of their own list.
+        // If the files list subnets explicitly, infer none from addresses such as `10.0.3.7/24`.
+        // NetBox adds a length to every address, which would bring back prefixes that the user
+        // filtered out of the prefix list.
         Some(Entry::Implied(_, Origin::Suffix)) if lists_subnets => false,
         Some(Entry::Implied(settings, Origin::Context | Origin::Suffix)) => spans(settings)
             .iter()
@@ -238,7 +248,8 @@ fn drop_unneeded(rows: &mut Rows, existing: &Prefixes) {
     });
 }
 
-/// Removes the implied subnets that Berth or another row has. A new subnet's own row gets their gateway.
+/// Removes the inferred subnets that already exist in Berth or that have a row of their own. Such a
+/// row inherits the inferred gateway if it has none.
 fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
     let listed = Prefixes::of(rows, |entry| !matches!(entry, Entry::Implied(..)));
     let mut implied = HashMap::new();
@@ -271,7 +282,9 @@ fn drop_implied(rows: &mut Rows, existing: &Prefixes) {
     }
 }
 
-/// No pod can get an address outside all subnets. Unless the files explain such an address, it may be a typo, and the server refuses it.
+/// Skips the reservations outside all subnets for which the files give an explanation, such as a
+/// skipped prefix or a DNS record. No pod can get those addresses. Any other such address may be a
+/// typo, and is left for the server to refuse.
 fn skip_outside(rows: &mut Rows, existing: &Prefixes) {
     let (imported, skipped) = (
         Prefixes::of(rows, is_subnet),

@@ -1,4 +1,5 @@
-//! Reads a file row by row, from its header on. The separator and the title rows are found out here.
+//! Reads an imported CSV file row by row, starting at its header. It also detects the separator and
+//! any title rows.
 
 use std::io::Read;
 
@@ -13,28 +14,30 @@ use super::text::{Text, Unreadable};
 use super::titles::Titles;
 
 const SEPARATORS: [u8; 4] = *b",;\t|";
-/// The header is among so many rows.
+/// The number of rows at the start of a file in which the header is searched for.
 const HEADER_WITHIN: usize = 50;
-/// A pipe may never end.
+/// The maximum number of remaining rows to count for an error message. A limit is needed because a
+/// pipe may never end.
 pub(super) const COUNTED_MAX: usize = 5_000_000;
 
-/// With its number in a spreadsheet.
+/// A row's number, as a spreadsheet program would show it, and its cells.
 type Record = (usize, Vec<String>);
 
 pub(super) struct Sheet<R> {
     reader: csv::Reader<Text<R>>,
-    /// Of the last row that was read.
+    /// The number of the last row that was read.
     number: usize,
     header: Option<Vec<String>>,
-    /// Read, but not returned yet.
+    /// A row that was read ahead, and has not been returned yet.
     ahead: Option<Record>,
     pub is_infoblox: bool,
-    /// A workbook's rows may be longer than its header. In CSV that is a sign of missing quotes.
+    /// True if rows may have more cells than the header, which is normal in a workbook. In a CSV
+    /// file, extra cells indicate missing quotes.
     pub is_ragged: bool,
     pub titles: Titles,
-    /// The first rows below the header.
+    /// The first rows below the header, which are used to detect what the table contains.
     pub sample: Vec<Vec<String>>,
-    /// The addresses in the cells that were read, until the caller takes them.
+    /// The addresses found in the cells read so far. The caller drains this list.
     pub mentions: Vec<Mention>,
 }
 
@@ -53,7 +56,8 @@ impl<R: Read> Sheet<R> {
             let place = rows
                 .iter()
                 .position(|cells| infoblox::header_type(cells).is_some())?;
-            // A type's name is one word, unless the separator is wrong.
+            // Check that the first cell is `header-` followed by a single word. More punctuation
+            // means that this is the wrong separator.
             let is_word = rows[place][0]
                 .chars()
                 .filter(|c| !c.is_alphanumeric())
@@ -66,7 +70,8 @@ impl<R: Read> Sheet<R> {
                 .enumerate()
                 .filter_map(|(place, cells)| Some((known(cells, mappings)?, *separator, place)))
         });
-        // The first of those with most known columns: a title may be a column's name too.
+        // Choose the first row with the most recognized column names, because a title row may
+        // contain a column name too.
         let best = headers.min_by_key(|(known, _, place)| (usize::MAX - known, *place));
         let found = infoblox.or(best.map(|(_, separator, place)| (separator, place)));
         let (separator, place) = found.ok_or_else(|| no_header(&heads))?;
@@ -92,7 +97,8 @@ impl<R: Read> Sheet<R> {
                 Some(column) => column == 0 && is_data(&cells),
                 None => known(&cells, mappings) > Some(1),
             };
-            // A header that the search missed would lose its rows without a word.
+            // Fail if there is data above the chosen header. It belongs to a table whose header was
+            // not recognized, and would otherwise be dropped silently.
             if is_data(&cells) && !is_title {
                 return Err(Unreadable::new(
                     format!("has addresses in row {number}, above its header"),
@@ -103,7 +109,8 @@ impl<R: Read> Sheet<R> {
         Ok(sheet)
     }
 
-    /// The header first. Leaves out empty rows, comments and repeated headers.
+    /// Returns the next row, starting with the header. Skips empty rows, comments and repeated
+    /// headers.
     pub fn next_row(&mut self) -> Result<Option<Record>, Unreadable> {
         while let Some((number, cells)) = self.record()? {
             let is_blank = cells.iter().all(String::is_empty) || cells[0].starts_with('#');
@@ -120,13 +127,16 @@ impl<R: Read> Sheet<R> {
         Ok(None)
     }
 
-    /// Whether the row that was just returned is the title of a further subnet. If so, it is added to the titles.
+    /// Returns true if the row that was just read is a title that names the subnet of the following
+    /// rows. In that case, the subnet is added to `titles`.
     pub fn take_title(&mut self, cells: &[String], is_valid_row: bool) -> Result<bool, Unreadable> {
         let mut filled = cells.iter().filter(|cell| !cell.is_empty());
         let (Some(text), None) = (filled.next(), filled.next()) else {
             return Ok(false);
         };
-        // A plain CIDR is a range to reserve, unless it stands above a header as the first title does.
+        // A lone CIDR that is also a valid row normally means a range to reserve. Treat it as a
+        // title only if the sheet has had a title before, and the header is repeated directly below
+        // it.
         if is_valid_row && (self.titles.latest().is_none() || !self.is_above_header()?) {
             return Ok(false);
         }
@@ -144,7 +154,7 @@ impl<R: Read> Sheet<R> {
         Ok(false)
     }
 
-    /// Counts the remaining rows without keeping them.
+    /// Counts the remaining rows without storing them, up to `COUNTED_MAX`.
     pub fn count_rest(&mut self) -> usize {
         let mut record = csv::ByteRecord::new();
         let mut count = usize::from(self.ahead.is_some());
@@ -155,7 +165,7 @@ impl<R: Read> Sheet<R> {
         count
     }
 
-    /// What had to be guessed.
+    /// Returns a note for the user if the file's encoding had to be guessed.
     pub fn note(&self) -> Option<&'static str> {
         self.reader.get_ref().is_guessed.then_some(
             "is not UTF-8, and was read as Windows-1252; if characters look wrong, set --encoding",
@@ -183,10 +193,12 @@ impl<R: Read> Sheet<R> {
                 ));
             }
         }
-        // A spreadsheet counts the empty lines that the reader skips, but not the lines within a cell.
+        // Number the rows as a spreadsheet does: count the empty lines that the CSV reader skips,
+        // but not the line breaks within a cell.
         let lines = (self.reader.position().line() - line) as usize;
         self.number += lines.saturating_sub(record.as_slice().matches('\n').count());
-        // The text ends with a line end, so only an open quote makes the reader look beyond it.
+        // Detect an unclosed quote. The text always ends with a newline, so only an open quote
+        // makes the CSV reader try to read past the end.
         if self.reader.get_ref().is_drained {
             let what = format!(
                 "has a quote in row {} that is never closed",
@@ -217,7 +229,7 @@ impl<R: Read> Sheet<R> {
         }
     }
 
-    /// The text above a column; empty if there is none.
+    /// Returns the header text of `column`, or an empty string if it has none.
     pub fn heading(&self, column: usize) -> &str {
         self.header
             .as_ref()
@@ -235,7 +247,7 @@ fn reader<R: Read>(text: R, separator: u8) -> csv::Reader<R> {
 }
 
 fn first_rows(text: &str, separator: u8) -> Vec<Vec<String>> {
-    // Reading valid text from memory cannot fail.
+    // Errors can be ignored, because reading valid UTF-8 from memory cannot fail.
     let records = reader(text.as_bytes(), separator).into_records().flatten();
     records
         .take(HEADER_WITHIN)
@@ -255,7 +267,8 @@ fn no_header(heads: &[(u8, Vec<Vec<String>>)]) -> Unreadable {
     )
 }
 
-/// The table's width, and a mapping for the cell above its first address.
+/// Suggests a `--column` mapping for a table with an unrecognized header, using the cell above the
+/// first address. Returns the table's width and the mapping.
 fn suggestion(rows: &[Vec<String>]) -> Option<(usize, String)> {
     let field = |cell: &str| match (parse::address(cell), parse::network(cell)) {
         (Ok(_), _) => Some("address"),
@@ -273,26 +286,29 @@ fn suggestion(rows: &[Vec<String>]) -> Option<(usize, String)> {
     })
 }
 
-/// Or a range, or a CIDR.
+/// Returns true if `cell` contains an IP address, a range or a CIDR.
 pub(super) fn is_address(cell: &str) -> bool {
     cell.contains(['.', ':']) && (parse::ranges(cell).is_ok() || parse::address(cell).is_ok())
 }
 
-/// A title may be just a CIDR.
+/// Returns true if `cells` looks like a data row rather than a title. A row with only a CIDR does
+/// not count, because it may be a title.
 fn is_data(cells: &[String]) -> bool {
     let is_range = |cell: &String| parse::ranges(cell).is_ok();
     let filled = cells.iter().filter(|cell| !cell.is_empty()).count();
     filled > 1 && cells.first().is_some_and(is_range) || filled > 2 && cells.iter().any(is_range)
 }
 
-/// How many of these are names of columns; none if they are no header.
+/// Returns how many of `cells` are recognized column names. Returns `None` if the row cannot be a
+/// header, because it has no column for addresses, subnets or pods.
 fn known(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
     let header = columns::header(cells, None, mappings);
     let known = header
         .iter()
         .filter(|one| one.column != Column::Unknown)
         .count();
-    // In a title such as "Subnet,10.1.0.0/24", the name labels the cell beside it.
+    // Subtract one for each address in the row. In a title such as "Subnet,10.1.0.0/24", the name
+    // labels the adjacent cell and is not a column header.
     let labels = || cells.iter().filter(|cell| is_address(cell)).count();
     header
         .iter()
@@ -300,9 +316,11 @@ fn known(cells: &[String], mappings: &[Mapping]) -> Option<usize> {
         .then(|| known.saturating_sub(labels()))
 }
 
-/// On one line, without padding, and without the marks that keep a spreadsheet from taking it for a formula or a number.
+/// Cleans up a cell's text. Joins its lines, trims whitespace, and removes the escaping that stops
+/// a spreadsheet from treating the text as a formula or a number.
 fn cell(raw: &str) -> String {
-    // macOS may save "ö" as "o" and an accent, which would not match the letter as people type it.
+    // Normalize to NFC. macOS may save "ö" as "o" plus a combining accent, which would not match
+    // the same letter typed by a user.
     let raw = ComposingNormalizerBorrowed::new_nfc().normalize(raw);
     let is_space = |c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}');
     let lines: Vec<&str> = raw
@@ -311,7 +329,8 @@ fn cell(raw: &str) -> String {
         .filter(|line| !line.is_empty())
         .collect();
     let text = lines.join(" ").replace('\u{a0}', " ");
-    // The reader keeps quotes that follow a space, and those of Excel's ="text".
+    // Strip the quotes that the CSV reader leaves in place: those after a leading space, and those
+    // of Excel's `="text"` notation.
     let quoted = text
         .strip_prefix("=\"")
         .or(text.strip_prefix('"').filter(|_| raw.starts_with(' ')));

@@ -1,15 +1,18 @@
-//! Decodes a file piece by piece into UTF-8 whose lines end with `\n`, including the last one.
+//! Decodes an imported file to UTF-8 in chunks. Every line of the output ends with `\n`, including
+//! the last one.
 
 use std::io::{self, Cursor, Read};
 
 use encoding_rs::{Decoder, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
 
-/// The header has to be in the first piece.
+/// The size of the chunks in which a file is decoded. The table's header must be within the first
+/// chunk.
 pub(super) const PIECE_BYTES: usize = 1 << 20;
-/// Bounds the memory for a file without line ends, or with a quote that is never closed.
+/// The maximum size of one row. It bounds memory use if a file has no line endings, or has a quote
+/// that is never closed.
 const ROW_BYTES_MAX: usize = 1 << 20;
 
-/// Why a file is refused as a whole.
+/// An error that prevents a whole file from being imported, with advice on fixing it.
 #[derive(Debug, thiserror::Error)]
 #[error("{what}")]
 pub(super) struct Unreadable {
@@ -39,18 +42,19 @@ impl From<io::Error> for Unreadable {
 
 pub(super) struct Text<R> {
     input: R,
-    /// For a file that is not Unicode.
+    /// The encoding to use if the file is not Unicode, as given with `--encoding`.
     fallback: Option<&'static Encoding>,
-    /// None as long as everything was ASCII.
+    /// The decoder for the file's encoding. `None` while all input so far has been ASCII, so that
+    /// the encoding is not known yet.
     decoder: Option<Decoder>,
     piece: Cursor<String>,
     ended_with_return: bool,
     is_last_piece: bool,
-    /// The reader has asked for more after the end.
+    /// True if the CSV reader has tried to read past the end of the input.
     pub is_drained: bool,
-    /// Windows-1252 was assumed.
+    /// True if the file is not valid UTF-8, and Windows-1252 was assumed.
     pub is_guessed: bool,
-    /// The reader resets it with each row.
+    /// The number of bytes read for the current row. The caller resets it at the start of each row.
     pub row_bytes: usize,
 }
 
@@ -78,7 +82,7 @@ impl<R: Read> Text<R> {
         Ok(text)
     }
 
-    /// The beginning of the file, as long as nothing was read.
+    /// Returns the first decoded chunk of the file. Only valid before anything has been read.
     pub fn head(&self) -> &str {
         self.piece.get_ref()
     }
@@ -90,7 +94,8 @@ impl<R: Read> Text<R> {
             .take(PIECE_BYTES as u64)
             .read_to_end(&mut bytes)?;
         self.is_last_piece = bytes.len() < PIECE_BYTES;
-        // Half a character would not show the encoding.
+        // Read a few more bytes if the chunk may end in the middle of a character, because a
+        // partial character is not enough to detect the encoding.
         if !self.is_last_piece && !bytes[PIECE_BYTES - 1].is_ascii() {
             self.is_last_piece = self.input.by_ref().take(4).read_to_end(&mut bytes)? < 4;
         }
@@ -121,7 +126,7 @@ impl<R: Read> Text<R> {
             .replace("\r\n", "\n")
             .replace('\r', "\n");
         if self.is_last_piece {
-            // DOS ends a file with Ctrl-Z.
+            // Remove the Ctrl-Z character with which DOS programs end a file.
             text.truncate(text.trim_end_matches('\u{1a}').len());
             text.push('\n');
         }

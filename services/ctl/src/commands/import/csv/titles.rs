@@ -1,4 +1,5 @@
-//! The subnets that a sheet states outside its table: in title rows, or in its name.
+//! Finds the subnets and gateways that a sheet states outside its table: in title rows, or in the
+//! name of the sheet or file.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -6,7 +7,8 @@ use std::net::IpAddr;
 use berth_address::{AddressRange, parse};
 use ipnet::IpNet;
 
-/// Every row searches them, so only the latest are kept.
+/// The number of most recent subnets and gateways from titles to keep. The number is limited
+/// because every row searches them.
 const KEPT_MAX: usize = 64;
 const BEFORE_LENGTH: [&str; 6] = ["/", "mask", "netmask", "length", "prefix", "cidr"];
 const BEFORE_GATEWAY: [&str; 3] = ["gateway", "gw", "router"];
@@ -15,7 +17,7 @@ const BEFORE_GATEWAY: [&str; 3] = ["gateway", "gw", "router"];
 pub(super) struct Titles {
     subnets: VecDeque<IpNet>,
     gateways: VecDeque<IpAddr>,
-    /// Its mask may follow in another cell or row.
+    /// The most recent address that has no mask yet. The mask may follow in a later cell or row.
     pending: Option<IpAddr>,
 }
 
@@ -25,7 +27,8 @@ fn keep<T>(latest: &mut VecDeque<T>, value: T) {
 }
 
 impl Titles {
-    /// Returns whether the text states a subnet or a gateway, and has no other address.
+    /// Records the subnets and gateways that `text` states. Returns true if it states at least one,
+    /// and contains no other address.
     pub fn read(&mut self, text: &str) -> bool {
         let text = text.to_lowercase().replace('/', " / ");
         let words = text
@@ -65,7 +68,8 @@ impl Titles {
         explained > 0 && explained >= addresses
     }
 
-    /// The name of a file or a sheet cannot have a slash, so people write `10.1.0.0_24`.
+    /// Records the subnet in the name of a file or sheet. Such names cannot contain a slash, so
+    /// forms such as `10.1.0.0_24` are accepted.
     pub fn read_name(&mut self, name: &str) {
         self.pending = None;
         self.read(&name.replace(['_', '-', ' '], "/"));
@@ -76,14 +80,14 @@ impl Titles {
         self.subnets.front().copied()
     }
 
-    /// The smallest one.
+    /// Returns the smallest subnet from the titles that contains `range`.
     pub fn around(&self, range: AddressRange) -> Option<IpNet> {
         let all = self.subnets.iter().copied();
         all.filter(|subnet| subnet.contains(&range.first) && subnet.contains(&range.last))
             .max_by_key(IpNet::prefix_len)
     }
 
-    /// Empty if no title names it.
+    /// Returns the gateway that the titles state for `subnet`, or an empty string if there is none.
     pub fn gateway(&self, subnet: IpNet) -> String {
         let found = self.gateways.iter().find(|one| subnet.contains(*one));
         found.map(ToString::to_string).unwrap_or_default()

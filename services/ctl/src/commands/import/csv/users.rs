@@ -1,4 +1,4 @@
-//! Which pods will get addresses from a new subnet.
+//! Works out which pods will get addresses from each newly imported subnet, for the import report.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,15 @@ use berth_proto::v1;
 
 use crate::output::view::csv_import::{NewSubnet, Row};
 
-/// The subnets that the servers create, or would.
+/// Describes each subnet that the import creates (or would create in a dry run), including which
+/// pods will use it.
 pub(super) fn new_subnets(
     request: &v1::ImportRowsRequest,
     rows: &[Row],
     nodes: &[v1::Node],
 ) -> Vec<NewSubnet> {
-    // A pool's nodes use only the subnets that the pool or a rule lists.
+    // Count only nodes without a pool, because a pool's nodes use only the subnets that the pool or
+    // a PodNetworking rule lists.
     let mut nodes_by_zone = BTreeMap::<&str, usize>::new();
     for node in nodes.iter().filter(|node| node.pool.is_empty()) {
         *nodes_by_zone.entry(&node.zone).or_default() += 1;
@@ -28,7 +30,7 @@ pub(super) fn new_subnets(
         } else {
             &settings.zone
         };
-        // A node without a zone is in all zones.
+        // Also count the nodes without a zone, since they belong to every zone.
         let nodes = [zone.as_str(), ""]
             .iter()
             .filter_map(|zone| nodes_by_zone.get(zone))

@@ -1,10 +1,11 @@
-//! `--within`: imports a part of the files. It selects by address, so that no subnet comes without its reservations.
+//! Implements `--within`, which imports only a part of the files. Rows are selected by address, so
+//! that a subnet is never imported without its reservations.
 
 use berth_address::{AddressRange, merge, parse, without};
 
 use super::entry::Entry;
 
-/// Empty = everything.
+/// The address ranges given with `--within`. If there are none, everything is imported.
 #[derive(Default)]
 pub(super) struct Within(Vec<AddressRange>);
 
@@ -13,7 +14,8 @@ impl Within {
         Self(merge(ranges))
     }
 
-    /// What has no address is never outside.
+    /// Returns true if none of `ranges` overlaps the selected ranges. An empty `ranges` never
+    /// counts as outside.
     fn is_outside(&self, ranges: &[AddressRange]) -> bool {
         let overlaps = |range| self.0.iter().any(|one| one.overlaps(range));
         !ranges.is_empty() && !ranges.iter().any(overlaps)
@@ -23,7 +25,8 @@ impl Within {
         self.0.is_empty() || !self.is_outside(&[range])
     }
 
-    /// What remains of a row. One that cannot be read is judged by the addresses in any of its cells.
+    /// Returns those of a row's `entries` that lie within the selected ranges. If the row could not
+    /// be parsed, the addresses in any of its `cells` decide whether its error is kept.
     pub fn select(
         &self,
         entries: Result<Vec<Entry>, String>,
@@ -66,7 +69,7 @@ impl Within {
     }
 }
 
-/// Without netmasks.
+/// Returns the addresses and ranges in `cells`, ignoring netmasks.
 fn addresses(cells: &[String]) -> Vec<AddressRange> {
     let ranges = |cell: &String| match parse::address(cell) {
         Ok(first) => vec![AddressRange { first, last: first }],

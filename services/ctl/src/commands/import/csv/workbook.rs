@@ -1,4 +1,4 @@
-//! Turns the sheets of an Excel workbook into CSV, so that one reader serves both.
+//! Converts the sheets of an Excel workbook to CSV, so that the same parser handles both formats.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -14,23 +14,30 @@ use zip::ZipArchive;
 
 use super::text::Unreadable;
 
-/// Begins a cell whose formula has no result; the cause follows. Unicode keeps this character for a program's own use.
+/// The marker at the start of a cell whose formula has no usable result. The reason follows the
+/// marker. It is a Unicode noncharacter, which is reserved for a program's internal use.
 pub(super) const NO_RESULT: char = '\u{fdd0}';
 const ZIP: &[u8] = b"PK\x03\x04";
-/// Of .xls, and of an .xlsx with a password.
+/// The magic bytes of an .xls file, and of a password-protected .xlsx file.
 const COMPOUND_FILE: &[u8] = b"\xd0\xcf\x11\xe0";
+/// The maximum size of a workbook file.
 const FILE_BYTES_MAX: u64 = 32 << 20;
-/// Of a sheet's cells in memory, and again of its CSV.
+/// The maximum size of one sheet's cells in memory. The same limit applies separately to the
+/// sheet's CSV form.
 const SHEET_BYTES_MAX: usize = 128 << 20;
-/// What a cell takes in memory beside its text.
+/// The approximate memory use of one cell, not counting its text.
 const CELL_BYTES: usize = 96;
-/// The XML of one sheet, unpacked.
+/// The maximum uncompressed size of one sheet's XML in an .xlsx file.
 const SHEET_XML_BYTES_MAX: u64 = 128 << 20;
-/// Any other unpacked part, such as the texts of all cells. The reader keeps such a part in memory.
+/// The maximum uncompressed size of any part of an .xlsx file other than a sheet, such as the
+/// shared strings. The parser keeps such parts in memory.
 const PART_BYTES_MAX: u64 = 64 << 20;
-/// An .xls is read as one rectangle for each sheet, so its empty cells take memory too.
+/// The maximum number of cells in an .xls file, including empty ones. Each sheet is loaded as a
+/// full rectangle, so empty cells use memory too.
 const XLS_CELLS_MAX: usize = 4_000_000;
+/// The maximum growth of the process's memory, in KiB, while a workbook is being opened.
 const OPEN_KIB_MAX: u64 = 256 << 10;
+/// The interval at which memory use is checked while a workbook is being opened.
 const MEASURE_EVERY: Duration = Duration::from_millis(1);
 const SAVE_AS_CSV: &str =
     "save the sheet as \"CSV UTF-8\", and import a part of it with --within CIDR";
@@ -40,7 +47,7 @@ pub(super) enum Workbook {
     Xls(Box<Xls<Cursor<Vec<u8>>>>),
 }
 
-/// By a file's first four bytes.
+/// Returns true if `start`, the first four bytes of a file, identify it as an Excel workbook.
 pub(super) fn is_workbook(start: &[u8]) -> bool {
     start == ZIP || start == COMPOUND_FILE
 }
@@ -60,7 +67,9 @@ fn check_size(bytes: usize) -> Result<(), Unreadable> {
     Ok(())
 }
 
-/// Unpacks each part without keeping it, because a small archive may hold gigabytes, whatever sizes it declares.
+/// Checks the uncompressed size of each part of an .xlsx archive, by decompressing it and
+/// discarding the data. The declared sizes cannot be trusted, and a small archive may expand to
+/// gigabytes.
 fn check_unpacked_size(archive: &[u8]) -> Result<(), Unreadable> {
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(damaged)?;
     for index in 0..archive.len() {
@@ -82,7 +91,7 @@ fn check_unpacked_size(archive: &[u8]) -> Result<(), Unreadable> {
     Ok(())
 }
 
-/// Returns this process's resident memory, or 0 on a system without /proc.
+/// Returns this process's resident memory in KiB, or 0 on a system without /proc.
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mut words = status
@@ -116,8 +125,9 @@ impl Workbook {
         if bytes.starts_with(ZIP) {
             check_unpacked_size(&bytes)?;
         }
-        // calamine copies a shared text or formula into each cell of an .xls, and has no limit for that. A refusal ends the
-        // process, and with it the parser.
+        // Parse on another thread while watching the memory use. calamine copies a shared string or
+        // formula into every cell of an .xls, without any limit. If we return an error, the process
+        // exits, which also stops the parser thread.
         let limit_kib = resident_kib() + OPEN_KIB_MAX;
         let parser = thread::spawn(move || Self::parse(bytes));
         while !parser.is_finished() {
@@ -132,7 +142,8 @@ impl Workbook {
 
     fn parse(bytes: Vec<u8>) -> Result<Self, Unreadable> {
         match Xlsx::new(Cursor::new(bytes.clone())) {
-            // An .xls may hold its theme as a ZIP archive.
+            // Accept the file as .xlsx only if it starts as a ZIP archive, because an .xls file may
+            // contain an embedded ZIP archive for its theme.
             Ok(book) if bytes.starts_with(ZIP) => Ok(Self::Xlsx(Box::new(book))),
             Err(error) if bytes.starts_with(ZIP) || matches!(error, XlsxError::Password) => {
                 Err(damaged(error))
@@ -141,7 +152,7 @@ impl Workbook {
         }
     }
 
-    /// The name of each sheet with cells, and whether it is visible.
+    /// Returns the name of each worksheet, and whether it is visible.
     pub fn sheets(&self) -> Vec<(String, bool)> {
         let all = match self {
             Self::Xlsx(book) => book.sheets_metadata(),
@@ -153,13 +164,14 @@ impl Workbook {
             .collect()
     }
 
-    /// Each row keeps its number.
+    /// Converts `sheet` to CSV. Empty rows are preserved, so that row numbers match the workbook.
     pub fn csv(&mut self, sheet: &str) -> Result<String, Unreadable> {
         let mut grid = Grid::default();
         let merged = match self {
             Self::Xlsx(book) => {
                 let merged = book.merge_cells_by_sheet_name(sheet).map_err(damaged)?;
-                // Cell by cell, because a range would take gigabytes for one stray cell far away.
+                // Read the cells one by one. Loading them as a rectangular range could take
+                // gigabytes because of one stray cell far from the table.
                 let mut cells = book.worksheet_cells_reader(sheet).map_err(damaged)?;
                 while let Some(cell) = cells.next_cell_with_formula_metadata().map_err(damaged)? {
                     let text = match Data::from(cell.value) {
@@ -205,10 +217,10 @@ fn text(value: &Data) -> String {
     }
 }
 
-/// The cells that are not empty.
+/// The non-empty cells of one sheet.
 #[derive(Default)]
 struct Grid {
-    /// By row, then column.
+    /// The text of each cell, keyed by row and column.
     cells: BTreeMap<(usize, usize), String>,
     bytes: usize,
 }
@@ -222,7 +234,8 @@ impl Grid {
         check_size(self.bytes)
     }
 
-    /// A merged cell counts for each of its rows that has other cells, but only for its first column.
+    /// Copies a merged cell's text into each non-empty row that the merged `area` spans. Only the
+    /// area's first column is filled.
     fn fill_down(&mut self, area: Dimensions) -> Result<(), Unreadable> {
         let mut row = area.start.0 as usize;
         let column = area.start.1 as usize;
@@ -253,7 +266,8 @@ impl Grid {
                 last_column = first_column;
             }
             check_size(csv.len() + (row - last_row) + (column - last_column))?;
-            // The reader would count empty lines towards the size of the next row.
+            // End each row with a comma, so that no line is empty. The CSV reader would count empty
+            // lines towards the size of the next row.
             csv += &",\n".repeat(row - last_row);
             csv += &",".repeat(column - last_column);
             csv.extend(["\"", &text.replace('"', "\"\""), "\""]);

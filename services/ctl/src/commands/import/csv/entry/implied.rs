@@ -1,4 +1,5 @@
-//! The subnet around a row's address, wherever the file states it.
+//! Infers the subnet that contains a row's address, from the row's other cells or from the sheet's
+//! titles.
 
 use berth_address::{AddressRange, parse};
 use berth_proto::v1;
@@ -9,24 +10,25 @@ use super::super::columns::{Column, Heading};
 use super::super::titles::Titles;
 use super::{Cells, Entry};
 
-/// Where a subnet is stated, the most explicit first.
+/// Where the file states an inferred subnet. The variants are ordered from most to least explicit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) enum Origin {
-    /// A CIDR beside a single reserved address.
+    /// The subnet is a CIDR in its own column, in a row that reserves a single address.
     Column,
-    /// A mask, a title, or a CIDR beside a range or a pod.
+    /// The subnet comes from a mask, from a title, or from a CIDR in a row with a range or a pod.
     Context,
-    /// The length in `10.0.3.7/24`.
+    /// The subnet comes from the prefix length attached to the address, as in `10.0.3.7/24`.
     Suffix,
 }
 
-/// `24` of `/24`, and of `24.0`, as pandas writes a column of numbers with gaps.
+/// Normalizes a prefix length such as `/24` or `24.0` to `24`. The second form is what pandas
+/// writes for a numeric column that has empty cells.
 pub(super) fn plain_mask(text: &str) -> &str {
     let whole = text.strip_suffix(".0").filter(|rest| !rest.contains('.'));
     whole.unwrap_or(text).trim_start_matches('/')
 }
 
-/// Of `24`, `/24` or `255.255.255.0`.
+/// Parses a prefix length that is written as `24`, `/24` or `255.255.255.0`.
 pub(super) fn prefix_length(text: &str) -> Option<u8> {
     let text = plain_mask(text);
     let any = if text.starts_with("255.") {
@@ -38,13 +40,16 @@ pub(super) fn prefix_length(text: &str) -> Option<u8> {
     (!text.contains(':')).then_some(network.prefix_len())
 }
 
-/// People also write a length under "CIDR", "Prefix" or "Subnet". A plain number under "Subnet" is a vSwitch's name.
+/// Returns true if `cell` is a prefix length in a column such as "CIDR", "Prefix" or "Subnet",
+/// where users sometimes put one. A plain number under "Subnet" is treated as a vSwitch name
+/// instead.
 pub(super) fn is_length(heading: &Heading, cell: &str) -> bool {
     let is_name = heading.text.eq_ignore_ascii_case("subnet") && !cell.contains(['/', '.']);
     heading.column == Column::Cidr && !is_name && prefix_length(cell).is_some()
 }
 
-/// Whether a row's address is the first of its mask's network; none if it has no address.
+/// Returns whether the row's address is the network address for the row's mask, so that the row
+/// describes a subnet. Returns `None` if the row has no valid address.
 pub(super) fn is_network(cells: &Cells) -> Option<bool> {
     let address = parse::address(cells.peek(Column::Address)?).ok()?;
     let network = parse::network(&format!("{address}/{}", cells.mask()));
@@ -58,15 +63,18 @@ fn host_bits(network: IpNet) -> u8 {
     network.max_prefix_len() - network.prefix_len()
 }
 
-/// What a row says about the subnet around a range.
+/// What a row reveals about the subnet that contains its address range.
 pub(super) enum Around {
     Subnet(Entry),
-    /// A loopback or a point-to-point link, which has no room for pods.
+    /// The address belongs to a loopback interface or a point-to-point link, whose subnet has no
+    /// room for pods.
     Link,
     Unknown,
 }
 
-/// `written` is the address as its cell has it, and `best` is the origin of a CIDR in its own column.
+/// Infers the subnet that contains `range` from the row's cells and the sheet's titles. `written`
+/// is the text of the address cell. `best` is the origin to assign if the CIDR has a column of its
+/// own.
 pub(super) fn around(
     cells: &mut Cells,
     range: AddressRange,
@@ -80,13 +88,15 @@ pub(super) fn around(
         if host_bits(cidr) <= 2 && range.size() == 1 {
             return Around::Link;
         }
-        // Such a range only describes the CIDR: it is all but the network's, the gateway's and the broadcast address.
+        // Infer no subnet if the range covers the whole CIDR, apart from the network, gateway and
+        // broadcast addresses. Such a range merely describes the CIDR.
         let is_whole = range.size().saturating_add(3).ilog2() >= u32::from(host_bits(cidr));
         if is_whole || cells.has(Column::VSwitch) {
             return Around::Unknown;
         }
     }
-    // phpIPAM marks the address that is the gateway.
+    // The gateway column holds either an address or, in phpIPAM, a flag that marks this row's
+    // address as the gateway.
     let gateway = cells
         .first(Column::Gateway)
         .unwrap_or_default()
@@ -124,7 +134,8 @@ fn stated(
             return Some((cidr, origin));
         }
     }
-    // An address outside the subnet that its own row names is probably a typo.
+    // If the row names a subnet that does not contain its address, that is probably a typo, so do
+    // not infer another subnet.
     let named = [Column::Cidr, Column::Network].map(|column| cells.peek(column));
     if named
         .into_iter()
@@ -149,7 +160,7 @@ fn stated(
     }
 }
 
-/// The subnet of a table that has no rows.
+/// Returns the subnet that a sheet's title states, for a sheet whose table has no rows.
 pub(in super::super) fn of_title(titles: &Titles) -> Option<Entry> {
     let cidr = titles.latest()?;
     Some(Entry::Implied(

@@ -1,4 +1,4 @@
-//! Reads the reservations of one row.
+//! Converts an address row of an imported file to reservations.
 
 use berth_address::{AddressRange, parse};
 use berth_proto::v1;
@@ -10,10 +10,11 @@ use super::{Entry, Reservation, Source, skipped};
 use crate::commands::import::csv::columns::Column;
 use crate::commands::import::csv::infoblox::Object;
 
-/// Each gets a copy of the row's texts.
+/// The maximum number of addresses or ranges in one row. A limit is needed because each of them
+/// gets a copy of the row's text.
 const ADDRESSES_PER_ROW_MAX: usize = 256;
 
-/// What people write beside a free address, as its status, host or comment.
+/// Words that mark an address as free when they appear as its status, host or comment.
 const FREE_WORDS: [&str; 7] = [
     "free",
     "available",
@@ -24,7 +25,8 @@ const FREE_WORDS: [&str; 7] = [
     "not used",
 ];
 
-/// One for each of the row's addresses, after the subnet that it names.
+/// Returns one reservation for each address or range in the row, preceded by their subnet if the
+/// row states one.
 pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     let is_dns_record = cells.source == Source::Infoblox(Object::DnsRecord);
     let written = cells.peek(Column::Address).unwrap_or_default();
@@ -36,7 +38,8 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
             cells.one(Column::Last)?,
         )?]
     } else {
-        // A host may have a column for each of its addresses.
+        // Read all address columns, since a host may have a separate column for each of its
+        // addresses.
         let all = cells.all(Column::Address).into_iter();
         all.map(|address| range(address, ""))
             .collect::<Result<_, _>>()?
@@ -84,7 +87,7 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     }
     let is_exclusive = cells.has(Column::Owner) && !cells.has(Column::Tag) && !is_dns_record;
     let request = reservation(cells)?;
-    // A number in an unknown column only counts the rows, or names their VLAN.
+    // Ignore numbers in unrecognized columns, since they are usually just row numbers or VLAN IDs.
     let has_other_text = cells
         .left
         .iter()
@@ -111,7 +114,8 @@ pub(super) fn reservations(cells: &mut Cells) -> Result<Vec<Entry>, String> {
     Ok(entries)
 }
 
-/// The row's reservation, without its range.
+/// Builds a reservation from the row's owner, comment, vSwitch and end date. The caller fills in
+/// the range.
 fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String> {
     let mut hosts = cells.all(Column::Host);
     hosts.extend(cells.all(Column::Name));
@@ -130,7 +134,8 @@ fn reservation(cells: &mut Cells) -> Result<v1::ImportReservationRequest, String
     })
 }
 
-/// NetBox writes an address with its subnet's prefix length.
+/// Parses an address range from the cells with its start and its optional end. A single address may
+/// have its subnet's prefix length attached, as in NetBox exports.
 fn range(first: &str, last: &str) -> Result<AddressRange, String> {
     let text = if last.is_empty() {
         first.to_owned()

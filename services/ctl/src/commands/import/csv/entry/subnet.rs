@@ -1,4 +1,4 @@
-//! A row's cells as a subnet.
+//! Converts a row of an imported file to a subnet.
 
 use std::collections::HashMap;
 
@@ -13,9 +13,11 @@ use super::{Cells, Entry, Source, listed, skipped};
 use crate::commands::options::boolean;
 use crate::time;
 
-/// Every row gets a copy of a tag column's name. This is well above the longest key that the servers take.
+/// The maximum length of a tag column's header, which is copied into every row. It is well above
+/// the longest tag key that the servers accept.
 const TAG_HEADING_BYTES_MAX: usize = 256;
-/// The longest cooling period that the servers take.
+/// The longest cooling period (the delay before a released address is reused) that the servers
+/// accept.
 const COOLING_MS_MAX: u64 = 86_400_000;
 
 pub(super) fn subnet(cells: &mut Cells) -> Result<Entry, String> {
@@ -55,7 +57,8 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         .find(|name| !name.is_empty())
         .map(valid_name)
         .unwrap_or_default();
-    // NetBox's containers hold other prefixes, and pods must not get addresses of a reserved or deprecated one.
+    // Skip prefixes that pods must not use. A NetBox container only groups other prefixes, and a
+    // reserved or deprecated prefix is not available.
     let status = match cells.source {
         Source::Infoblox(Object::Container) => "container".into(),
         _ => cells.one(Column::Status)?.to_lowercase(),
@@ -74,7 +77,8 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
         .into_iter()
         .map(str::to_owned)
         .collect();
-    // The first router is the gateway, and pods must not get the others either.
+    // Use the first router as the gateway. Exclude the other routers' addresses, so that no pod
+    // gets them.
     let mut routers = listed(cells.one(Column::Routers)?).into_iter();
     if settings.ipv4_gateway.is_empty() {
         settings.ipv4_gateway = routers.next().unwrap_or_default();
@@ -102,7 +106,7 @@ fn read(cells: &mut Cells) -> Result<Entry, String> {
     })
 }
 
-/// The CIDRs, their gateways and the kind of network.
+/// Reads a subnet's CIDRs, gateways and network kind from the row.
 fn networks(cells: &mut Cells) -> Result<v1::CreateVSwitchRequest, String> {
     let mut settings = v1::CreateVSwitchRequest::default();
     let mut cidrs = Vec::new();
@@ -149,7 +153,8 @@ fn networks(cells: &mut Cells) -> Result<v1::CreateVSwitchRequest, String> {
             text,
         )?;
     }
-    // In an export an empty gateway means that there is none, and not that it is the usual one.
+    // In Berth's own export, an empty gateway means that the subnet has none. Say so explicitly,
+    // because the server would otherwise use the default gateway.
     let families = [
         (&settings.ipv4_cidr, &mut settings.ipv4_gateway),
         (&settings.ipv6_cidr, &mut settings.ipv6_gateway),
@@ -177,7 +182,8 @@ fn set_once(field: &mut String, value: &str) -> Result<(), String> {
 }
 
 fn cooling_ms(cells: &mut Cells) -> Result<u64, String> {
-    // In an export, COOLING counts addresses.
+    // Prefer the `cooling_ms` column. In Berth's own export, the COOLING column is a count of
+    // addresses rather than a duration.
     let text = match (cells.one(Column::Cooling)?, cells.one(Column::CoolingMs)?) {
         ("", "") => return Ok(0),
         (text, "") => text.to_owned(),
@@ -195,7 +201,8 @@ fn cooling_ms(cells: &mut Cells) -> Result<u64, String> {
     }
 }
 
-/// None if the cell is empty.
+/// Parses the boolean in `column`, or returns `None` if the cell is empty. `name` is used in the
+/// error message.
 fn flag(cells: &mut Cells, column: Column, name: &str) -> Result<Option<bool>, String> {
     match cells.one(column)? {
         "" => Ok(None),
@@ -205,7 +212,8 @@ fn flag(cells: &mut Cells, column: Column, name: &str) -> Result<Option<bool>, S
     }
 }
 
-/// None if the row has no such cell.
+/// Reads the subnet's `outside` settings, which control masquerading and announcements. Returns
+/// `None` if the row has none of them.
 fn outside(cells: &mut Cells) -> Result<Option<v1::Outside>, String> {
     let masquerade = flag(cells, Column::Masquerade, "outside.masquerade")?;
     let outside = v1::Outside {
@@ -228,7 +236,7 @@ fn tags(cells: &mut Cells) -> Result<HashMap<String, String>, String> {
         tags.extend(aws::tags(list)?);
     }
     for tag in plain.iter().flat_map(|text| text.split([',', ';'])) {
-        // NetBox's tags have no values.
+        // Give a tag without a value, as NetBox exports them, the value "true".
         let (key, value) = tag.split_once('=').unwrap_or((tag, "true"));
         tags.extend(
             (!key.trim().is_empty()).then(|| (key.trim().to_owned(), value.trim().to_owned())),
@@ -254,7 +262,8 @@ pub(super) fn label(settings: &v1::CreateVSwitchRequest) -> String {
         .unwrap_or_default()
 }
 
-/// Other tools allow spaces and punctuation: "Public subnet (a)" becomes "Public-subnet-a". The server judges the rest.
+/// Replaces the spaces and punctuation that other tools allow in names with hyphens. For example,
+/// "Public subnet (a)" becomes "Public-subnet-a". The server validates the result.
 pub(super) fn valid_name(name: &str) -> String {
     let words = name.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
     words
