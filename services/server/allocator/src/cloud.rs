@@ -25,8 +25,9 @@ use berth_domain::command::{Command, Proposal};
 use berth_domain::id::Principal;
 use std::sync::Arc;
 
-/// The default time for which an ENI that is missing from the ledger must have been seen before
-/// Berth deletes it. There is no such delay while `berthctl cloud release` is waiting.
+/// How long an unused ENI that is missing from the ledger must have been seen before Berth deletes
+/// it. This is both the default and the usual minimum of `--orphan-after-s`. The delay does not
+/// apply during `berthctl cloud release`.
 pub const ORPHAN_AFTER_MS: u64 = 600_000;
 
 /// The cloud client and its settings, from which each leader term's [`CloudActor`] is created.
