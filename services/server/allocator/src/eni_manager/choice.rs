@@ -174,7 +174,7 @@ pub enum Decision {
 ///
 /// The first of these cases that applies is used:
 /// 1. The interface already has an allocation, so the ADD gets the same addresses again.
-/// 2. The pod's claim is declared in Kubernetes, and the ADD must wait for it.
+/// 2. A Kubernetes object that affects the pod is not in the ledger yet, so the ADD waits.
 /// 3. The pod has its own claim, and gets that claim's address.
 /// 4. The pod uses a virtual machine's claim, a claim named by a key, or a claim template.
 /// 5. The pod needs a new address, so the result is a [`Plan`] for finding one.
