@@ -1,5 +1,5 @@
-//! Chooses for a pod that has a claim. The pod gets its address once no other sandbox can use it, and it has reached the pod's
-//! node.
+//! Decides the ADD of a pod that has a claim. The pod gets the claim's address once no other
+//! sandbox can still use it, and the address has been moved to the pod's node.
 
 use super::{Allocations, Choice, Decision, FACTS_LAG_MS, Found, REQUESTED, known, other_zone};
 use crate::eni_manager::pod_networking;
@@ -20,28 +20,33 @@ use berthd_facts::Lookup;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// A node that can still speak says its DEL by then, and nothing has to be taken from it.
+/// How long a new pod waits before its address is forcibly taken from the deleted pod's ENI. A node
+/// that is still reachable sends its DEL within this time, which makes that unnecessary.
 const TAKE_OVER_AFTER_MS: u64 = 2_000;
 
-/// A static address that has to change ENIs before its pod can start.
+/// Describes a static address that must be moved between ENIs before its pod can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
     pub claim: Arc<Claim>,
     pub from: Source,
-    /// None = it only has to leave its ENI: the node is in no pool, or the pod gets a new address.
+    /// The requirements for the target ENI. `None` if the address only has to leave its old ENI,
+    /// because the node is in no pool or the pod gets a new address.
     pub need: Option<Need>,
 }
 
-/// Where a static address is.
+/// The current location of a static address in the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     Nowhere,
     Parked(OnEni),
     Job(JobId),
-    /// With a deleted pod, whose node has not reported its end.
+    /// The address is still allocated to a deleted pod, whose node has not reported that the
+    /// sandbox is gone.
     Holder(NodeId, Generation),
 }
 
+/// Decides the next step for an ADD whose pod should get this claim's address: allocate it, move it
+/// between ENIs first, wait for its previous pod, or fail.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -89,7 +94,8 @@ fn try_decide(
             need: need.clone(),
         })
     };
-    // The claim's last pod may have had another rule, or the rule other groups.
+    // Check whether an ENI meets this pod's requirements. The claim's previous pod may have had
+    // another PodNetworking rule, or the rule's security groups may have changed.
     let suits = |eni: &EniId| {
         let row = || world.view.enis().find(|row| row.id.as_ref() == Some(eni));
         let wanted = need.as_ref().zip(world.spec_of(node));
@@ -98,7 +104,8 @@ fn try_decide(
         })
     };
     Ok(match &claim.state {
-        // An address that changes ENIs need not settle: the cloud cuts its last holder off.
+        // No pod holds the claim. If the address has to move to another ENI, do not wait for
+        // `settled_at_ms`, because the move itself cuts off the previous pod.
         ClaimState::Held { settled_at_ms, .. } => match world.view.standing(claim) {
             Standing::Moves(_) if !is_near && world.view.version() >= LOSSES => bind(None),
             Standing::Moves(job) => move_from(Source::Job(job)),
@@ -138,7 +145,9 @@ fn refuse(refusal: Refusal) -> Box<Decision> {
     Box::new(Decision::Refuse(Failure::Refused(refusal)))
 }
 
-/// Whether this very pod has the address on this node. It keeps its ENI, whatever its rule says by now.
+/// Returns true if the same pod (by UID) already holds the claim on this node, so that only its
+/// sandbox is being restarted. The pod then keeps its ENI, even if its PodNetworking rule has
+/// changed.
 fn is_restart(add: &Add, claim: &Claim, allocations: &Allocations) -> bool {
     let uid = &add.request.pod.uid;
     let ClaimState::Bound { key, .. } = &claim.state else {
@@ -150,7 +159,9 @@ fn is_restart(add: &Add, claim: &Claim, allocations: &Allocations) -> bool {
             .is_some_and(|held| held.pod.uid == *uid)
 }
 
-/// A static pod starts without its facts, unless a rule may isolate it.
+/// Returns the ENI requirements of a pod with a claim, or `None` if the node is in no pool. The ADD
+/// does not wait for the operator to report the pod, unless a PodNetworking rule might require a
+/// separate ENI for it.
 fn need(
     add: &Add,
     node: &Node,
@@ -164,7 +175,8 @@ fn need(
         _ if pod_networking::isolating_rule(add, node, world).is_some() => {
             known(add, node, world)?.rule
         }
-        // The last pod of this name probably had the same rule.
+        // The operator has only reported an earlier pod with this name. Use that pod's
+        // PodNetworking rule, which is probably the same.
         Some(Lookup::Known(fact, _)) if !add.wishes.is_reported => {
             let pod = &add.request.pod;
             Pod::with_fact(
@@ -204,14 +216,17 @@ fn await_settling(claim: &Claim, settled_at_ms: u64, world: &World<'_>) -> Decis
     }
 }
 
-/// Another node's agent may keep the address open, although somebody has said that its sandbox is gone.
+/// Returns the claim's last release if it was reported by someone other than the old node's agent,
+/// and that agent has not confirmed it yet. Until it does, the address may still be active on that
+/// node. A release on the ADD's own node is ignored.
 pub(super) fn doubted(claim: &Claim, node: &Node, world: &World<'_>) -> Option<UnconfirmedRelease> {
     let own = world.view.session(node.id).map(|session| session.epoch);
     let doubt = world.sessions.unconfirmed_release(claim.generation);
     doubt.filter(|doubt| Some(doubt.session) != own)
 }
 
-/// The agent says with its next renewal that the address is silent.
+/// Returns a decision to wait until the old node's agent confirms that it has blocked the address.
+/// The agent reports that with its next session renewal.
 fn await_silence(claim: &Claim, doubt: UnconfirmedRelease, world: &World<'_>) -> Decision {
     let name = claim.name.clone();
     Decision::Park {
@@ -226,7 +241,9 @@ fn await_silence(claim: &Claim, doubt: UnconfirmedRelease, world: &World<'_>) ->
     }
 }
 
-/// A hand-over that settles by itself says when, from now on; everything else is said as it is.
+/// Converts a ledger refusal into the error for the caller. If the address will become available by
+/// itself at a known time, the error includes the remaining delay. Other refusals are passed on
+/// unchanged.
 pub(in crate::eni_manager) fn held(refusal: Refusal, world: &World<'_>) -> Failure {
     match refusal {
         Refusal::HeldByLiveHolder {
@@ -249,14 +266,19 @@ pub(super) fn judge<'a>(world: &World<'a>) -> Judge<'a> {
     Judge::new(world.view, world.facts, world.sessions)
 }
 
-/// The verdict on the static sandbox with this key. An ADD acts only on those that the ledger or the cloud checks again.
+/// Returns the verdict on whether the sandbox that holds a static address is gone. An ADD acts only
+/// on verdicts that the ledger or the cloud enforces again.
 pub(super) fn verdict(key: &AttachmentKey, world: &World<'_>) -> Verdict {
     let row = world.view.static_sandbox(key);
     row.map_or(Verdict::Stays, |row| judge(world).awaited(row, false))
 }
 
-/// In a cloud, taking the address off the holder's ENI proves that the holder is silent. That is `ready` once Kubernetes has the pod here,
-/// and has said so since the holder's bind: then the holder is deleted. None = it may be alive, or has no ENI.
+/// Decides whether to take the claim's address away from its old pod's ENI on node `at`. That
+/// guarantees that the old pod can no longer use it.
+///
+/// The old pod is known to be deleted once Kubernetes shows the new pod on this node, in a report
+/// newer than the old allocation. After a short wait, this returns `ready`. It returns `None` if
+/// the old pod may still be alive, or has no ENI.
 fn take_over(
     add: &Add,
     node: &Node,
@@ -267,7 +289,8 @@ fn take_over(
 ) -> Option<Decision> {
     let name = &claim.name;
     let has_enis = world.view.node_by_id(at)?.pool.is_some() && world.cloud.is_some();
-    // A new pod of the holder's name shows that the holder is deleted. A shared claim's holder needs a verdict.
+    // If the claim is named after a pod, a new pod with that name proves that the old one is
+    // deleted. A claim that different pods share needs an explicit `Detach` verdict instead.
     let can_detach = || matches!(&claim.state, ClaimState::Bound { key, .. } if verdict(key, world) == Verdict::Detach);
     if !has_enis || name.pod().is_none() && !can_detach() {
         return None;
@@ -284,7 +307,8 @@ fn take_over(
     if !is_here || at == node.id {
         return None;
     }
-    // What was said before the holder had the address may be of a pod that came before the holder's.
+    // Start the wait only once the operator has reported since the old pod got the address. An
+    // older report could describe a pod that existed before the one that now holds the address.
     let bound_at_ms = world.clock.monotonic_ms(world.view.bound_at_ms(claim.id));
     let facts = world.facts;
     let since_ms = match facts.is_heard_since(&name.cluster, bound_at_ms + FACTS_LAG_MS) {
@@ -309,7 +333,8 @@ fn take_over(
     })
 }
 
-/// Waits for any proof that the holder is gone; each changes the claim, or ends a session.
+/// Returns a decision to wait for proof that the claim's current pod is gone. No timer is needed,
+/// because every such proof changes the claim or ends a session, and both wake the ADD.
 fn await_holder(claim: &Claim, key: &AttachmentKey, node: NodeId, world: &World<'_>) -> Decision {
     let session = world.view.session(node);
     let left = session.and_then(|session| world.sessions.left(session.epoch));
@@ -351,8 +376,9 @@ fn existing_claim(claim: &Claim, eni: Option<EniId>) -> Choice {
     }
 }
 
-/// A newer sandbox of the same pod on the same node shows that the older one is gone, and so does a
-/// new boot of its node (proof f).
+/// Returns true if the ADD itself proves that the sandbox which holds the claim on this node is
+/// gone. That is the case if the ADD is for a newer sandbox of the same pod, or if the node has
+/// rebooted since.
 pub(super) fn supersedes(add: &Add, node: &Node, claim: &Claim, allocations: &Allocations) -> bool {
     let ClaimState::Bound { key, node: at, .. } = &claim.state else {
         return false;
@@ -381,7 +407,7 @@ pub(super) fn holder(key: &AttachmentKey, node: NodeId, world: &World<'_>) -> St
     )
 }
 
-/// What the caller asked for must be what its claim has.
+/// Checks that the addresses and the vSwitch that the ADD explicitly requests match the claim.
 fn fits(add: &Add, claim: &Claim, world: &World<'_>) -> Result<(), Refusal> {
     if let Some(other) = add
         .request

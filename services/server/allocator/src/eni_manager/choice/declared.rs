@@ -1,4 +1,5 @@
-//! Holds an ADD back until the ledger has what Kubernetes objects declare for its pod. Pure.
+//! Delays an ADD while a Kubernetes object that affects its pod (an IPClaim, claim template,
+//! PodNetworking rule or VSwitch) has not been applied to the ledger yet. This code does no I/O.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -12,12 +13,17 @@ use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// A rule may select every pod, so one that is never applied holds them no longer. Nor does an unanswered edit, or a
-/// deletion, which may itself wait for the pod's rollout.
+/// The longest time for which a new PodNetworking rule, a pending edit or a deletion delays pods. A
+/// rule may select every pod, so one that is never applied must not block them forever. A deletion
+/// may itself be waiting for the pod's rollout.
 const HOLD_MS: u64 = 30_000;
+/// The shortest pause between two checks of whether the object has been applied. Later pauses grow
+/// to a quarter of the time already waited.
 const POLL_MIN_MS: u64 = 50;
 
-/// What must happen before the ADD is decided; none = nothing.
+/// Returns what must happen before the ADD can be decided: either waiting for a Kubernetes object,
+/// or ending a claim that the pod got before the object was applied. Returns `None` if the ADD can
+/// proceed.
 pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
     let object = awaited(add, world);
     if let Some(claim) = &add.wishes.request.existing
@@ -41,9 +47,11 @@ pub(super) fn decide(add: &Add, world: &World<'_>) -> Option<Decision> {
     })
 }
 
-/// Whether the claim that the pod's last sandbox had ends now.
+/// Returns true if the claim of the pod's previous sandbox should now be ended, because it was
+/// created just before a template, rule or IPClaim that should have applied to the pod.
 fn gives_way(claim: &Claim, awaited: Option<&Declared>, add: &Add, world: &World<'_>) -> bool {
-    // Faster pods may have each other's declared addresses, so their objects stay refused until these claims end.
+    // Pods that started before their objects were applied may hold each other's declared addresses.
+    // The ledger then keeps rejecting those objects until these claims end.
     if let Some(object) = awaited {
         let is_heir = object.kind == TEMPLATE && claim.name.pod().is_some()
             || object.claim(&add.key.cluster).as_ref() == Some(&claim.name);
@@ -56,7 +64,8 @@ fn gives_way(claim: &Claim, awaited: Option<&Declared>, add: &Add, world: &World
             && request.claim_gives_way(world.view, world.facts)
     };
     match &add.wishes.lookup {
-        // The facts may still show the pod that was restarted.
+        // The operator's report may still describe the previous pod with this name, so evaluate the
+        // request of that pod.
         Some(Lookup::Known(fact, _))
             if !add.wishes.is_reported && add.key.is_of_cluster_network() =>
         {
@@ -78,6 +87,7 @@ fn named(add: &Add, fact: Arc<PodFact>, world: &World<'_>) -> NamedPod {
     }
 }
 
+/// Returns the Kubernetes object that the ADD must wait for, if any.
 fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
     let wishes = &add.wishes;
     let own = wishes.own_claim.as_ref()?;
@@ -87,7 +97,8 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
     }
     let pod = named(add, wishes.fact.clone().unwrap_or_default(), world);
     objects.into_iter().find(|object| {
-        // An older claim comes before a template, and before an IPClaim that only names its address.
+        // An existing claim that is clearly older than the object takes precedence over a template,
+        // and over an IPClaim that only names the same address.
         let has_older = wishes.request.existing.as_ref().is_some_and(|claim| {
             !is_young(claim, object.fact.created_wall_ms)
                 && object.claim(&own.cluster).as_ref() != Some(&claim.name)
@@ -106,7 +117,9 @@ fn awaited(add: &Add, world: &World<'_>) -> Option<Arc<Declared>> {
     })
 }
 
-/// Whether an unsettled object holds a pod that it concerns. After a refused edit the ledger has its row, which stays in force.
+/// Returns true if an object that is pending, rejected or being deleted should delay a pod that it
+/// affects. A rejected edit causes no delay, because the object's previous version stays in force
+/// in the ledger.
 fn holds(object: &Declared, pod: &NamedPod, world: &World<'_>) -> bool {
     let view = world.view;
     let for_ms = world.now_ms.saturating_sub(object.since_ms);

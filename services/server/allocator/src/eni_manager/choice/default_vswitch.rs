@@ -1,8 +1,10 @@
-//! Chooses the vSwitch for a network that names none: the one that it already uses. A bridge is the gateway of one subnet, so a
-//! pod with an address of another would not start.
+//! Chooses the vSwitch for a CNI network whose configuration names none, by finding the vSwitch
+//! that the network already uses. A bridge is the gateway of only one subnet, so a pod with an
+//! address from another subnet would not start.
 //!
-//! No row says what a network uses: the nodes' links do, and the pods that live there. So it stays through a change of the leader, and a node whose
-//! bridge has another subnet than those of other nodes keeps it.
+//! The ledger does not record this choice. It is derived from the addresses on the node's link and
+//! from the network's existing pods. It therefore survives a change of leader, and a node keeps its
+//! bridge's subnet even if other nodes use a different one.
 
 use super::{Allocations, of_zone};
 use crate::eni_manager::state::World;
@@ -17,10 +19,11 @@ use berthd_replica::request::MainPlugin;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Pods by vSwitch.
+/// The number of pods in each vSwitch.
 type Counts = BTreeMap<VSwitchId, u64>;
 
-/// The network's own, and behind it what may follow when that is full.
+/// Returns the candidate vSwitches for the ADD's network. The vSwitch that the network already uses
+/// comes first, followed by any fallbacks for when it is full.
 pub(super) fn of_network(
     add: &Add,
     node: &Node,
@@ -28,7 +31,8 @@ pub(super) fn of_network(
     world: &World<'_>,
 ) -> Result<Vec<Arc<VSwitch>>, Failure> {
     let definition = add.request.definition.as_ref();
-    // The oldest vSwitch is no guess for a secondary network, and neither is the next one when its own is full.
+    // Never guess for a secondary network with a minimal configuration. It must not default to the
+    // oldest vSwitch, nor fall back to another vSwitch when its own is full.
     let must_know =
         definition.is_some_and(|one| one.is_minimal) && !add.key.is_of_cluster_network();
     let mut found = match of_zone(node, world.view) {
@@ -47,7 +51,8 @@ pub(super) fn of_network(
     if found.len() == 1 {
         return Ok(found);
     }
-    // The pods of this name may be those of another definition, on another link.
+    // For a new network, prefer the addresses on its link to existing pods. Pods with the same
+    // network name may come from another definition, which uses a different link.
     let is_new = || {
         must_know
             && world
@@ -65,17 +70,20 @@ pub(super) fn of_network(
     if must_know && place.is_none() {
         return Err(which_subnet(add, &found).into());
     }
-    // Else the oldest.
+    // Move the network's vSwitch to the front. If nothing identifies it, use the oldest vSwitch.
     let own = found.remove(place.unwrap_or(0));
     found.insert(0, own);
-    // Without a gateway of its own the link has a router, which may serve several subnets.
+    // Offer no fallback vSwitch if the main plugin is the link's gateway and can route only one
+    // subnet. If the plugin is not the gateway, the link has an external router, which may serve
+    // several subnets.
     if must_know || plugin.is_some_and(|plugin| !plugin.routes_subnets && plugin.is_gateway) {
         found.truncate(1);
     }
     Ok(found)
 }
 
-/// See [`VSwitch::is_opt_in`].
+/// Returns true if only pods that explicitly name this vSwitch get its addresses. See
+/// [`VSwitch::is_opt_in`].
 pub(super) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
     row.is_opt_in(
         view.version(),
@@ -83,7 +91,8 @@ pub(super) fn is_opt_in(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
     )
 }
 
-/// See [`VSwitch::is_kept_warm`].
+/// Returns true if the node may keep warm (pre-allocated) addresses of this vSwitch. See
+/// [`VSwitch::is_kept_warm`].
 pub(in crate::eni_manager) fn is_kept_warm(row: &VSwitch, node: &Node, view: &LedgerView) -> bool {
     row.is_kept_warm(
         view.version(),
@@ -91,7 +100,9 @@ pub(in crate::eni_manager) fn is_kept_warm(row: &VSwitch, node: &Node, view: &Le
     )
 }
 
-/// A bridge or a secondary network stays in its subnet when that is announced.
+/// Returns true if the ADD's bridge or secondary network already uses this vSwitch. It then keeps
+/// using the vSwitch, even if the vSwitch becomes opt-in, for example by being announced to the
+/// outside network.
 fn is_tied_to(add: &Add, row: &Arc<VSwitch>, view: &LedgerView) -> bool {
     of_bridge(add.request.plugin.as_ref(), std::slice::from_ref(row)).is_some()
         || !add.key.is_of_cluster_network()
@@ -111,7 +122,9 @@ fn which_subnet(add: &Add, found: &[Arc<VSwitch>]) -> Refusal {
     }
 }
 
-/// Of several that a PodNetworking gives, the one that the pods' link has already; who routes subnets may have any.
+/// Narrows down the vSwitches of a PodNetworking rule to the one that the pods' link already uses.
+/// All of them are returned if the main plugin can route several subnets, or is not the link's
+/// gateway.
 pub(super) fn of_link(
     add: &Add,
     allocations: &Allocations,
@@ -128,8 +141,11 @@ pub(super) fn of_link(
     given
 }
 
-/// Where a node's warm addresses come from: where most of its pods have theirs, or those of its zone. It stays where it was `stocked` while one of its
-/// pods is there, so that a pod with several interfaces changes nothing.
+/// Returns the vSwitch from which a node should keep warm (pre-allocated) addresses. That is the
+/// vSwitch that most of the node's pods use, or else the one that other nodes use.
+///
+/// The current choice, `stocked`, is kept as long as any pod of the node uses it. A pod with
+/// several interfaces therefore does not change it.
 pub(in crate::eni_manager) fn of_node(
     node: &Node,
     (allocations, stocked): (&Allocations, Option<VSwitchId>),
@@ -150,7 +166,8 @@ pub(in crate::eni_manager) fn of_node(
     Some(found.swap_remove(place.unwrap_or(0))).filter(|row| is_kept_warm(row, node, view))
 }
 
-/// A bridge that is a gateway has its subnet, and no other.
+/// Returns the index of the vSwitch that contains the bridge's address, if the bridge is the pods'
+/// gateway. Such a bridge serves only that subnet.
 fn of_bridge(plugin: Option<&MainPlugin>, found: &[Arc<VSwitch>]) -> Option<usize> {
     on_link(plugin.filter(|plugin| plugin.is_gateway), found)
 }
@@ -160,23 +177,26 @@ fn on_link(plugin: Option<&MainPlugin>, found: &[Arc<VSwitch>]) -> Option<usize>
     addresses.find_map(|at| found.iter().position(|row| row.contains(*at)))
 }
 
-/// Those of the pod's network on its node.
+/// Counts this node's pods in the ADD's network, by vSwitch.
 fn here(add: &Add, allocations: &Allocations) -> Counts {
     allocations.uses().of_network(&add.key)
 }
 
-/// With most pods; of equals the oldest.
+/// Returns the index of the vSwitch with the most pods. A tie goes to the oldest vSwitch. Returns
+/// `None` if none has pods.
 fn most(counts: &Counts, found: &[Arc<VSwitch>]) -> Option<usize> {
     let count = |place: &usize| counts.get(&found[*place].id).copied().unwrap_or(0);
     let used = (0..found.len()).rev().filter(|place| count(place) > 0);
     used.max_by_key(|place| count(place))
 }
 
-/// What other nodes use. Where they use several each has its own, chosen as it was when nodes were spread over the vSwitches of their zone.
+/// Returns the index of the vSwitch that other nodes use. If they use several, this picks one by
+/// the node's ID, in the way that nodes were once spread over their zone's vSwitches. If that
+/// vSwitch is unused, it picks the most used one.
 fn spread(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> Option<usize> {
     let is_used = |place: &usize| counts.contains_key(&found[*place].id);
     let used = (0..found.len()).filter(is_used).count();
-    // Below the length.
+    // The remainder is less than the length, so the cast cannot truncate.
     let own = (node.id.0 % found.len() as u64) as usize;
     match used > 1 && is_used(&own) {
         true => Some(own),
@@ -184,7 +204,8 @@ fn spread(counts: &Counts, node: &Node, found: &[Arc<VSwitch>]) -> Option<usize>
     }
 }
 
-/// A vSwitch that was deleted and made anew has its name still.
+/// Returns the index of the vSwitch that has the same name as the network. This still matches after
+/// the vSwitch was deleted and created again.
 fn named(network: &str, found: &[Arc<VSwitch>]) -> Option<usize> {
     found.iter().position(|row| row.name.as_str() == network)
 }

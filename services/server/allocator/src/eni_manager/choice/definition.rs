@@ -1,7 +1,9 @@
-//! Applies a network's definition to an ADD: its subnets name the vSwitch, and its ranges limit the addresses.
+//! Applies a network's definition (the `ipam` section of its CNI configuration) to an ADD. The
+//! definition's subnets select the vSwitch, and its ranges limit the addresses.
 //!
-//! Earlier releases ignored some of these keys. So a network with pods from then goes on as it did, and `diagnostics::mismatches` warns.
-//! A pod that gets such an exception passes it on to the next one.
+//! Earlier releases ignored some of these keys. A network that still has pods from such a release
+//! is exempt from those keys, and `diagnostics::mismatches` warns about it. A pod that gets such an
+//! exception is marked as legacy too, so the exception passes on to later pods.
 
 use super::own_claim;
 use crate::eni_manager::state::World;
@@ -15,15 +17,16 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::has_own_link;
 use std::sync::Arc;
 
-/// The exceptions that a network has from its definition.
+/// The ways in which a network may deviate from its CNI configuration, because it has pods from an
+/// earlier release that ignored parts of it.
 struct Exceptions {
-    /// Refused keys do not stop it.
+    /// Invalid or unsupported keys in the configuration do not fail the ADD.
     keys: bool,
-    /// Its pods get the vSwitch's gateway and prefix length.
+    /// Pods get the vSwitch's gateway and prefix length, instead of the configured ones.
     link: bool,
-    /// A subnet that no vSwitch matches does not stop it.
+    /// A configured subnet that matches no vSwitch does not fail the ADD.
     subnet: bool,
-    /// It stays in another vSwitch than the definition's.
+    /// The network keeps using its current vSwitch, although the configuration selects another one.
     stays: bool,
 }
 
@@ -31,7 +34,8 @@ impl Exceptions {
     fn of(add: &Add, definition: &Definition, found: Option<VSwitchId>, world: &World<'_>) -> Self {
         let pods = |provenance| world.view.uses().with(&add.key, provenance);
         let legacy = pods(Provenance::Legacy);
-        // A static pod that restarts may have been the network's only one.
+        // Also check the pod's claims for signs of an earlier release. A restarting static pod may
+        // have been the network's only pod, so that no allocation is left to show it.
         let own = ClaimName::of_sandbox(&add.key, &add.request.pod, world.view.version());
         let is_legacy = |claim: &&Claim| match &claim.last_use {
             Some(last) => last.is_legacy && last.network == add.key.network,
@@ -39,11 +43,14 @@ impl Exceptions {
         };
         let claim = own_claim::all(add, world).find(is_legacy);
         let is_there = found.is_some_and(|id| legacy.contains(&id));
-        // A minimal definition is newer than the releases that ignored subnets: pods elsewhere belong to a namesake.
+        // Ignore legacy pods in other vSwitches if the definition is minimal. The releases that
+        // ignored subnets never accepted such a definition, so those pods belong to another network
+        // with the same name.
         let is_elsewhere = !definition.is_minimal && legacy.len() > usize::from(is_there);
         let has_claim = !definition.is_minimal && claim.is_some();
         let is_established = found.is_some_and(|id| pods(Provenance::Defined).contains(&id));
-        // Without its ranges the network would hand out excluded addresses. No earlier release accepted such a definition.
+        // Make no exception for a minimal definition without usable subnets. The network would hand
+        // out addresses that it should exclude, and no earlier release accepted such a definition.
         let lacks_ranges = definition.is_minimal && definition.subnets.is_empty();
         Self {
             keys: !lacks_ranges
@@ -55,7 +62,9 @@ impl Exceptions {
     }
 }
 
-/// Makes the request name the definition's vSwitch, or takes away the subnets that cannot be honoured. It runs once for an ADD.
+/// Applies the network's definition to the ADD, at most once. It sets the request's vSwitch to the
+/// one that the definition selects. If the network has an exception, it removes the definition's
+/// subnets from the request instead.
 pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(), Failure> {
     let (Some(definition), Provenance::Unknown) = (add.request.definition.clone(), add.provenance)
     else {
@@ -78,7 +87,8 @@ pub(super) fn apply(add: &mut Add, node: &Node, world: &World<'_>) -> Result<(),
     Ok(())
 }
 
-/// False if the pod gets an exception.
+/// Selects the ADD's vSwitch and ranges from the definition's subnets. Returns false if the
+/// definition could not be fully applied, and the pod got an exception.
 fn apply_subnets(
     add: &mut Add,
     definition: &Definition,
@@ -115,7 +125,9 @@ fn apply_subnets(
     Ok(is_honoured)
 }
 
-/// Whether the definition may disagree with its vSwitch. If only other networks have pods there, that is a mistake and not an edit.
+/// Returns true if the definition may have a different subnet size or gateway than its vSwitch.
+/// That is not allowed if only other networks have pods in the vSwitch, because the difference is
+/// then a mistake and not an intended edit.
 fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     let uses = world.view.uses();
     let is_its =
@@ -123,7 +135,9 @@ fn may_differ(add: &Add, row: &VSwitch, world: &World<'_>) -> bool {
     is_its && has_own_link(&add.request, row) && world.view.version() >= AUDIT
 }
 
-/// A smaller subnet is served from a part of the vSwitch. For a larger one, the gate grows the vSwitch and asks again.
+/// Checks the size of the definition's subnet against the vSwitch. A smaller subnet is served from
+/// part of the vSwitch. For a larger one, this returns an error that makes the leader's admission
+/// code grow the vSwitch and retry the ADD.
 fn check_size(
     add: &Add,
     definition: &Definition,
@@ -135,7 +149,7 @@ fn check_size(
         return Ok(());
     };
     let may_differ = may_differ(add, row, world) && (definition.is_minimal || !exceptions.subnet);
-    // The vSwitch may have grown for another definition that shares it.
+    // Allow for a vSwitch that has grown because another network's definition shares it.
     let is_shared = row.is_managed() && has_own_link(&add.request, row) && !exceptions.subnet;
     match definition.is_within(row) {
         true if may_differ || is_shared && has_grown_from(definition, row) => Ok(()),
@@ -144,7 +158,8 @@ fn check_size(
     }
 }
 
-/// A vSwitch that grows goes on excluding the ends of its former subnets.
+/// Returns true if the vSwitch appears to have grown from the definition's subnets. A grown vSwitch
+/// still excludes the reserved addresses at the ends of its former subnets.
 fn has_grown_from(definition: &Definition, row: &VSwitch) -> bool {
     let mut ends = definition
         .subnets
@@ -153,7 +168,8 @@ fn has_grown_from(definition: &Definition, row: &VSwitch) -> bool {
     ends.all(|end| row.excludes(end.first))
 }
 
-/// False if the pod gets the vSwitch's gateway or prefix length in place of the definition's.
+/// Checks the definition's gateway against the vSwitch. Returns false if the pod gets the vSwitch's
+/// gateway or prefix length instead of the definition's.
 fn check_gateway(
     add: &Add,
     definition: &Definition,
@@ -167,7 +183,8 @@ fn check_gateway(
         }
         Some(_) if exceptions.link => Ok(false),
         Some(_) if may_differ(add, row, world) => Ok(true),
-        // The vSwitch and the pod network's configuration cannot change at one moment.
+        // Tolerate a different gateway for a network that is already in use. The vSwitch and the
+        // network's configuration cannot both be changed at the same instant.
         Some(_)
             if exceptions.subnet
                 || world.view.uses().of_network(&add.key).contains_key(&row.id) =>
@@ -178,7 +195,8 @@ fn check_gateway(
     }
 }
 
-/// Asks the gate to create or grow the vSwitch.
+/// Returns the error that makes the leader's admission code create or grow the vSwitch for this
+/// definition.
 fn missing(definition: &Definition) -> Failure {
     let cidrs: Vec<_> = definition
         .subnets
@@ -191,7 +209,8 @@ fn missing(definition: &Definition) -> Failure {
     })
 }
 
-/// The vSwitch that has addresses of the definition's subnets.
+/// Returns the vSwitch that overlaps the definition's subnets. Fails if there is none, if the ADD
+/// names a different vSwitch, or if the definition has ranges and the node uses ENIs.
 fn check<'a>(
     add: &Add,
     definition: &Definition,
@@ -226,7 +245,7 @@ fn check<'a>(
     Ok(row)
 }
 
-/// An address that the pod asks for must be one that its network may use.
+/// Checks that every explicitly requested address is within the ranges that the network may use.
 pub(super) fn check_requested(add: &Add) -> Result<(), Failure> {
     let outside = add.request.requested.iter().find(|at| !add.may_have(**at));
     match outside.zip(add.request.definition.as_ref()) {

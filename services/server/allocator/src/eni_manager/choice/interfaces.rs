@@ -1,4 +1,5 @@
-//! Reads the interfaces that a pod lists, so that its first ADD can bind all of them.
+//! Parses the annotation in which a pod lists its interfaces, so that the pod's first ADD can
+//! allocate addresses for all of them at once.
 
 use super::Allocations;
 use crate::eni_manager::state::World;
@@ -14,13 +15,14 @@ use berthd_replica::failure::Failure;
 use berthd_replica::request::Allocate;
 use std::sync::Arc;
 
-/// The ADDs of the interfaces beside this one that its pod lists.
+/// Returns an ADD request for each of the other interfaces that the pod lists in its annotation.
 pub(in crate::eni_manager) fn beside(
     add: &Add,
     world: &World<'_>,
 ) -> Result<Vec<Allocate>, Failure> {
     let pod = &add.request.pod;
-    // Below that version each is bound by itself, as before.
+    // Older cluster versions cannot allocate several interfaces together, so each interface is
+    // handled by its own ADD.
     if pod.name.as_str().is_empty() || world.view.version() < STATIC {
         return Ok(Vec::new());
     }
@@ -65,7 +67,8 @@ fn listed(first: &Allocate, text: &str) -> Result<Vec<Allocate>, String> {
     }
 }
 
-/// "storage@net1=vsw-storage". Multus may have a namespace in front of the network.
+/// Parses one entry of the annotation, such as "storage@net1=vsw-storage" (network, interface and
+/// optional vSwitch). A Multus-style "namespace/" prefix on the network is ignored.
 fn read(first: &Allocate, entry: &str) -> Result<Allocate, String> {
     let (place, vswitch) = match entry.split_once('=') {
         Some((place, vswitch)) => (place, Some(vswitch.trim())),
@@ -91,19 +94,23 @@ fn read(first: &Allocate, entry: &str) -> Result<Allocate, String> {
     })
 }
 
-/// Whether both are one interface of one sandbox, whatever its network is called.
+/// Returns true if both keys refer to the same interface of the same sandbox, even if their network
+/// names differ.
 pub(in crate::eni_manager) fn is_same_place(one: &AttachmentKey, other: &AttachmentKey) -> bool {
     (&one.cluster, &one.container, &one.interface)
         == (&other.cluster, &other.container, &other.interface)
 }
 
-/// What was bound ahead for the ADD's interface, by the name of its network's definition.
+/// Returns the allocation that was made in advance for the ADD's interface, if any. The network
+/// name is not compared, because the pod's annotation may use a different name than the CNI
+/// configuration.
 pub(super) fn ahead<'a>(
     add: &Add,
     allocations: &'a Allocations,
     world: &World<'_>,
 ) -> Option<&'a Arc<Allocation>> {
-    // A runtime asks for the cluster network's first.
+    // The runtime sets up the cluster network first, so that interface is never allocated in
+    // advance.
     if add.key.is_of_cluster_network() || world.view.version() < MACHINES {
         return None;
     }
@@ -115,7 +122,8 @@ pub(super) fn ahead<'a>(
     allocations.values().find(is_it)
 }
 
-/// Whether what was bound ahead is what its ADD asks for now: the network's own configuration may say more than the pod did.
+/// Checks that an allocation which was made in advance satisfies the ADD that now arrives for it.
+/// The network's configuration may have restrictions that the pod's annotation did not mention.
 pub(super) fn fits(add: &Add, bound: &Allocation, world: &World<'_>) -> Result<(), Failure> {
     let request = &add.request;
     if bound.parameters != BOUND_AHEAD {

@@ -1,4 +1,5 @@
-//! Chooses for a pod that names a claim of its namespace by key.
+//! Decides the ADD of a pod that refers to a claim in its namespace by a key, instead of by the
+//! pod's name.
 
 use super::{Allocations, Decision, Known, claim, shared};
 use crate::eni_manager::state::World;
@@ -9,7 +10,8 @@ use berth_domain::row::Node;
 use berthd_facts::annotations::STATIC_ANNOTATION;
 use berthd_replica::failure::Failure;
 
-/// None = it names none, or one that is still to be made.
+/// Decides the ADD if the pod refers to an existing claim by key. Returns `None` if the pod has no
+/// key, or the claim does not exist yet.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -32,7 +34,8 @@ pub(super) fn decide(
     ))
 }
 
-/// Nobody has made it, and the pod does not say how long it would last.
+/// Returns the error for a key whose claim does not exist. The ADD cannot create the claim, because
+/// the pod specifies no release policy.
 pub(super) fn missing(add: &Add, key: &ClaimKey) -> Failure {
     Failure::Missing {
         what: "claim",

@@ -1,5 +1,6 @@
-//! Decides for a pod that the facts do not name. If its annotations suffice, the ADD goes on; otherwise it waits for facts, with
-//! the reason. A node's agent follows the same rule while no leader answers (`berth_domain::lending`).
+//! Handles the ADD of a pod that the operator has not reported yet. The ADD proceeds if the pod's
+//! annotations are enough to decide it, and otherwise waits for the report. A node's agent applies
+//! the same rule when no leader is available (see `berth_domain::lending`).
 
 use super::{Known, default_vswitch, of_zone};
 use crate::eni_manager::pod_networking::isolating_rule;
@@ -15,7 +16,8 @@ use berthd_facts::{FENCED, Lookup, PodFact};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What an ADD can be decided on without the pod's facts; else why not, as the rest of a sentence.
+/// Returns the information on which the ADD can be decided without the operator's report of the
+/// pod. If that is not possible, returns the reason, worded as the end of a sentence.
 pub(super) fn known(
     add: &Add,
     node: &Node,
@@ -24,7 +26,8 @@ pub(super) fn known(
 ) -> Result<Known, String> {
     let fact = match &add.wishes.fact {
         Some(fact) => Arc::clone(fact),
-        // Nobody reads Kubernetes for Berth here: without a word of the runtime every pod is an ordinary one.
+        // Nothing reports this cluster's Kubernetes state. Unless the runtime passed annotations,
+        // treat the pod as an ordinary one.
         None if *lookup == Lookup::NoSource => Arc::default(),
         None => {
             return Err("the pod's annotations are not known, so Berth cannot tell whether it needs a static address (the container \
@@ -44,16 +47,19 @@ pub(super) fn known(
     })
 }
 
-/// Whether the pod's absence from these facts means only that they are late, or that it was deleted.
+/// Returns true if the operator is certain to report this pod. Its absence then means only that the
+/// report is late, or that the pod was deleted.
 ///
-/// The operator, whose epochs are fenced, reports every pod of the API server, but its watch may lag for a minute. Those pods have a UUID.
-/// The kubelet's static pods have a hash instead, and may never be reported.
+/// The operator, recognized by an epoch of at least `FENCED`, reports every pod in the API server,
+/// although its watch may lag by a minute. Those pods have a UUID as their UID. The kubelet's own
+/// static pods have a hash instead, and may never be reported.
 pub(super) fn will_be_reported(add: &Add, facts: FactsVersion) -> bool {
     let groups = add.request.pod.uid.as_str().split('-');
     facts.epoch >= FENCED && groups.map(str::len).eq([8, 4, 4, 4, 12])
 }
 
-/// Whose the pod is decides on a claim template's slot, and on whether its name has an ordinal.
+/// Fails if the ADD cannot be decided without knowing the pod's owner. The owner determines whether
+/// a claim template applies, and whether the pod belongs to a StatefulSet.
 fn check_owner(add: &Add, world: &World<'_>) -> Result<(), String> {
     let pod = &add.request.pod;
     let asked = &add.wishes.request.asked;
@@ -87,7 +93,8 @@ fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Resu
     let is_static = asked.key().is_some() || !matches!(asked.policy, Part::Open);
     let namespace = add.request.pod.namespace.as_str();
     let mut rules = world.view.pod_networkings();
-    // Without a source of facts a rule is passed over, unless it makes pods static or isolates them.
+    // If nothing reports the cluster's Kubernetes state, do not wait because of a PodNetworking
+    // rule, unless the rule concerns static addresses or requires separate ENIs.
     let counts =
         |rule: &PodNetworking| is_told || matches!(rule.spec.allocation, AllocationType::Fixed(_));
     let matters = |rule: &&Arc<PodNetworking>| {
@@ -106,7 +113,8 @@ fn check_rules(add: &Add, node: &Node, is_told: bool, world: &World<'_>) -> Resu
     }
 }
 
-/// Adds what the runtime says of the very pod that is started, which may be newer than the facts.
+/// Merges the annotations that the container runtime sent with the ADD into the pod's reported
+/// state. They describe exactly this pod, and may be newer than the operator's report.
 pub(super) fn with_runtime(add: &Add, fact: Option<Arc<PodFact>>) -> Option<Arc<PodFact>> {
     let Some(said) = &add.request.annotations else {
         return fact;

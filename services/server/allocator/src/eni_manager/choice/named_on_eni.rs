@@ -1,6 +1,7 @@
-//! Chooses for a pod that names its address on a node with ENIs.
+//! Handles the ADD of a pod that requests a specific address on a node with ENIs.
 //!
-//! The cloud brings a particular address only for a claim, so the claim comes first and the bind follows.
+//! Berth assigns a specific address to an ENI only for a claim. So the claim is created first, and
+//! the ADD is then retried.
 
 use super::{Plan, REQUESTED, key};
 use crate::eni_manager::state::World;
@@ -12,7 +13,8 @@ use berth_domain::version::OWNERS;
 use berthd_facts::annotations::ADDRESS_ANNOTATION;
 use berthd_replica::failure::Failure;
 
-/// Asks admission for the claim, or says why this ADD cannot have one.
+/// Returns the `ClaimNeeded` error that makes the leader's admission code create the claim and
+/// retry the ADD. If this ADD cannot have a claim, returns the reason instead.
 pub fn answer(add: &Add, node: &Node, plan: &Plan, world: &World<'_>) -> Failure {
     let refuse = |remedy: &str| {
         let reason = format!(

@@ -1,4 +1,5 @@
-//! Chooses for a pod that was scheduled outside its claim's zone. If the pod allows it, its claim gets a new address there.
+//! Decides the ADD of a pod that was scheduled outside its claim's zone. If the pod's annotation
+//! allows it, the claim gets a new address in the pod's zone.
 
 use super::{Allocations, Decision, Known, Plan, known, places, room};
 use crate::eni_manager::state::World;
@@ -11,7 +12,8 @@ use berth_domain::row::{Claim, Node};
 use berthd_facts::annotations::OTHER_ZONE_ANNOTATION;
 use berthd_replica::failure::Failure;
 
-/// A static address is pinned to its zone.
+/// Checks that the claim's vSwitch can be used in the node's zone. A static address cannot move to
+/// another zone.
 pub(super) fn check_zone(
     name: &ClaimName,
     vswitch: VSwitchId,
@@ -21,7 +23,7 @@ pub(super) fn check_zone(
     let Some(vswitch) = world.view.vswitch_by_id(vswitch) else {
         return Ok(());
     };
-    // On a routed network, no zone means every zone.
+    // On a routed network (without ENIs), a vSwitch or node that has no zone matches every zone.
     let is_anywhere = vswitch.zone.as_str().is_empty() || node.zone.as_str().is_empty();
     if vswitch.zone == node.zone || node.pool.is_none() && is_anywhere {
         return Ok(());
@@ -41,7 +43,9 @@ pub(super) fn check_zone(
     })
 }
 
-/// Where the new address may come from. The refusal `pinned` stands if the pod does not allow one, asks for this very address, or shares its claim.
+/// Returns a plan for giving the claim a new address in the node's zone. Fails with the error
+/// `pinned` if the pod does not allow a new address, requests a specific address or vSwitch, or
+/// uses a claim that is not named after it.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -70,7 +74,8 @@ pub(super) fn decide(
         .checked()
         .map_err(refuse)?
         == Some(&true);
-    // The ADD of a pod that is deleted by now would take the address from the next one, which may be in its zone.
+    // Require that Kubernetes still has this exact pod. A late ADD of a deleted pod must not take
+    // the address from its successor, which may be in the claim's zone.
     let is_its_own = fact.uid == add.request.pod.uid.as_str();
     if !may_leave || !is_its_own {
         return Err(refuse(pinned));
@@ -84,7 +89,8 @@ pub(super) fn decide(
     }
 }
 
-/// Who waits for what the pod says hears why that matters.
+/// Appends the zone mismatch to the error of an ADD that is waiting for the operator's report, so
+/// that the user sees why the report matters.
 fn pinned_too(parked: Decision, pinned: &Refusal) -> Decision {
     match parked {
         Decision::Park {

@@ -1,6 +1,8 @@
-//! Finds which of a pod's own claims is for an interface.
+//! Finds which of a pod's own claims belongs to a given interface.
 //!
-//! Multus numbers interfaces by position, so `net1` may be another network after an edit. A claim keeps its name, and follows its network.
+//! Multus numbers interfaces by position, so `net1` may refer to a different network after the
+//! pod's network list is edited. A claim then keeps its name, but follows its network to the new
+//! interface.
 
 use super::{Allocations, is_first, requirements};
 use crate::eni_manager::state::World;
@@ -11,7 +13,8 @@ use berth_domain::row::Claim;
 use berth_domain::version::AUDIT;
 use berthd_facts::annotations::{Link, STATIC_ANNOTATION, network_names, secondary_networks};
 
-/// The interface's claim, or the name that a new one gets. A pod without a name has none.
+/// Returns the name of the interface's existing claim, or the name that a new claim would get.
+/// Returns `None` for a pod without a name.
 pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> Option<ClaimName> {
     let (pod, view) = (&add.request.pod, world.view);
     if pod.name.as_str().is_empty() {
@@ -22,7 +25,8 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
         return Some(own);
     }
     let plain = plain_name(add);
-    // Where the cluster network is another plugin's, the pod's plain claim is for its first interface.
+    // Find the claim that is named after this interface. If another plugin provides the cluster
+    // network, the claim with the plain pod name belongs to the first interface that Berth serves.
     let positional = view
         .claim(&own)
         .or_else(|| view.claim(&plain).filter(|_| is_first(add, allocations)));
@@ -48,7 +52,7 @@ pub(super) fn name(add: &Add, allocations: &Allocations, world: &World<'_>) -> O
         .or_else(|| unused_name(add, own, world))
 }
 
-/// All claims of the pod that its interface could have.
+/// Returns all of the pod's own claims that could belong to this interface.
 pub(super) fn all<'a>(add: &Add, world: &World<'a>) -> impl Iterator<Item = &'a Claim> + use<'a> {
     let (plain, is_secondary) = (plain_name(add), !add.key.is_of_cluster_network());
     let first = world.view.claim(&plain);
@@ -68,7 +72,7 @@ fn plain_name(add: &Add) -> ClaimName {
     )
 }
 
-/// Whether the claim that is named after this interface is still for it.
+/// Returns true if the claim that is named after this interface still belongs to it.
 fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world) != Some(false);
     match claim.network() {
@@ -77,15 +81,18 @@ fn stays(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
             is_there && is_in_range(add, claim) && is_renamed(add, network, claim, world)
         }
         None if is_in_anothers_range(add, claim, world) => false,
-        // Where no other interface will take it, a refusal is better than another address.
+        // The claim has no recorded network. If no other interface will take it, keep it even if
+        // its vSwitch does not match, because an error is better than silently getting another
+        // address.
         None => is_there || add.group.is_some() || !claim.had_a_holder() && networks(add) == 1,
     }
 }
 
-/// Whether a claim that is named after another interface is for this one now.
+/// Returns true if a claim that is named after another interface now belongs to this one.
 fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let is_there = is_in_vswitch(add, claim, world);
-    // Interfaces that are bound together choose at once, and do not see each other's choice.
+    // Leave the claim to another interface of the same group if it matches that one. Interfaces
+    // that are allocated together choose at the same time, and cannot see each other's choices.
     let is_kept = add.group.iter().flat_map(|group| &group.keys).any(|key| {
         let is_named = suffix(claim).is_none_or(|suffix| suffix == key.interface.as_str());
         *key != add.key
@@ -106,8 +113,11 @@ fn follows(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         }
 }
 
-/// Without a recorded network, `db-0@net2` may be for the pod's second network in the same vSwitch, which is still to come.
-/// If this interface's own claim is in another vSwitch, the networks have changed places instead.
+/// Returns true if a claim without a recorded network may belong to an interface whose ADD is still
+/// to come. For example, `db-0@net2` may be for a second network in the same vSwitch.
+///
+/// Returns false if this interface's own claim is in another vSwitch, because the networks have
+/// then swapped positions.
 fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     let own = world
         .view
@@ -123,7 +133,8 @@ fn is_for_later(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
         .is_none_or(|(own, its)| own < its && !(1..its).contains(&networks(add)))
 }
 
-/// Whether the claim's network is this one under a former name: the pod lists that name for no other interface.
+/// Returns true if the claim's recorded network, `former`, appears to be an earlier name of this
+/// interface's network. This requires that the pod lists that name for no other interface.
 fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>) -> bool {
     let (names, own) = (listed(add), position(add.key.interface.as_str()));
     let is_listed = (1..)
@@ -139,7 +150,8 @@ fn is_renamed(add: &Add, former: &NetworkName, claim: &Claim, world: &World<'_>)
     }
 }
 
-/// Whether the claim is for another interface whose network has the same name: one that is listed twice, or another definition.
+/// Returns true if the claim belongs to another interface whose network has the same name. That
+/// happens if the pod lists a network twice, or if two network definitions share a name.
 fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
     let (names, own) = (listed(add), position(add.key.interface.as_str()));
     let entry = |at: Option<usize>| names.get(at?.checked_sub(1)?);
@@ -153,8 +165,11 @@ fn is_for_namesake(add: &Add, claim: &Claim) -> bool {
     is_repeated || networks(add) > 1 && !is_listed_by_name && !is_in_range(add, claim)
 }
 
-/// Whether a claim outside this network's ranges is that of another network in its vSwitch. Else the ranges were edited, and it is served.
-/// The ledger lets an interface pass over such a claim only for a new one.
+/// Returns true if a claim outside this network's ranges belongs to another network in the same
+/// vSwitch. Otherwise this network's ranges were edited, and the pod still gets the claim.
+///
+/// The ledger lets an interface skip such a claim only if it creates a new one, so the pod must
+/// also request a static address.
 fn is_in_anothers_range(add: &Add, claim: &Claim, world: &World<'_>) -> bool {
     if is_in_range(add, claim)
         || networks(add) < 2
@@ -195,7 +210,7 @@ fn has_annotation(add: &Add, key: &str) -> bool {
         .is_some_and(|own| own.annotations.contains_key(key))
 }
 
-/// 2 for "net2".
+/// Returns the number in a Multus interface name, such as 2 for "net2".
 fn position(interface: &str) -> Option<usize> {
     interface.strip_prefix("net")?.parse().ok()
 }
@@ -207,7 +222,7 @@ fn listed(add: &Add) -> Vec<String> {
         .map_or_else(Vec::new, |own| network_names(&own.annotations))
 }
 
-/// How many secondary networks the pod lists; 0 = that is not known.
+/// Returns the number of secondary networks that the pod lists, or 0 if that is unknown.
 fn networks(add: &Add) -> usize {
     add.wishes
         .fact
@@ -215,7 +230,8 @@ fn networks(add: &Add) -> usize {
         .map_or(0, |own| secondary_networks(&own.annotations))
 }
 
-/// By its last use, or else by a name such as `db-0@storage`.
+/// Returns true if the claim belongs to the attachment's network. This uses the network that last
+/// used the claim, or else the suffix of a claim name such as `db-0@storage`.
 fn is_of_network(claim: &Claim, key: &AttachmentKey) -> bool {
     claim.network().map(NetworkName::as_str).or(suffix(claim)) == Some(key.network.as_str())
 }
@@ -227,7 +243,8 @@ fn suffix(claim: &Claim) -> Option<&str> {
     }
 }
 
-/// None = the network names no vSwitch that exists.
+/// Returns whether the claim is in the vSwitch that the ADD names, or `None` if the ADD names no
+/// existing vSwitch.
 fn is_in_vswitch(add: &Add, claim: &Claim, world: &World<'_>) -> Option<bool> {
     let name = add.request.vswitch.as_ref()?;
     Some(world.view.vswitch(name)?.id == claim.vswitch)
@@ -237,7 +254,8 @@ fn is_in_range(add: &Add, claim: &Claim) -> bool {
     claim.addresses.iter().all(|at| add.may_have(*at))
 }
 
-/// After the interface; if another network's claim has that name, after the network; else with a number.
+/// Returns an unused name for the interface's new claim. The suffix is the interface's name if
+/// possible, then the network's name, and finally the interface's name with a number.
 fn unused_name(add: &Add, own: ClaimName, world: &World<'_>) -> Option<ClaimName> {
     if world.view.claim(&own).is_none() {
         return Some(own);

@@ -1,6 +1,8 @@
-//! Decides which of a pod's interfaces gets a static address that names none: a key's, a template's, or an annotated one.
+//! Decides which of a pod's interfaces gets a static address that is not tied to an interface. Such
+//! an address comes from a claim key, a claim template or an annotation.
 //!
-//! It goes to the first interface whose network uses the address' vSwitch. A pod's only interface gets it in any case, or a refusal.
+//! The address goes to the first interface whose network uses the address's vSwitch. If the pod has
+//! only one interface, that interface either gets the address or its ADD fails.
 
 use super::{Allocations, is_first};
 use crate::eni_manager::state::World;
@@ -11,10 +13,11 @@ use berth_domain::row::{Allocation, VSwitch};
 use berthd_facts::annotations::{INTERFACES_ANNOTATION, secondary_networks};
 use std::collections::BTreeMap;
 
-/// One interface of a pod that is being started.
+/// One interface of a pod that is being started, with the data needed to decide whether it gets the
+/// pod's static address.
 pub(super) struct Starting<'a> {
     pub add: &'a Add,
-    /// The pod's.
+    /// The pod's annotations.
     pub annotations: &'a BTreeMap<String, String>,
     pub allocations: &'a Allocations,
     pub world: &'a World<'a>,
@@ -39,7 +42,7 @@ impl Placement for Starting<'_> {
 }
 
 impl Starting<'_> {
-    /// The sandbox' other interfaces that have addresses.
+    /// Returns the allocations of the sandbox's other interfaces.
     fn others(&self) -> impl Iterator<Item = &Allocation> {
         let own = &self.add.key;
         let rows = self.allocations.values().map(|row| &**row);
@@ -52,14 +55,17 @@ impl Starting<'_> {
         self.add.key.is_of_cluster_network() || is_first(self.add, self.allocations)
     }
 
-    /// No interface has come before it, and the pod's annotations announce none after it.
+    /// Returns true if this is the pod's only interface: no other interface has an address yet, and
+    /// the pod's annotations list no further one.
     fn is_only(&self) -> bool {
         let itself = usize::from(!self.add.key.is_of_cluster_network());
         let is_listing = self.annotations.contains_key(INTERFACES_ANNOTATION);
         self.is_first() && !is_listing && secondary_networks(self.annotations) <= itself
     }
 
-    /// Interfaces that are bound together choose at once, so the first of them must be known to leave the vSwitch alone.
+    /// Returns true if this interface should get an address in `vswitch`. Interfaces that are
+    /// allocated together choose at the same time. A later one therefore qualifies only if the
+    /// first one is known not to use the vSwitch.
     fn fits(&self, vswitch: &VSwitch, named: Option<&str>) -> bool {
         let first = self.add.group.as_ref().map(|group| &group.first);
         let leader = first.filter(|first| **first != self.add.key);
@@ -72,14 +78,16 @@ impl Starting<'_> {
         }
     }
 
-    /// For a network that names no vSwitch: by what its pods use, else by its name.
+    /// Returns true if a network that names no vSwitch may use this one. This is inferred from the
+    /// vSwitches of the network's existing pods, or else from the network's name.
     fn may_use(&self, key: &AttachmentKey, vswitch: &VSwitch) -> bool {
         let view = self.world.view;
         let used = view.uses().of_network(key);
         if used.contains_key(&vswitch.id) {
             return true;
         }
-        // The pod network may spread over the vSwitches that no other network uses. One without a zone was made for a definition.
+        // The cluster network may expand into any vSwitch that no other network uses. A vSwitch
+        // without a zone is excluded, because it was created for a particular network's definition.
         let is_unclaimed =
             !vswitch.zone.as_str().is_empty() && !view.uses().of_all().contains_key(&vswitch.id);
         let namesake = { view.vswitches() }.find(|row| row.name.as_str() == key.network.as_str());

@@ -1,6 +1,8 @@
-//! Collects what an ADD knows about its pod, and asks [`AddressRequest`] what the interface should have.
+//! Collects what is known about an ADD's pod, and computes the [`AddressRequest`] that describes
+//! what the interface should get.
 //!
-//! The facts are read once for each decision, so that a pod which they name meanwhile is not judged by two states of them.
+//! The pod's reported Kubernetes state is read once per decision. A report that arrives meanwhile
+//! therefore cannot make one decision use two different states.
 
 use super::placement::Starting;
 use super::{
@@ -19,27 +21,32 @@ use berthd_facts::{Lookup, NamedPod, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// A pod's request, and what it was computed from. The default is that of a sandbox without a pod's name.
+/// A pod's address request, and the inputs that it was computed from. The default value is for a
+/// sandbox that has no pod name.
 #[derive(Debug, Default)]
 pub(in crate::eni_manager) struct Wishes {
     pub(super) request: AddressRequest,
-    /// What the facts say under the pod's name.
+    /// The result of looking up the pod's name in the Kubernetes state that the operator reports.
     pub(super) lookup: Option<Lookup>,
-    /// Whether that counts as this pod's.
+    /// True if `lookup` found a pod that is accepted as this pod, and not as an earlier one with
+    /// the same name.
     pub(super) is_reported: bool,
-    /// Whether its source has had its chance to name the pod.
+    /// True if the operator has had enough time to report this pod, so that waiting longer is
+    /// pointless.
     pub(super) is_told: bool,
-    /// Whether a rule needs the labels of a namespace that is still to be reported.
+    /// True if a PodNetworking rule needs the labels of the pod's namespace, and the operator has
+    /// not reported them yet.
     pub(super) lacks_namespace: bool,
-    /// Whether any facts, however old, say whose the pod is.
+    /// True if the pod's owner is known from some report, however old.
     pub(super) knows_owner: bool,
-    /// The pod's last facts, with the annotations from its runtime.
+    /// The pod's last reported state, merged with the annotations that the container runtime sent.
     pub(super) fact: Option<Arc<PodFact>>,
-    /// The name of the interface's own claim, which may not exist.
+    /// The name of the interface's own claim, which may not exist yet.
     pub(super) own_claim: Option<ClaimName>,
 }
 
-/// Runs before each decision. An error is the decision.
+/// Prepares an ADD for a decision: applies the network's definition, looks up the pod, and computes
+/// its address request. Returns a decision as the error if the ADD must already wait or fail.
 pub(in crate::eni_manager) fn prepare(
     add: &mut Add,
     node: &Node,
@@ -66,7 +73,9 @@ pub(in crate::eni_manager) fn prepare(
 fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
     let lookup = world.facts.pod(cluster, &pod.namespace, &pod.name);
-    // A late watch may still show an earlier pod of this name, whose labels must not choose this one's security groups.
+    // If a PodNetworking rule may require a separate ENI, accept only a report of this exact pod. A
+    // lagging watch may still show an earlier pod with this name, whose labels must not choose this
+    // pod's security groups.
     let must_be_exact = |version| {
         missing_facts::will_be_reported(add, version)
             && pod_networking::isolating_rule(add, node, world).is_some()
@@ -90,7 +99,8 @@ fn look_up(add: &Add, node: &Node, world: &World<'_>) -> Wishes {
     }
 }
 
-/// Whether the source of facts would have named the pod by now.
+/// Returns true if the operator should have reported the pod by now: the ADD has waited long
+/// enough, and the operator has reported since the ADD arrived.
 fn has_had_its_chance(add: &Add, world: &World<'_>) -> bool {
     has_waited(add, world) && world.facts.is_complete(&add.key.cluster, add.came_at_ms)
 }
@@ -139,7 +149,7 @@ pub(super) fn honours_peers(add: &Add) -> bool {
         .is_some_and(|one| one.peer_annotations)
 }
 
-/// Makes the ADD request the addresses in the pod's annotation.
+/// Adds the addresses from the pod's address annotation to the ADD's requested addresses.
 fn request_annotated(add: &mut Add, world: &World<'_>) -> Result<(), Box<Decision>> {
     let addresses = match add
         .wishes

@@ -1,4 +1,5 @@
-//! Words the wait for a key or a slot that a running pod has. No proof will come then, so the workload has to change.
+//! Improves the error message of an ADD that waits for a shared claim which a running pod holds.
+//! That pod will not go away by itself, so the message explains how to change the workload.
 
 use super::Decision;
 use crate::eni_manager::state::World;
@@ -11,7 +12,8 @@ use berthd_facts::{Kubelet, Lookup, PodFact};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// Changes only what the pod is told.
+/// Adds advice to the decision's error message if a running pod holds the awaited claim. The
+/// decision is otherwise unchanged.
 pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> Decision {
     match &mut decision {
         Decision::Park {
@@ -42,7 +44,8 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
             failure: Failure::SlotsTaken { slots, rollout, .. },
             ..
         } => {
-            // If any holder is on its way out, the rollout goes on by itself.
+            // Give advice only if all slots are held by running pods. If any of them is
+            // terminating, the rollout continues by itself.
             let holders: Option<Vec<_>> = names
                 .iter()
                 .map(|name| running_holder(add, name, world))
@@ -58,14 +61,15 @@ pub(super) fn explain(add: &Add, mut decision: Decision, world: &World<'_>) -> D
     decision
 }
 
-/// The number of pods for which the waiting pod's annotation has addresses.
+/// Returns the number of pods for which the waiting pod's annotation lists addresses.
 fn listed_count(add: &Add) -> Option<u32> {
     let said = add.wishes.request.asked.addresses.annotation()?;
     let count = AddressList::parse(&said.value).ok()?.pods();
     Some(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
-/// The claim's holder, if it is another pod that nobody has deleted, and nothing says that its node is down.
+/// Returns the pod that holds the claim, if it is a different pod that has not been deleted, and
+/// its node is not known to be down.
 fn running_holder<'a>(
     add: &Add,
     claim: &ClaimName,
@@ -98,7 +102,8 @@ fn running_holder<'a>(
     is_up.then_some((row, fact))
 }
 
-/// The way out, if the holder belongs to the waiting pod's own workload, which has this many addresses.
+/// Returns advice on how to resolve a deadlock in which `holder` belongs to the same workload as
+/// the waiting pod. `addresses` is the number of static addresses that the workload has.
 fn deadlock(add: &Add, holder: &PodFact, addresses: u32, world: &World<'_>) -> Option<String> {
     let workload = add.wishes.fact.as_ref()?.workload();
     let (kind, name) = workload

@@ -1,4 +1,5 @@
-//! Chooses for a pod whose workload has a claim template: its own slot, or else a free one.
+//! Decides the ADD of a pod whose workload has a claim template. A template has a fixed number of
+//! claims, called slots. The pod gets its own slot if it has one, and otherwise a free slot.
 
 use super::claim::{self, doubted, holder, judge, supersedes, verdict};
 use super::other_zone::check_zone;
@@ -19,21 +20,23 @@ use berth_domain::workload::{renames_pods, stateful_set_of};
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// A bind is decided by then, and its slot taken or free.
+/// How long a slot stays reserved for an ADD that has been proposed. By then the ledger has
+/// decided, so the slot is either taken or free again.
 const PROMISE_MS: u64 = 1_000;
-/// Holders that a refusal names; a sentence of more is not read.
+/// The maximum number of pods that an error message names, to keep the message readable.
 const NAMED_MAX: usize = 3;
 
-/// How a slot stands for an ADD.
+/// The availability of one slot (a numbered claim of a template) for an ADD.
 enum Slot {
-    /// It may have it now. The pod's own comes first, then what it was promised. No claim = it has ended, and is made anew.
+    /// The ADD may take the slot now. The pod's own slot is preferred, and then a slot that is
+    /// reserved for this ADD. The claim is `None` if it has been deleted and must be created again.
     Free(Promised, Option<Arc<Claim>>),
-    /// Nobody has it at that monotonic time, as far as is known.
+    /// The slot is expected to become free at this monotonic time.
     Soon(u64),
     Taken(String),
 }
 
-/// The ADD's side of it.
+/// An ADD that is choosing a slot, with the data needed for that.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
     add: &'a Add,
@@ -42,7 +45,8 @@ struct Asked<'a> {
     world: &'a World<'a>,
 }
 
-/// None = the pod's workload has no template for this interface, or none is free and the pod is to have a dynamic address.
+/// Decides the ADD if a claim template applies to this interface. Returns `None` if none applies,
+/// or if no slot is free and the template allows a dynamic address instead.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -82,17 +86,19 @@ pub(super) fn decide(
     let slots: Vec<Slot> = (0..template.slots)
         .map(|number| asked.state_of(template, number))
         .collect();
-    // A pod without an owner may be a StatefulSet's that was restored before it.
+    // Prefer the slot of the pod's ordinal even if the pod has no owner. It may be a StatefulSet's
+    // pod that was restored before the StatefulSet.
     let restored = stateful_set_of(pod).filter(|_| owner.is_empty());
     let preferred = ordinal
         .or(restored.map(|(_, ordinal)| ordinal))
         .filter(|_| world.view.version() >= OWNERS);
     let free = (0..).zip(&slots).filter_map(|(number, slot)| match slot {
-        // A list may have no address left for an ended slot, so the others come first.
+        // If the template lists its addresses, prefer slots whose claims still exist. The list may
+        // have no address left for a deleted claim.
         Slot::Free(promised, claim) => Some((
             *promised,
             claim.is_none() && !template.ranges.is_empty(),
-            // A slot's last pod may come back.
+            // Avoid slots that a previous pod has used, because that pod may come back.
             claim
                 .as_ref()
                 .is_some_and(|row| matches!(row.state, ClaimState::Held { .. }))
@@ -108,7 +114,8 @@ pub(super) fn decide(
     }
 }
 
-/// A StatefulSet's pod without a slot of its own takes no other pod's, even while that is free.
+/// Handles a StatefulSet pod whose ordinal is beyond the template's slots. It never takes another
+/// pod's slot, even a free one. It waits, unless the template allows a dynamic address.
 fn beyond_the_slots(template: &ClaimTemplate, number: u32, world: &World<'_>) -> Option<Decision> {
     let ClaimTemplate { name, slots, .. } = template;
     let reason = format!(
@@ -125,7 +132,8 @@ fn beyond_the_slots(template: &ClaimTemplate, number: u32, world: &World<'_>) ->
     })
 }
 
-/// What was decided for this ADD is passed over by others, until the ledger has decided or the ADD is given up.
+/// Reserves the slot that was chosen for this ADD, so that other ADDs skip it. The reservation
+/// lasts until the ledger has decided, or the ADD times out.
 pub(in crate::eni_manager) fn promise(add: &Add, decision: &Decision, world: &World<'_>) {
     let (slot, until_ms) = match decision {
         Decision::Bind(choice) => (slot_of(add, &choice.claim), world.now_ms + PROMISE_MS),
@@ -202,7 +210,8 @@ fn none_free(template: &ClaimTemplate, slots: Vec<Slot>, world: &World<'_>) -> O
 // === impl Asked ===
 
 impl Asked<'_> {
-    /// Waits briefly for a StatefulSet's first ordinal, which may be reported just after its pods.
+    /// Returns a decision to wait briefly if the StatefulSet has not been reported yet. Its first
+    /// ordinal is needed, and may be reported just after its pods.
     fn await_ordinals(&self, set: &str) -> Option<Decision> {
         let Self { add, world, .. } = *self;
         let ordinals = world
@@ -271,7 +280,8 @@ impl Asked<'_> {
         }
     }
 
-    /// Whether an older sandbox of the same pod has it: the pod keeps its address.
+    /// Returns true if the attachment `key` is the same interface of an older sandbox of this pod.
+    /// The pod then keeps that address.
     fn is_own(&self, key: &berth_domain::id::AttachmentKey) -> bool {
         let uid = &self.add.request.pod.uid;
         let held = self.allocations.get(key);
@@ -280,7 +290,8 @@ impl Asked<'_> {
         is_alike && held.is_some_and(|held| !uid.as_str().is_empty() && held.pod.uid == *uid)
     }
 
-    /// Its policy has ended the slot's claim: the pod gets another address, which is the slot's from now on.
+    /// Decides the ADD for a slot whose claim was deleted by its release policy. The pod gets a new
+    /// address, which belongs to the slot from then on.
     fn make(
         &self,
         template: &ClaimTemplate,

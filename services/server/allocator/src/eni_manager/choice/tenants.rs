@@ -1,11 +1,13 @@
-//! Keeps an ADD from vSwitches that are limited to other namespaces, so that it tries the next one. The ledger checks again.
+//! Filters out vSwitches that are restricted to other namespaces, so that an ADD tries the next
+//! candidate instead. The ledger enforces the restriction again.
 
 use berth_domain::id::Namespace;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::VSwitch;
 use std::sync::Arc;
 
-/// Those that the namespace may use; if there is none, the refusal of the first.
+/// Returns the candidates that the namespace may use. If it may use none, returns the error for the
+/// first candidate.
 pub(super) fn allowed(
     mut candidates: Vec<Arc<VSwitch>>,
     namespace: &Namespace,
