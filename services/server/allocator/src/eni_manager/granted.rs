@@ -1,10 +1,12 @@
-//! A grant on its way from the IpAllocator to an EniManager.
+//! The message that carries granted addresses from a vSwitch's `IpAllocator` to a node's
+//! `EniManager`.
 
 use crate::term::message::Grant;
 use std::fmt;
 use std::net::IpAddr;
 
-/// What it promises goes back if nobody takes it: its node's actor has ended meanwhile, and nobody else would ever say so.
+/// The answer to a request for free addresses. If it is dropped unhandled because the node's actor
+/// has ended, it returns the addresses to the vSwitch. They would otherwise stay reserved.
 pub(super) struct Granted {
     number: u64,
     grant: Grant,
@@ -14,7 +16,8 @@ pub(super) struct Granted {
 // === impl Granted ===
 
 impl Granted {
-    /// For the ask of this number.
+    /// Wraps the answer to the request with this `number`. `give_back` is called with the addresses
+    /// if the message is dropped unhandled.
     pub fn new(
         number: u64,
         grant: Grant,
@@ -27,7 +30,8 @@ impl Granted {
         }
     }
 
-    /// It has come: whoever takes it owes the addresses from now on.
+    /// Returns the request's number and its answer. From now on, the caller must use the addresses
+    /// or return them.
     pub fn take(mut self) -> (u64, Grant) {
         self.give_back = None;
         (self.number, std::mem::take(&mut self.grant))

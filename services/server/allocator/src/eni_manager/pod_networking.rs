@@ -1,6 +1,7 @@
-//! Applies a pod's PodNetworking to its ADD. Pure, like its caller [`super::choice`].
+//! Applies a pod's PodNetworking rule to its ADD. Like its caller, [`super::choice`], this code
+//! does no I/O.
 //!
-//! What the CNI arguments and the pod's own annotations say counts before it.
+//! The CNI arguments and the pod's own annotations take precedence over the rule.
 
 use super::state::World;
 use crate::eni_manager::work::Add;
@@ -16,7 +17,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Whether a rule asks for labels of the pod's namespace, and nobody has named that yet: a pod may be heard of before it. Its name is known.
+/// Returns true if some rule selects by namespace labels, and the operator has not reported the
+/// pod's namespace yet. A pod may be reported before its namespace. A selector on the namespace's
+/// name does not count, because the ADD includes that.
 pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
     let rules = world.view.pod_networkings();
     let selectors = rules.filter_map(|rule| rule.spec.selector.namespaces.as_ref());
@@ -26,7 +29,8 @@ pub(super) fn lacks_namespace(add: &Add, world: &World<'_>) -> bool {
     asks && !add.key.cluster.is_load_test() && !world.facts.namespace(&add.key.cluster, namespace).1
 }
 
-/// The pod's need on this node; none = the node is in no pool.
+/// Returns the pod's requirements for an ENI on this node, or `None` if the node is in no pool.
+/// Fails if the node can never meet them.
 pub(super) fn need(
     pod: &Requirements<'_>,
     node: &Node,
@@ -38,7 +42,9 @@ pub(super) fn need(
     }
 }
 
-/// A rule that may select the pod, and would keep it off this node's ordinary ENIs. Then only the pod's own labels will do.
+/// Returns a rule that may select the pod and would put it on a separate ENI, with other security
+/// groups or in a vSwitch outside the pool. If there is such a rule, the ADD must wait for this
+/// exact pod's labels.
 pub(super) fn isolating_rule<'a>(
     add: &Add,
     node: &Node,
@@ -58,7 +64,8 @@ pub(super) fn isolating_rule<'a>(
     })
 }
 
-/// What a scheduled pod will need. None = it has a static address, or will be refused.
+/// Predicts the ENI requirements of a scheduled pod whose ADD has not arrived yet. Returns `None`
+/// if the pod is unknown, already has a static address, or will be rejected.
 pub(super) fn expected_need(
     cluster: &ClusterName,
     namespace: &Namespace,
@@ -87,11 +94,11 @@ pub(super) fn expected_need(
     spec.need(&pod, world.view).ok()
 }
 
-/// The rule's vSwitches whose addresses a node can have.
+/// Returns the rule's vSwitches that are usable in the node's zone.
 fn near(rule: &PodNetworking, node: &Node, world: &World<'_>) -> Vec<Arc<VSwitch>> {
     let ids = rule.spec.vswitches.iter();
     let rows = ids.filter_map(|id| world.view.vswitch_by_id(*id));
-    // Who has no zone is everywhere.
+    // A vSwitch or node without a zone matches every zone.
     let is_near = |row: &&Arc<VSwitch>| {
         let has_none = |zone: &Zone| zone.as_str().is_empty();
         row.zone == node.zone || has_none(&row.zone) || has_none(&node.zone)
@@ -99,7 +106,8 @@ fn near(rule: &PodNetworking, node: &Node, world: &World<'_>) -> Vec<Arc<VSwitch
     rows.filter(is_near).cloned().collect()
 }
 
-/// Where the rule lets addresses come from, on this node, the one to be tried first first; none = it leaves that open.
+/// Returns the rule's vSwitches that this node can use, in the order in which to try them. Returns
+/// `None` if the rule names no vSwitches.
 pub(super) fn candidates(
     rule: &PodNetworking,
     add: &Add,
@@ -135,7 +143,8 @@ pub(super) fn candidates(
     Ok(Some(found))
 }
 
-/// The same for one pod however often it asks, and without any order among pods.
+/// Returns a pseudo-random sort key for a vSwitch. It is the same for every retry of one ADD, but
+/// unrelated between pods.
 fn scattered(vswitch: u64, parameters: &[u8; 16]) -> u64 {
     let mut salted = blake3::Hasher::new();
     salted.update(parameters).update(&vswitch.to_le_bytes());

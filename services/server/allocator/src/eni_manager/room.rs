@@ -1,6 +1,8 @@
-//! Refuses an ADD that certainly does not fit the node's ENI slots, before any vSwitch is asked for an address.
+//! Rejects an ADD early if the node's ENIs certainly have no capacity for it, before any vSwitch is
+//! asked for an address.
 //!
-//! Counts what the EniManager knows to be bound here. The ledger decides again, with what is warm or cools on an ENI.
+//! This counts only the node's current allocations. The ledger checks again, and also counts the
+//! unused addresses on each ENI.
 
 use super::choice::{Allocations, Plan};
 use crate::eni_manager::work::Add;
@@ -9,7 +11,8 @@ use berth_domain::choose::Families;
 use berth_domain::outcome::Refusal;
 use berth_domain::row::{Allocation, Node, VSwitch};
 
-/// Whether one more attachment fits on the node's ENIs. A node of no known type has no limit.
+/// Checks that the node's ENIs have capacity for one more pod interface. A node outside pools whose
+/// instance type is unknown has no limit.
 pub(super) fn check(
     add: &Add,
     node: &Node,
@@ -42,7 +45,8 @@ pub(super) fn check(
     }
 }
 
-/// The same attachment, or an earlier sandbox of the pod: the bind ends it.
+/// Returns true if this ADD would replace the allocation `held`, because that belongs to the same
+/// attachment or to an earlier sandbox of the same pod.
 fn makes_room(add: &Add, held: &Allocation) -> bool {
     let uid = &add.request.pod.uid;
     *held.key == *add.key || (!uid.as_str().is_empty() && held.pod.uid == *uid)

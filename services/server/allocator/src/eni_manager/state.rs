@@ -1,6 +1,14 @@
-//! The EniManager's state: its attachments in flight, their order and retries, and its warm addresses.
+//! The state of a node's `EniManager`: its ADDs and DELs in progress, and its warm (pre-allocated)
+//! addresses.
 //!
-//! Pure: time, the view and the facts come in with each call, and what is to be done goes out through [`Effect`].
+//! Each attachment (one interface of a sandbox) has a queue of requests, called a lane, which is
+//! processed in order. An ADD passes through these submodules:
+//! 1. `callers` puts the ADD into its lane.
+//! 2. `advance` decides it, finds an address, and proposes the allocation to the ledger.
+//! 3. `answers` handles the ledger's result, and replies to the caller.
+//!
+//! This code does no I/O. Its methods take the time and the shared data as a [`World`], and return
+//! the actions to perform as [`Effect`]s.
 
 mod advance;
 mod answers;
@@ -42,53 +50,58 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::Span;
 
-/// Before its caller's deadline by this much an ADD that is not proposed is given up, so that the answer arrives in time.
+/// An ADD that has not been proposed yet fails this long before its caller's deadline, so that the
+/// error still reaches the caller in time.
 pub(crate) const ANSWER_BEFORE_DEADLINE_MS: u64 = 500;
-/// Before its caller's deadline by this much, or by half of what is left, what is in no entry is given up: committed later
-/// it would be one more that nobody hears of, in front of others whose callers are still there.
+/// A proposal that is not in a raft entry yet is dropped this long before its caller's deadline,
+/// but never before half of the time has passed. If it committed later, its caller would miss the
+/// result, and it would delay requests whose callers are still waiting.
 pub(crate) const COMMIT_BEFORE_DEADLINE_MS: u64 = 250;
-/// Choices that the ledger may refuse before the caller is told to come again and the view is loaded anew.
+/// How many choices of one ADD the ledger may reject. After that, the caller is told to retry, and
+/// the state is reloaded from the ledger.
 pub(crate) const REFUSED_MAX: u32 = 3;
-/// Works that one attachment may have waiting; a runtime has one or two.
+/// The maximum number of queued ADDs and DELs for one pod interface. A container runtime normally
+/// has only one or two.
 const LANE_MAX: usize = 16;
 
-/// What the state looks at.
+/// The read-only inputs of [`EniManagerState`]'s methods: the current time, and the data that all
+/// of the leader's actors share.
 #[derive(Clone, Copy)]
 pub struct World<'a> {
-    /// Monotonic.
+    /// The current monotonic time, in ms.
     pub now_ms: u64,
-    /// This term's ledger time.
+    /// Converts between monotonic time and ledger time during this leader term.
     pub clock: LedgerClock,
-    /// Nodes, vSwitches, claims.
+    /// The leader's view of the ledger, with its nodes, vSwitches and claims.
     pub view: &'a LedgerView,
-    /// What Kubernetes says.
+    /// The Kubernetes state that the operator reports.
     pub facts: &'a Facts,
-    /// How many addresses each vSwitch still has.
+    /// The number of free addresses in each vSwitch.
     pub free: &'a BTreeMap<VSwitchId, u64>,
-    /// When node agents were heard of.
+    /// What the leader has recently received from each node's agent.
     pub sessions: &'a Sessions,
-    /// What nodes have room for.
+    /// The ENI and address limits of instance types.
     pub instance_types: &'a InstanceTypes,
-    /// What is asked of the cloud; none = there is none.
+    /// The current state of the cloud, or `None` if the cluster uses no cloud ENIs.
     pub cloud: Option<CloudWorld<'a>>,
 }
 
-/// What is known of the cloud.
+/// The state of the cloud, as far as it affects a node's planning of ENIs.
 #[derive(Clone, Copy)]
 pub struct CloudWorld<'a> {
-    /// What it would not do.
+    /// The requests that the cloud has rejected, and the problems that audits have found.
     pub troubles: &'a CloudErrors,
-    /// How many addresses each vSwitch still has.
+    /// The number of free addresses in each vSwitch.
     pub free: &'a BTreeMap<VSwitchId, u64>,
 }
 
 impl World<'_> {
-    /// Ledger time now, ms.
+    /// Returns the current ledger time, in ms.
     pub(crate) fn ledger_ms(&self) -> u64 {
         self.clock.ledger_ms(self.now_ms)
     }
 
-    /// None = the node is in no pool.
+    /// Returns the node's ENI limits and pool settings, or `None` if the node is in no pool.
     pub(super) fn spec_of(&self, node: &Node) -> Option<NodeSpec> {
         Some(NodeSpec::of(
             node,
@@ -99,7 +112,8 @@ impl World<'_> {
 }
 
 impl CloudWorld<'_> {
-    /// Whether the cloud gives this node nothing of this vSwitch for now.
+    /// Returns true if the node currently cannot get addresses from this vSwitch, because the cloud
+    /// recently rejected such a request or the vSwitch is misconfigured.
     fn refuses(&self, node: NodeId, vswitch: VSwitchId, now_ms: u64) -> bool {
         let rests = |scope| self.troubles.rests(scope, now_ms).is_some();
         rests(Scope::VSwitch(vswitch))
@@ -108,170 +122,188 @@ impl CloudWorld<'_> {
     }
 }
 
+/// An action that [`EniManagerState`] needs its actor to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Ask the nodes in pools to delete unused ENIs.
+    /// Asks the nodes in pools, one after another, to delete unused ENIs.
     SpareEnis {
-        /// How many ENIs are to be deleted.
+        /// The number of ENIs to delete.
         count: u32,
-        /// The first node that is asked.
+        /// The lowest node ID to ask.
         from: NodeId,
     },
-    /// Give this to the journal and bring back what came of it.
+    /// Proposes a command to the ledger. The result must be passed to
+    /// [`EniManagerState::on_committed`].
     Propose {
-        /// The command.
+        /// The command to propose.
         proposal: Proposal,
-        /// The request it belongs to.
+        /// The tracing span of the request that caused the proposal.
         span: Span,
-        /// Then nobody waits for it any more; monotonic. None = it is nobody's in particular.
+        /// The monotonic time after which the caller no longer waits, so that the proposal may be
+        /// dropped. `None` if no caller is waiting for it.
         until_ms: Option<u64>,
-        /// Comes back with the answer.
+        /// Identifies the proposal when its result is passed back.
         tag: Tag,
     },
-    /// Ask the IpAllocator and bring back what it grants.
+    /// Requests free addresses from the vSwitch's `IpAllocator`. The answer must be passed to
+    /// [`EniManagerState::on_granted`].
     Ask {
-        /// Comes back with the grant.
+        /// Identifies the request when its answer is passed back.
         number: u64,
         vswitch: VSwitchId,
-        /// Which families each set must have.
+        /// The IP families that are needed. Each granted set has one address of each family.
         families: Families,
-        /// Only out of these; none = any.
+        /// The ranges that the addresses must come from, or `None` for the whole vSwitch.
         ranges: Option<Ranges>,
-        /// At most so many sets.
+        /// The maximum number of address sets to grant, with one set per pod interface.
         count: u32,
-        /// For waiting pods, or for later.
+        /// Whether the addresses are for waiting pods, or are pre-allocated for later ones.
         purpose: Purpose,
-        /// Then nobody waits any more; monotonic.
+        /// The monotonic time after which the addresses are no longer needed.
         give_up_at_ms: u64,
     },
-    /// Tell the IpAllocator that these promised addresses are not needed.
+    /// Returns granted but unused addresses to the vSwitch's `IpAllocator`.
     GiveBack {
         vswitch: VSwitchId,
         addresses: Vec<IpAddr>,
     },
-    /// Pods wait for what this job brings.
+    /// Notifies the cloud actor that pods are waiting for this cloud job, so that it raises the
+    /// job's priority.
     Urgent(Urgent),
-    /// Call [`EniManagerState::on_wake`] at that monotonic time.
+    /// Calls [`EniManagerState::on_wake`] at this monotonic time.
     WakeAt(u64),
-    /// Call [`EniManagerState::on_wake`] when this claim changes.
+    /// Calls [`EniManagerState::on_wake`] when this claim changes.
     Watch(ClaimName),
-    /// Call [`EniManagerState::flush`] once everything that has come by now was handled.
+    /// Calls [`EniManagerState::flush`] after the messages that are already in the mailbox, so that
+    /// their address requests can be combined.
     FlushSoon,
-    /// Call [`EniManagerState::restock`] in a moment: more pods may come by then, and one call of the cloud serves ten.
+    /// Calls [`EniManagerState::restock`] after a short delay. More pods may arrive meanwhile, and
+    /// one cloud API call can serve ten of them.
     Gather,
-    /// What was chosen from was wrong several times: draw this vSwitch and this node anew.
+    /// Reloads this node's state and this vSwitch's free addresses from the ledger, because the
+    /// ledger rejected several choices in a row.
     Refresh(VSwitchId),
 }
 
-/// Names a proposal to its answer.
+/// Identifies what a proposal was for, so that its result can be routed back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tag {
-    /// An attachment's ADD or DEL.
+    /// The proposal is for a single ADD or DEL.
     Work {
-        /// The attachment that the call is about.
+        /// The attachment (one interface of a sandbox) that the ADD or DEL is for.
         key: Arc<AttachmentKey>,
-        /// Which of its proposals.
+        /// The proposal's sequence number, which distinguishes it from other proposals for the
+        /// attachment.
         number: u64,
     },
-    /// The ADDs of a pod's interfaces, which are bound together.
+    /// The proposal allocates several interfaces of one pod together.
     GroupState {
-        /// Their pact's.
+        /// The number of the interfaces' `BindGroup`.
         number: u64,
     },
-    /// A job's begin, by number.
+    /// The proposal starts a cloud job.
     Begin {
-        /// See [`super::supply::Supply`].
+        /// The key of the proposed job in [`super::supply::Supply`].
         number: u64,
-        /// Whose addresses were promised for it.
+        /// The vSwitch that granted `addresses` for the job. They are returned to it if the job
+        /// does not start.
         vswitch: VSwitchId,
         addresses: Vec<IpAddr>,
     },
-    /// Warm ones that are lent to the node's agent.
+    /// The proposal lends these warm (pre-allocated) addresses to the node's agent, for use without
+    /// a leader.
     Lend { addresses: Vec<IpAddr> },
-    /// Warm ones that the node needs no more.
+    /// The proposal frees warm (pre-allocated) addresses that the node no longer needs.
     Free {
         /// The addresses that the node gives up.
         addresses: Vec<IpAddr>,
     },
-    /// Warm addresses.
+    /// The proposal adds warm (pre-allocated) addresses to the node.
     Stock {
-        /// Whose addresses.
+        /// The vSwitch that the addresses come from.
         vswitch: VSwitchId,
-        /// Which were promised for it.
+        /// The addresses that the vSwitch granted.
         addresses: Vec<IpAddr>,
-        /// How many sets were asked for.
+        /// The number of address sets that were requested.
         count: u32,
     },
 }
 
+/// One node's allocations, requests in progress, and warm (pre-allocated) addresses. `lanes` has
+/// the queue of ADDs and DELs for each pod interface.
 #[derive(Debug)]
 pub struct EniManagerState {
     node: Arc<Node>,
     allocations: Allocations,
     lanes: HashMap<Arc<AttachmentKey>, VecDeque<Work>, RandomState>,
-    /// ADDs that are bound together, by the number of their pact.
+    /// The groups of ADDs that are allocated together, by group number.
     together: BTreeMap<u64, GroupState>,
-    /// Lanes that such ADDs were taken out of.
+    /// The attachments whose queues lost the ADD of a failed group, and must be processed again.
     cleared: Vec<Arc<AttachmentKey>>,
-    /// ADDs that wait for addresses nobody has been asked for yet.
+    /// The attachments whose ADDs need free addresses that have not been requested yet. `flush`
+    /// sends one request per entry.
     wanted: BTreeMap<AskKey, Vec<Arc<AttachmentKey>>>,
     asked: BTreeMap<u64, Asked>,
     jobs: BTreeMap<u64, Job>,
     warm: Warm,
     supply: Supply,
     lending: Lending,
-    /// Numbers proposals, asks and jobs.
+    /// A counter that provides unique numbers for proposals, address requests, groups and GCs.
     number: u64,
 }
 
-/// ADDs that agree in this share one ask.
+/// The vSwitch, IP families and ranges that an ADD needs. ADDs with the same values share one
+/// request to the `IpAllocator`.
 type AskKey = (VSwitchId, Families, Option<Ranges>);
 
+/// A request for free addresses that the vSwitch's `IpAllocator` has not answered yet.
 #[derive(Debug)]
 struct Asked {
     vswitch: VSwitchId,
     families: Families,
     ranges: Option<Ranges>,
     count: u32,
-    /// Who waits, in order; empty if it is for later.
+    /// The attachments that are waiting for the addresses, in order. Empty if the addresses are for
+    /// pre-allocation or a cloud job.
     keys: VecDeque<Arc<AttachmentKey>>,
     give_up_at_ms: u64,
-    /// Why there are not enough, once that was said.
+    /// The reason why the vSwitch could not grant enough addresses, once its answer has arrived.
     dry: Option<Failure>,
     for_job: bool,
 }
 
-/// What the ledger knows of a node when its actor starts.
+/// A copy of one node's rows in the ledger, from which its actor's state is built.
 #[derive(Clone, Debug)]
 pub struct NodeSnapshot {
     pub node: Arc<Node>,
-    /// What is bound there.
+    /// The allocations of the node's pods.
     pub allocations: Vec<Arc<Allocation>>,
-    /// What is warm there.
+    /// The node's warm (pre-allocated) addresses.
     pub stock: NodeStock,
     pub enis: Vec<Arc<Eni>>,
-    /// Cloud calls under way for it.
+    /// The cloud jobs in progress that add ENIs or addresses to the node, or remove them.
     pub jobs: Vec<Arc<row::Job>>,
-    /// As of.
+    /// The ledger revision at which the snapshot was taken.
     pub revision: Revision,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// Attachments that hold addresses.
+    /// The number of pod interfaces that have addresses.
     pub allocations: usize,
-    /// Attachments with an ADD or DEL in hand.
+    /// The number of pod interfaces with an ADD or DEL in progress.
     pub in_hand: usize,
-    /// Why each parked ADD waits.
+    /// The attachment of each waiting ADD, with the reason why it waits.
     pub parked: Vec<(String, String)>,
-    /// Warm addresses.
+    /// The number of warm (pre-allocated) addresses.
     pub warm: usize,
 }
 
 // === impl NodeSnapshot ===
 
 impl NodeSnapshot {
-    /// As the ledger has it; none = the node is gone. There are a few hundred allocations at most.
+    /// Copies the node's rows from the ledger, or returns `None` if the node does not exist. This
+    /// is cheap, because a node has at most a few hundred allocations.
     pub fn of(ledger: &Ledger, id: NodeId) -> Option<Self> {
         Some(Self {
             node: Arc::clone(ledger.node(id)?),
@@ -290,7 +322,7 @@ impl NodeSnapshot {
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// As the ledger has it.
+    /// Creates the state from a snapshot of the ledger.
     pub fn new(snapshot: NodeSnapshot) -> Self {
         Self {
             warm: Warm::new(snapshot.stock),
@@ -309,7 +341,8 @@ impl EniManagerState {
     }
 }
 
-/// IPv4 first: what was asked for and what was found.
+/// Builds the choice for an ADD from the plan's requested addresses and the newly found `set`, with
+/// IPv4 first.
 fn chosen(
     plan: &Plan,
     vswitch: &VSwitch,

@@ -1,6 +1,8 @@
-//! Chooses for a virtual machine's pod, and for any pod that names an IPAMClaim.
+//! Decides the ADD of a KubeVirt virtual machine's pod, and of any pod that refers to an IPAMClaim.
 //!
-//! Whoever creates a pod writes its labels, annotations and owner. So they only say where to look, and `instance` finds the proof.
+//! Anyone who can create a pod can set its labels, annotations and owner. These therefore only show
+//! which virtual machine to check, and the `instance` module verifies that the pod really belongs
+//! to it.
 
 mod instance;
 mod takeover;
@@ -27,13 +29,16 @@ use std::sync::Arc;
 
 const REFERENCE: &str = "ipam-claim-reference";
 const STATUS: &str = "the IPAMClaim's status.ips";
-/// Other controllers write the objects that an ADD waits for, usually within a moment.
+/// The pause between two checks for an object that the ADD is waiting for: first the short one, and
+/// the long one after `FACTS_LAG_MS`. Other controllers usually create these objects within
+/// moments.
 const LOOK_EVERY_MS: [u64; 2] = [25, 250];
 
-/// The error is the decision that ends the choice early.
+/// The result of one step of the decision. An `Err` holds a final decision, so that `?` can return
+/// it early.
 type Step<T> = Result<T, Box<Decision>>;
 
-/// One ADD, and what is known about it.
+/// One ADD, together with the data needed to decide it.
 struct Case<'a> {
     add: &'a Add,
     node: &'a Node,
@@ -42,7 +47,8 @@ struct Case<'a> {
     world: &'a World<'a>,
 }
 
-/// None = the pod is like any other.
+/// Decides the ADD if the pod uses the claim of a virtual machine or an IPAMClaim. Returns `None`
+/// if the pod should be treated like any other.
 pub(super) fn decide(
     add: &Add,
     node: &Node,
@@ -63,7 +69,8 @@ pub(super) fn decide(
 // === impl Choice ===
 
 impl Choice {
-    /// Whether the claim's object names this address, so that choosing again would not help.
+    /// Returns true if the claim's Kubernetes object requires exactly this address. If the address
+    /// is taken, choosing again would not help.
     pub(in crate::eni_manager) fn is_named_by_owner(&self, address: &IpAddr) -> bool {
         let is_named = match &self.found {
             Found::Given => true,
@@ -78,7 +85,8 @@ impl Choice {
 
 impl Case<'_> {
     fn choose(&self) -> Step<Option<Decision>> {
-        // Until all servers are upgraded, machines get dynamic addresses as before.
+        // Until all servers are upgraded to a version that supports these claims, virtual machines
+        // get dynamic addresses.
         if self.world.view.version() < OVERLAY {
             return Ok(None);
         }
@@ -94,13 +102,17 @@ impl Case<'_> {
         }
     }
 
-    /// Ordinary pods may start before the facts name them. A virtual machine would then lose its address until its next restart.
+    /// Makes a pod whose name looks like a virtual machine's wait until the operator has reported
+    /// it. Ordinary pods may start without that, but a virtual machine would lose its static
+    /// address until its next restart.
     fn await_own_fact(&self) -> Step<()> {
         let (add, pod) = (self.add, &self.add.request.pod);
         if !pod.name.as_str().starts_with(VM_POD_PREFIX) {
             return Ok(());
         }
-        // Without its fact nobody knows which claim is the pod's.
+        // Without the report, it is unknown which claim belongs to the pod. So if no reports are
+        // available at all, wait only if the namespace has claims of virtual machines or
+        // IPAMClaims.
         let may_have_claim = || {
             self.world
                 .view
@@ -172,7 +184,9 @@ impl Case<'_> {
         }
     }
 
-    /// The standard says to keep what the status has, for example from another IPAM, or from before a restore.
+    /// Makes the plan request the addresses that the IPAMClaim's status already lists. The
+    /// IPAMClaim standard requires keeping them. They may come from another IPAM plugin, or from
+    /// before a restore.
     fn reuse(&self, status: &[String], plan: &mut Plan) -> Step<()> {
         let addresses = parse::addresses(status.iter().map(String::as_str));
         let addresses = addresses.map_err(|error| refuse(STATUS, error.to_string()))?;
@@ -225,10 +239,13 @@ impl Case<'_> {
         Ok(Some(Decision::Find(plan)))
     }
 
-    /// Where an address cannot follow its guest, keeping it would stop migrations that work with a new one.
+    /// Returns true if the virtual machine gets a static address without asking for one. It does
+    /// not if the address could not follow a live migration, because that would block migrations
+    /// which work with a new address.
     fn is_static_by_default(&self) -> bool {
         let rule = self.known.rule.as_ref();
-        // With a subnet for each zone, the machine could not restart in another zone.
+        // Require that all of the network's vSwitches are usable in this zone. With a subnet per
+        // zone, a static address would keep the machine from restarting in another zone.
         let used = self.world.view.uses().of_network(&self.add.key);
         let is_in_reach = |vswitch: &Arc<VSwitch>| {
             let zones = [&vswitch.zone, &self.node.zone];
@@ -242,7 +259,9 @@ impl Case<'_> {
             && rule.is_none_or(|rule| rule.spec.allocation != AllocationType::ElasticOnly)
     }
 
-    /// A key is for any pod of its namespace. Only a second sandbox needs proof.
+    /// Handles a virtual machine's pod that refers to a claim by key. Any pod in the namespace may
+    /// use such a claim. The pod must prove that it belongs to the machine only if it needs the
+    /// address as a migration's second sandbox.
     fn by_key(&self, name: &ClaimName, vm: &str) -> Step<Option<Decision>> {
         let claim = self.world.view.claim(name);
         match claim.filter(|claim| matches!(claim.state, ClaimState::Bound { .. })) {
@@ -253,7 +272,8 @@ impl Case<'_> {
         }
     }
 
-    /// None = the ledger has no such claim yet.
+    /// Decides the ADD if the named claim already exists in the ledger, and returns `None`
+    /// otherwise.
     fn existing(&self, name: &ClaimName, launcher: Option<&Launcher>) -> Step<Option<Decision>> {
         let Some(claim) = self.world.view.claim(name) else {
             return Ok(None);
@@ -305,7 +325,8 @@ impl Case<'_> {
         }
     }
 
-    /// Looks again soon; `failure` is what the caller hears at its deadline.
+    /// Returns a decision to check again shortly. The caller receives `failure` if the ADD's
+    /// deadline comes first.
     fn wait(&self, failure: Failure) -> Box<Decision> {
         let every_ms = LOOK_EVERY_MS[usize::from(has_waited(self.add, self.world))];
         Box::new(Decision::Park {

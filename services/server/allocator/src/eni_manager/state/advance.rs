@@ -1,4 +1,5 @@
-//! Moves one attachment forward: decides, requests addresses, and proposes.
+//! Advances the ADDs and DELs of one pod interface. For an ADD, it makes a decision, finds
+//! addresses, and proposes the allocation to the ledger.
 
 use super::{Effect, EniManagerState, Tag, World, chosen, lane_full};
 use crate::claims::Inputs;
@@ -16,7 +17,8 @@ use berthd_replica::spans;
 use std::sync::Arc;
 use tracing::Span;
 
-/// A plan, and the index of the vSwitch among its candidates that is tried next.
+/// The progress of a search for addresses: the plan, and the index of the candidate vSwitch to try
+/// next.
 pub(super) struct Search {
     pub plan: Plan,
     pub candidate: usize,
@@ -25,7 +27,8 @@ pub(super) struct Search {
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// Goes on with an attachment until it waits for something or has nothing left.
+    /// Processes an attachment's queue of ADDs and DELs in order, until the first request has to
+    /// wait or the queue is empty.
     pub(super) fn run(
         &mut self,
         key: &Arc<AttachmentKey>,
@@ -54,7 +57,8 @@ impl EniManagerState {
         }
     }
 
-    /// The next step of an ADD; none if it was answered.
+    /// Performs the next step of an ADD. Returns the ADD if it is still in progress, or `None` if
+    /// it has been answered.
     pub(super) fn proceed(
         &mut self,
         mut add: Box<Add>,
@@ -67,7 +71,8 @@ impl EniManagerState {
         ) {
             return Some(add);
         }
-        // One that was in the journal when the boot was heard of, and was refused there.
+        // Reject an ADD from before a reboot. It can still get here if it was already proposed when
+        // the new boot was noticed, and the ledger then rejected that proposal.
         if let Err(failure) = self.check_order(&add.request.boot, add.request.invoked_at_ms, world)
         {
             add.answer(Err(failure));
@@ -137,7 +142,8 @@ impl EniManagerState {
         }
     }
 
-    /// The journal's answer runs the ADD again, which then finds the claim.
+    /// Proposes a command that creates, renames or ends a claim for this ADD, and makes the ADD
+    /// wait. The ADD is decided again when the result arrives, and then sees the changed claim.
     fn propose_claim(
         &mut self,
         add: Box<Add>,
@@ -161,7 +167,8 @@ impl EniManagerState {
             add.answer(Err(failure));
             return None;
         }
-        // Only once, or a refusal would be repeated without a pause.
+        // Propose the command only once. Otherwise a rejected command would be proposed again and
+        // again without a pause.
         if !matches!(&add.phase, Phase::Parked(before) if *before == failure) {
             let mut proposal =
                 request::proposal(&add.request.principal, add.request.trace_id, None, command);
@@ -176,7 +183,9 @@ impl EniManagerState {
         ))
     }
 
-    /// Looks for addresses of one candidate: what is asked for, then warm ones, then the IpAllocator's.
+    /// Finds addresses for the ADD in one candidate vSwitch. It uses the explicitly requested
+    /// addresses first, then the node's warm (pre-allocated) ones. If those do not suffice, it
+    /// queues a request to the vSwitch's `IpAllocator`.
     pub(super) fn find(
         &mut self,
         mut add: Box<Add>,
@@ -218,6 +227,8 @@ impl EniManagerState {
         add
     }
 
+    /// Proposes the chosen allocation to the ledger. An ADD that is part of a group first waits
+    /// until the group's other interfaces have a choice too.
     pub(super) fn propose_bind(
         &mut self,
         mut add: Box<Add>,
@@ -244,7 +255,8 @@ impl EniManagerState {
         add
     }
 
-    /// The DEL with its release on its way; none if nobody waits for it any more.
+    /// Proposes the release for a DEL, unless that was already done, and returns the DEL. If the
+    /// DEL's deadline has passed, this fails it and returns `None`.
     pub(super) fn propose_release(
         &mut self,
         mut del: Del,
@@ -295,7 +307,9 @@ impl EniManagerState {
         Some(del)
     }
 
-    /// Whether Kubernetes says that the attachment's pod is gone. What is not known is not gone.
+    /// Returns whether Kubernetes shows that the attachment's pod was deleted, and the version of
+    /// the reported state that was checked. The result is false if the information is missing or
+    /// too old.
     pub(super) fn pod_gone(
         &self,
         key: &Arc<AttachmentKey>,
@@ -343,8 +357,8 @@ impl EniManagerState {
         number
     }
 
-    /// What was found is free for others again. An address that was seen in use meanwhile is no promise any more,
-    /// and giving it back does nothing.
+    /// Makes the addresses of an unused choice available to other ADDs again. This is safe even if
+    /// an address has been allocated meanwhile, because returning it then has no effect.
     pub(super) fn put_back(&mut self, choice: Choice, out: &mut Vec<Effect>) {
         let vswitch = choice.vswitch;
         match choice.found {
@@ -355,7 +369,8 @@ impl EniManagerState {
     }
 }
 
-/// Until that time at the latest.
+/// Makes an ADD wait, and schedules a wake-up at `until_ms` or at the ADD's deadline, whichever is
+/// earlier. `failure` is recorded as the reason for the wait.
 fn park(
     mut add: Box<Add>,
     (until_ms, failure): (Option<u64>, Failure),
@@ -367,7 +382,7 @@ fn park(
     });
     let (cluster, pod) = (&add.key.cluster, &add.request.pod);
     world.facts.note_wait(cluster, pod, &failure);
-    // One ms on, so that the time is there whichever way it was rounded.
+    // Wake up at least 1 ms from now, so that the clock has advanced however the time was rounded.
     out.push(Effect::WakeAt(wake_at_ms.max(world.now_ms + 1)));
     add.phase = Phase::Parked(failure);
     add

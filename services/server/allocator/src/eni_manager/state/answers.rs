@@ -1,4 +1,5 @@
-//! Handles the journal's outcomes and the IpAllocators' grants.
+//! Handles the results of proposals to the ledger, and the `IpAllocator`s' answers to requests for
+//! free addresses.
 
 use super::advance::Search;
 use super::{Asked, Effect, EniManagerState, REFUSED_MAX, Tag, World, chosen, lane_full};
@@ -21,7 +22,7 @@ use std::sync::Arc;
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// What the journal says of a proposal.
+    /// Handles the result of a proposal, according to what the proposal was for.
     pub(crate) fn on_committed(
         &mut self,
         tag: Tag,
@@ -71,7 +72,9 @@ impl EniManagerState {
         self.run(key, world, out);
     }
 
-    /// Tells who waits for it, or leaves the ADD to be chosen for again. What stands behind it is to be run.
+    /// Handles the result of an ADD's or DEL's proposal. It replies to the callers, or puts the ADD
+    /// back into its queue to choose again. The caller must then call `run` to continue with the
+    /// queue.
     pub(super) fn settle(
         &mut self,
         (key, number): (&Arc<AttachmentKey>, u64),
@@ -97,7 +100,8 @@ impl EniManagerState {
         }
     }
 
-    /// The ADD again if the ledger refused what was chosen and another choice may do.
+    /// Handles the ledger's result for an ADD, and replies to its callers. Instead, it returns the
+    /// ADD if the ledger rejected the choice and another choice may succeed.
     fn add_committed(
         &mut self,
         mut add: Box<Add>,
@@ -117,9 +121,11 @@ impl EniManagerState {
                     }),
                 revision,
             }) => {
-                // Nobody has used what was bound ahead: for whoever asks first it is new.
+                // Report an allocation that was made in advance as new, because this is the first
+                // ADD that uses it.
                 let created = created || choice.found == Found::Ahead;
-                // An earlier call's addresses were found instead: the ones chosen now are free for others.
+                // The ledger returned the addresses of an earlier attempt, so the newly chosen ones
+                // are not needed.
                 if choice.addresses != allocation.addresses {
                     self.put_back(choice, out);
                 }
@@ -138,7 +144,8 @@ impl EniManagerState {
                 result: Err(refusal),
                 ..
             }) => return self.add_refused(add, (choice, refusal), world, out),
-            // Where it is not known whether they were taken the term is over, and the promise with it.
+            // Return the addresses only if the proposal certainly failed. An unknown outcome means
+            // that the leader's term has ended, which cancels all address reservations anyway.
             Err(failure) => {
                 if failure.is_certain() && !planted::has(Planted::PromiseKept) {
                     self.put_back(choice, out);
@@ -187,7 +194,7 @@ impl EniManagerState {
     pub(super) fn del_committed(&mut self, del: Del, committed: Committed) {
         let answer = committed.and_then(|answer| released(&answer));
         for (number, job) in del.jobs.iter().enumerate() {
-            // Only one of them has released it.
+            // If several GCs waited for this release, count it only for the first.
             let own = answer.clone().map(|released| Released {
                 released: released.released && number == 0,
                 ..released
@@ -197,7 +204,9 @@ impl EniManagerState {
         del.answer(answer);
     }
 
-    /// One attachment of a GC has ended, or was found to be another's by now, which is no failure.
+    /// Records the result of one release that belongs to the GC `number`, and replies to the GC
+    /// after its last release. An attachment that has been allocated again meanwhile is skipped
+    /// without an error.
     fn collected(&mut self, number: u64, answer: Releasing) {
         let Some(job) = self.jobs.get_mut(&number) else {
             return;
@@ -224,7 +233,8 @@ impl EniManagerState {
         }
     }
 
-    /// What the IpAllocator grants, or that it ended.
+    /// Handles the `IpAllocator`'s answer to a request for free addresses. The addresses go to the
+    /// waiting ADDs in order, to a cloud job, or to the node's warm (pre-allocated) addresses.
     pub(crate) fn on_granted(
         &mut self,
         number: u64,
@@ -256,7 +266,8 @@ impl EniManagerState {
         }
     }
 
-    /// The next of those asked for that still waits for it.
+    /// Removes and returns the request's next attachment whose ADD is still waiting for addresses
+    /// of this kind.
     fn next_asking(&self, asked: &mut Asked) -> Option<Arc<AttachmentKey>> {
         while let Some(key) = asked.keys.pop_front() {
             let front = self.lanes.get(&key).and_then(VecDeque::front);
@@ -285,6 +296,8 @@ impl EniManagerState {
         self.put_front(key, add);
     }
 
+    /// Handles an ADD that got no address from its request. It asks again, tries the next candidate
+    /// vSwitch, or fails.
     fn not_granted(
         &mut self,
         key: &Arc<AttachmentKey>,

@@ -1,8 +1,9 @@
-//! Binds all interfaces of a pod, or none.
+//! Allocates addresses for several interfaces of a pod atomically: either all of them get an
+//! address, or none does.
 //!
-//! Each is an ADD in the lane of its attachment, and is chosen for like any other. Then it waits, with what it is to get kept here, until
-//! every one has a choice; one command proposes them all. If one of them is answered with a failure, for whatever reason and wherever,
-//! the [`BindGroup`] says so, and the others are given up with it.
+//! Each interface has its own ADD, which is queued and decided like any other. Its choice is then
+//! stored here until all ADDs of the group have one, and a single command proposes them all. If any
+//! ADD fails for any reason, the [`BindGroup`] records that, and the others fail too.
 
 use super::{Effect, EniManagerState, Tag, World};
 use crate::eni_manager::choice::interfaces::is_same_place;
@@ -19,18 +20,19 @@ use berthd_replica::request::{self, Allocate, AllocatingAll, Caller};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// ADDs that are bound together.
+/// The state of a group of ADDs whose interfaces are allocated together.
 #[derive(Debug)]
 pub(super) struct GroupState {
     group: Arc<BindGroup>,
-    /// With what each is to get, from when that is found until it is proposed.
+    /// The group's attachments. Each has its choice of addresses from when that is made until it is
+    /// proposed.
     members: Vec<(Arc<AttachmentKey>, Option<Choice>)>,
 }
 
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// The ADDs of several interfaces of one pod.
+    /// Handles a request to allocate several interfaces of one pod together.
     pub(crate) fn on_add_all(
         &mut self,
         requests: Vec<Allocate>,
@@ -51,7 +53,8 @@ impl EniManagerState {
         let replies = gathered(requests.len(), caller.reply);
         let group = self.agree(requests.iter().map(|request| &request.key));
         for (mut request, reply) in requests.into_iter().zip(replies) {
-            // What an agent offers is bound by a command of its own.
+            // Ignore addresses that the agent offers. Those need their own kind of command, which
+            // cannot be part of a group.
             request.offered.clear();
             let parameters = request.parameters();
             let add = self.taken_in(Arc::new(request), parameters, &caller.span, world);
@@ -64,7 +67,8 @@ impl EniManagerState {
         }
     }
 
-    /// The first ADD of a pod that says which interfaces it has brings the others with it. An error: what it says makes no sense.
+    /// If the pod lists its interfaces in an annotation, starts ADDs for the other interfaces, and
+    /// groups them with this one. Fails if the annotation is invalid.
     pub(super) fn bring_others(
         &mut self,
         add: &mut Add,
@@ -75,12 +79,14 @@ impl EniManagerState {
             return Ok(());
         }
         let mut others = interfaces::beside(add, &world)?;
-        // This one may come after some that have just failed, and still stand in its way.
+        // First remove the ADDs of groups that have just failed. They may still be queued for the
+        // same interfaces.
         self.clear_failed(out);
         if others.is_empty() {
             return Ok(());
         }
-        // What is asked for already goes its own way: two that each wait for the other would wait for ever.
+        // Leave out interfaces that already have a request or an allocation. Two groups that each
+        // waited for the other would deadlock.
         let asked = { self.lanes.iter() }.filter(|(_, lane)| !lane.is_empty());
         let asked = asked.map(|(key, _)| key);
         let bound = self.allocations.values();
@@ -119,7 +125,7 @@ impl EniManagerState {
     fn agree<'a>(&mut self, keys: impl Iterator<Item = &'a AttachmentKey>) -> Arc<BindGroup> {
         let members: Vec<_> = keys.map(|key| (self.shared_key(key), None)).collect();
         let of_cluster = members.iter().find(|(key, _)| key.is_of_cluster_network());
-        // There is one at least: `check_interfaces`.
+        // `members` is not empty, because `check_interfaces` rejects an empty list.
         let first = Arc::clone(&of_cluster.unwrap_or(&members[0]).0);
         let keys = members.iter().map(|(key, _)| Arc::clone(key)).collect();
         let group = Arc::new(BindGroup::new(self.next_number(), first, keys));
@@ -131,7 +137,8 @@ impl EniManagerState {
         group
     }
 
-    /// One of them has a choice, and waits for the others.
+    /// Stores the choice of one ADD in its group. The ADD then waits until the group's other ADDs
+    /// have a choice too.
     pub(super) fn ready(
         &mut self,
         mut add: Box<Add>,
@@ -149,7 +156,8 @@ impl EniManagerState {
         add
     }
 
-    /// Proposes those that are complete, and gives up those that cannot be. To be called after everything else that this state does.
+    /// Proposes the groups in which every ADD has a choice, and cleans up the groups that have
+    /// failed. This must be called after every other operation on the state.
     pub(crate) fn come_together(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         loop {
             let complete = self.together.values().filter(|one| one.is_complete());
@@ -167,7 +175,9 @@ impl EniManagerState {
         }
     }
 
-    /// Of those that cannot be bound together nothing is left. What stands behind them goes on later: somebody may be at work in its lane.
+    /// Removes the failed groups, returns their chosen addresses, and fails their remaining ADDs.
+    /// The affected queues are only noted in `cleared` and processed later, because the caller may
+    /// be in the middle of processing one.
     fn clear_failed(&mut self, out: &mut Vec<Effect>) {
         let failed = |_: &u64, one: &mut GroupState| one.group.failure().is_some();
         let failed: Vec<_> = self.together.extract_if(.., failed).collect();
@@ -232,7 +242,9 @@ impl EniManagerState {
         });
     }
 
-    /// What was to be bound ahead may have been asked for meanwhile: then it is what that ADD wanted.
+    /// Handles an interface that was to be allocated in advance, but whose own ADD has been served
+    /// meanwhile. It copies that allocation's parameters, so that the ledger treats the command as
+    /// a repeat.
     fn as_asked_for(&self, bind: &mut Bind) {
         let row = self.allocations.get(&bind.key);
         if let Some(row) = row.filter(|row| row.boot == bind.boot)
@@ -242,7 +254,8 @@ impl EniManagerState {
         }
     }
 
-    /// What became of all of them. If one was refused nothing has changed: it may choose again, and the others keep their choices.
+    /// Handles the ledger's result for a group. If the ledger rejected one interface's choice,
+    /// nothing was allocated. That ADD may then choose again, while the others keep their choices.
     pub(super) fn on_all_committed(
         &mut self,
         number: u64,
@@ -276,11 +289,12 @@ impl EniManagerState {
             let own = own_answer(&committed, place);
             self.settle((key, number), own, world, out);
         }
-        // After all are told: what stands behind one of them may want the others too.
+        // Continue with the queues only after all ADDs have their result, because the next request
+        // in one queue may involve the other interfaces too.
         keys.iter().for_each(|key| self.run(key, world, out));
     }
 
-    /// Back to where it was before it was proposed.
+    /// Puts a proposed ADD back into the state of waiting for its group, with the same choice.
     fn keep_choice(&mut self, key: &Arc<AttachmentKey>, out: &mut Vec<Effect>) {
         let Some(lane) = self.lanes.get_mut(key) else {
             return;
@@ -300,7 +314,7 @@ impl EniManagerState {
     }
 }
 
-/// Of the journal's answer to all, what one of them is told.
+/// Extracts the result for the interface at index `place` from the result for the whole group.
 fn own_answer(committed: &Committed, place: usize) -> Committed {
     match committed {
         Ok(Answer {

@@ -1,4 +1,5 @@
-//! Puts callers' ADDs into their attachments' lanes, in order.
+//! Accepts incoming ADDs. It checks which machine and boot they come from, and appends each to the
+//! queue of its pod interface.
 
 use super::{
     ANSWER_BEFORE_DEADLINE_MS, COMMIT_BEFORE_DEADLINE_MS, Effect, EniManagerState, LANE_MAX, World,
@@ -22,6 +23,8 @@ use tracing::Span;
 // === impl EniManagerState ===
 
 impl EniManagerState {
+    /// Handles a CNI ADD on this node. The reply is sent later, once the ledger has recorded the
+    /// allocation or the ADD has failed.
     pub(crate) fn on_add(
         &mut self,
         request: Arc<Allocate>,
@@ -38,7 +41,8 @@ impl EniManagerState {
         self.enqueue_add(Box::new(Add { callers, ..add }), world, out);
     }
 
-    /// Refuses an ADD that is another machine's, or from before a reboot.
+    /// Rejects an ADD that comes from another machine with this node's name, or from before a
+    /// reboot. The first ADD of a new boot also fails the waiting ADDs of other boots.
     pub(super) fn hear_request(
         &mut self,
         request: &Allocate,
@@ -55,7 +59,8 @@ impl EniManagerState {
         Ok(())
     }
 
-    /// Records a call's boot, unless it is another machine's, which must never pass for a reboot.
+    /// Records the boot ID of a CNI call. Fails if the call comes from another machine, because
+    /// that must never be mistaken for a reboot of this node.
     pub(super) fn hear(
         &self,
         boot: &BootId,
@@ -71,7 +76,8 @@ impl EniManagerState {
             Work::Del(_) => None,
         });
         sessions.check_machine(&self.node, boot, machine, bound.chain(waiting))?;
-        // An agent still delivers the DELs of its earlier boots.
+        // Do not record a boot that is known to have ended. An agent still delivers the queued DELs
+        // of its earlier boots.
         let session = world.view.session(self.node.id);
         if !session.is_some_and(|row| row.has_ended(boot)) {
             let call = Call { boot, uptime_ms };
@@ -80,7 +86,8 @@ impl EniManagerState {
         Ok(())
     }
 
-    /// Refuses a call from before a reboot, because it would end the new boot's sandboxes.
+    /// Rejects a call from before a reboot, because it could release the addresses of the new
+    /// boot's sandboxes.
     pub(super) fn check_order(
         &self,
         boot: &BootId,
@@ -96,7 +103,9 @@ impl EniManagerState {
         }
     }
 
-    /// While the node's agent speaks in one boot, a shim in another one is another machine's: its words would end what lives.
+    /// Rejects a call whose boot ID differs from that of the node's live agent. Such a call comes
+    /// from another machine with the same node name, and could release the addresses of running
+    /// pods.
     pub(super) fn check_agent(&self, boot: &BootId, world: World<'_>) -> Result<(), Failure> {
         let seen = Sighting {
             machine: "",
@@ -119,7 +128,8 @@ impl EniManagerState {
         }
     }
 
-    /// An ADD that nobody waits for yet.
+    /// Builds the state of a new ADD, which has no callers yet, and records the pod annotations
+    /// that came with it.
     pub(super) fn taken_in(
         &self,
         request: Arc<Allocate>,
@@ -155,7 +165,8 @@ impl EniManagerState {
         }
     }
 
-    /// Into the lane of its attachment.
+    /// Appends an ADD to its attachment's queue, and processes the queue. A retry of the last
+    /// queued ADD is merged into it, and shares its result.
     pub(super) fn enqueue_add(&mut self, add: Box<Add>, world: World<'_>, out: &mut Vec<Effect>) {
         let key = Arc::clone(&add.key);
         let lane = self.lanes.entry(Arc::clone(&key)).or_default();
@@ -174,8 +185,9 @@ impl EniManagerState {
         self.run(&key, world, out);
     }
 
-    /// What still waits of another boot is over: its sandbox is gone. Bound after this boot's sandbox of the same pod it
-    /// would pass for the newer one, and end one that lives.
+    /// Fails the waiting ADDs from other boots than `boot`, because their sandboxes are gone. If
+    /// such an ADD were served later, it would look like the pod's newest sandbox, and take the
+    /// address from the running one.
     fn end_other_boots(&mut self, boot: &BootId, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = |lane: &VecDeque<Work>| lane.iter().any(|work| is_over(work, boot));
         let over = self.lanes.iter().filter(|(_, lane)| waits(lane));
@@ -199,13 +211,14 @@ impl EniManagerState {
     }
 }
 
-/// Until when what a caller asks with so much time left is worth an entry.
+/// Returns the monotonic time until which a request is still worth writing to the raft log, if its
+/// caller has `deadline_ms` left.
 pub(super) fn until_ms(deadline_ms: u64, world: World<'_>) -> u64 {
     let left_ms = deadline_ms - COMMIT_BEFORE_DEADLINE_MS.min(deadline_ms / 2);
     world.now_ms.saturating_add(left_ms)
 }
 
-/// An ADD of another boot that nothing was proposed for.
+/// Returns true if `work` is an ADD from another boot that has not been proposed yet.
 fn is_over(work: &Work, boot: &BootId) -> bool {
     match work {
         Work::Add(add) => work.proposed().is_none() && add.request.boot != *boot,

@@ -1,4 +1,4 @@
-//! Puts callers' DELs and GCs into their attachments' lanes, in order.
+//! Accepts incoming DELs and GCs, and appends each release to the queue of its pod interface.
 
 use super::callers::until_ms;
 use super::{Effect, EniManagerState, LANE_MAX, World, lane_full};
@@ -24,13 +24,16 @@ impl EniManagerState {
         world: World<'_>,
         out: &mut Vec<Effect>,
     ) {
-        // A DEL that was found by its attachment says nothing about this node's boots.
+        // Record the DEL's boot only if the DEL names this node. A DEL that was routed here by its
+        // attachment alone reveals nothing about this node's boots.
         let is_named = request
             .node
             .iter()
             .any(|name| self.node.name.is_said(name.as_str()));
         let machine = request.machine.as_ref();
-        // A clone's runtime deletes the sandboxes on its copied disk, which still run on the original.
+        // Acknowledge a DEL from another machine without releasing anything. The runtime of a
+        // cloned machine deletes the sandboxes on its copied disk, which are still running on the
+        // original.
         if is_named
             && self
                 .hear(&request.boot, request.invoked_at_ms, machine, world)
@@ -59,8 +62,11 @@ impl EniManagerState {
         }
     }
 
-    /// What is there by just this name; else what its sandbox has, whatever its network was called at the ADD. If there is nothing, the name is
-    /// remembered: its ADD may come late.
+    /// Returns the attachments that a DEL applies to. An exact match is preferred. Otherwise it
+    /// returns the sandbox's matching attachments, whatever their network was called at the ADD.
+    ///
+    /// If there are none, it returns the DEL's exact key, so that the ledger remembers the DEL and
+    /// rejects a late ADD.
     fn meant(&self, named: &Named) -> Vec<Arc<AttachmentKey>> {
         let exact = named.key();
         let is_here = |key: &AttachmentKey| {
@@ -130,7 +136,8 @@ impl EniManagerState {
         }
     }
 
-    /// A DEL ends the ADDs of its sandbox that nothing was proposed for: they must not take effect after it.
+    /// Appends a DEL to its attachment's queue. It also fails the earlier ADDs that have not been
+    /// proposed yet, because they must not take effect after the DEL.
     fn enqueue_del(&mut self, del: Del, world: World<'_>, out: &mut Vec<Effect>) {
         let key = Arc::clone(&del.key);
         let lane = self.lanes.entry(Arc::clone(&key)).or_default();
@@ -161,8 +168,8 @@ impl EniManagerState {
     }
 }
 
-/// Gives a DEL to one behind the lane's last ADD that serves it too; itself if there is none. Between two ADDs their order
-/// means nothing.
+/// Tries to merge `del` into an equivalent DEL that is queued after the last ADD. Returns `del` if
+/// there is none. The order of DELs between two ADDs does not matter.
 fn join(lane: &mut VecDeque<Work>, del: Del) -> Option<Del> {
     let mut left = del;
     for work in lane.iter_mut().rev() {
@@ -189,7 +196,9 @@ fn as_one(all: Vec<Released>) -> Released {
     }
 }
 
-/// Of its own network alone: another one may have been renamed, or be there too, and what is listed says nothing of it.
+/// Returns true if a GC should release this allocation. A GC only covers its own network, because
+/// its list of valid attachments says nothing about other networks, even if one of them was just
+/// renamed.
 fn is_stale(row: &Allocation, request: &Collect) -> bool {
     let key = &row.key;
     let is_later = row.boot == request.boot && row.invoked_at_ms > request.invoked_at_ms;

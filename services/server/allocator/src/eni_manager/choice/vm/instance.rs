@@ -1,7 +1,9 @@
-//! What a VirtualMachineInstance proves about a pod, and the second sandbox of its live migration.
+//! Verifies that a pod belongs to a VirtualMachineInstance, and admits the target pod of a live
+//! migration as a standby: a second sandbox for the same claim.
 //!
-//! KubeVirt names the target in `migrationState` only when that pod runs, which is after its ADD. Until then the proof is that the
-//! instance lists the pod, and that a migration of it is open. That admits a standby. Only `migrationState` moves the address.
+//! KubeVirt names the target pod in `migrationState` only once that pod runs, which is after its
+//! ADD. Until then, the proof is that the instance lists the pod, and has a migration in progress.
+//! That is enough for a standby, but only `migrationState` can move the address.
 
 use super::super::claim::{holder, verdict};
 use super::super::other_zone::check_zone;
@@ -16,7 +18,7 @@ use berthd_facts::{INSTANCE, Object};
 use berthd_replica::failure::Failure;
 use berthd_replica::planted::{self, Planted};
 
-/// A pod that is proven to be its instance's.
+/// A pod that has been verified to belong to a VirtualMachineInstance.
 pub(super) struct Launcher {
     pub vm: String,
     pub instance: VmInstanceFact,
@@ -37,7 +39,8 @@ pub(super) fn lists(instance: &VmInstanceFact, pod: &PodIdentity) -> bool {
 // === impl Case ===
 
 impl Case<'_> {
-    /// The proof, or the wait for it.
+    /// Verifies that the ADD's pod belongs to the VirtualMachineInstance `vm`. Returns a decision
+    /// to wait if that cannot be verified yet.
     pub(super) fn launcher(&self, vm: &str) -> Step<Launcher> {
         let pod = &self.add.request.pod;
         let unproven = |why: &str| {
@@ -91,7 +94,9 @@ impl Case<'_> {
         }
     }
 
-    /// None = the pod is no target, or the claim's holder is not another pod of its instance.
+    /// Decides the ADD of a live migration's target pod, which shares the claim with the source pod
+    /// as a standby. Returns `None` if the pod is not a migration target, or the claim is not held
+    /// by another pod of the same instance.
     pub(super) fn standby(&self, claim: &Claim, launcher: &Launcher) -> Step<Option<Decision>> {
         let ClaimState::Bound { key, .. } = &claim.state else {
             return Ok(None);
@@ -132,7 +137,8 @@ impl Case<'_> {
         })))
     }
 
-    /// Why an address on this interface could not follow a guest.
+    /// Returns the reason why an address on this interface could not follow a live migration, or
+    /// `None` if it could.
     pub(super) fn obstacle(&self) -> Option<&'static str> {
         let plugin = self.add.request.plugin.as_ref();
         if self.node.pool.is_some() || self.node.eni_slots > 0 {
@@ -149,7 +155,8 @@ impl Case<'_> {
             && plugin.is_some()
             && self.node.endpoint.is_none()
         {
-            // Only a current agent that follows the nodes' stream reports an endpoint.
+            // A node has an endpoint only if it runs a current agent that receives route updates
+            // from the servers.
             Some(
                 "this node cannot update its routes when the virtual machine moves (that needs berth-cni as the main plugin, and an \
                  up-to-date agent with the overlay or --pod-cidr)",
@@ -159,7 +166,8 @@ impl Case<'_> {
         }
     }
 
-    /// A sandbox of the last migration may still be there. The ledger decides again.
+    /// Returns a decision to wait if a sandbox from the previous migration may still exist. The
+    /// ledger checks this again.
     fn await_earlier_standby(&self, claim: &Claim) -> Step<()> {
         let settled_at_ms = claim.migration.as_ref().map_or(0, |row| row.settled_at_ms);
         if self.world.ledger_ms() < settled_at_ms {

@@ -1,4 +1,5 @@
-//! Gives a new claim the address that its virtual machine already has: from an import, or under another claim.
+//! Lets a virtual machine keep the address that it already has when it gets a new claim. The
+//! address may have been imported, or may belong to an earlier claim.
 
 use super::instance::{Launcher, lists};
 use super::{Case, Decision, Plan, Step};
@@ -16,7 +17,8 @@ fn allows(plan: &Plan, vswitch: VSwitchId, addresses: &[IpAddr]) -> bool {
 }
 
 impl Case<'_> {
-    /// Ends the choice if the pod is the target of an imported machine's first migration.
+    /// If the pod is the target of an imported virtual machine's first migration, returns (as
+    /// `Err`) the decision to first create a claim for the source pod's address.
     pub(super) fn keep_imported(
         &self,
         (name, policy): (&ClaimName, Policy),
@@ -32,7 +34,8 @@ impl Case<'_> {
         }
     }
 
-    /// Whether this is a secondary interface on which the guest has an imported address, and no rule forbids a claim for it.
+    /// Returns true if this is a secondary interface on which the virtual machine has an imported
+    /// address, and no PodNetworking rule forbids a claim for it.
     pub(super) fn has_imported_secondary(&self, vm: &str) -> bool {
         let Object::Known(fact, _) = self.object(INSTANCE, vm) else {
             return false;
@@ -46,7 +49,8 @@ impl Case<'_> {
                 .is_some_and(|instance| self.imported_source(instance).is_some())
     }
 
-    /// The same interface of the pod in which the guest runs.
+    /// Returns the imported allocation of the same interface in the pod where the virtual machine
+    /// currently runs.
     fn imported_source(&self, instance: &VmInstanceFact) -> Option<&Allocation> {
         let (key, pod, view) = (&self.add.key, &self.add.request.pod, self.world.view);
         view.imported_launchers().find(|row| {
@@ -60,7 +64,9 @@ impl Case<'_> {
         })
     }
 
-    /// Ends the choice if the machine had a claim for this interface before it got an IPAMClaim. That is renamed once no pod has it.
+    /// Handles a virtual machine that already had a claim for this interface before it got an
+    /// IPAMClaim. The old claim is used as long as a pod holds it, and is then renamed to `to`. The
+    /// decision is returned as `Err`.
     pub(super) fn inherit(&self, to: &ClaimName, plan: &Plan, launcher: &Launcher) -> Step<()> {
         let earlier = self
             .of_vm(&launcher.vm)
