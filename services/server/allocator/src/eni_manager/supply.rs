@@ -1,7 +1,9 @@
-//! Plans the jobs that bring a node in a pool the addresses that its pods need.
+//! Plans the cloud jobs that give a node in a pool the addresses that its pods need.
 //!
-//! [`crate::eni_model`] decides where each pod goes. The pure [`Planner`] turns its steps into jobs, and [`Supply`] remembers what was begun.
-//! A *set* is one pod's addresses: one of each family that its vSwitch has.
+//! [`crate::eni_model`] decides which ENI each pod goes on. The [`Planner`], which does no I/O,
+//! turns those decisions into jobs. [`Supply`] tracks the jobs that were started.
+//!
+//! A *set* is the addresses of one pod interface: one for each IP family of its vSwitch.
 
 pub(crate) mod detached;
 mod grow;
@@ -27,95 +29,108 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Trunk members of one node that are created at the same time. Its slots bound the other ENIs.
+/// The maximum number of trunk member ENIs that one node creates at the same time. Other ENIs are
+/// already limited by the node's ENI slots.
 pub(super) const CREATES_MAX: usize = 4;
-/// What one call of the cloud takes, unless it assigns only IPv4 addresses.
+/// The maximum number of address sets (one per pod) in one cloud job, which is the limit of one API
+/// call. A call that assigns only IPv4 addresses accepts more.
 const SETS_PER_JOB: u32 = 10;
-/// An ENI is not deleted before it is so old: what has just come is soon wanted again. Pods that wait for its slot or its
-/// addresses do not wait for that.
+/// The minimum age at which an unused ENI is deleted, because a recently needed ENI is likely to be
+/// needed again. The limit does not apply if pods are waiting for the ENI's slot or addresses.
 const ENI_YOUNG_MS: u64 = 600_000;
-/// A vSwitch that had nothing is not asked again before.
+/// How long a node waits before it requests addresses again from a vSwitch that had none.
 const DRY_MS: u64 = 5_000;
-/// After a begin that the ledger refused.
+/// How long planning pauses after the ledger has rejected a new cloud job.
 const REFUSED_MS: u64 = 1_000;
 
-/// Where new addresses go.
+/// The destination of new addresses: a new ENI, or an existing one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Intent {
     Create { kind: EniKind, class: Class },
     Assign { vswitch: VSwitchId, eni: EniNumber },
 }
 
-/// A job to begin.
+/// A cloud job that the planner has decided to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// The IpAllocator promises the addresses first.
+    /// Adds new addresses to the node. They are first requested from the vSwitch's `IpAllocator`.
     Fetch {
         intent: Intent,
         sets: u32,
-        /// The vSwitch has none free, and may reclaim other nodes' warm ones.
+        /// True if the vSwitch has no free addresses, and may reclaim other nodes' warm
+        /// (pre-allocated) ones for this request.
         scarce: bool,
     },
     Unassign(EniNumber, Vec<IpAddr>),
     Delete(EniNumber),
-    /// The ENI leaves the node, and keeps its static addresses.
+    /// Detaches the ENI from the node without deleting it, so that it keeps its static addresses.
     Detach(EniNumber),
 }
 
-/// A job that is not in the ledger yet.
+/// A cloud job that has been planned, but is not in the ledger yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Proposed {
     Action(Action),
-    /// A step of static addresses, onto or off this ENI.
+    /// A step that moves the static addresses of these claims onto or off an ENI.
     Move {
         claims: Vec<ClaimId>,
         eni: Option<EniNumber>,
     },
 }
 
-/// A static address that a pod waits for.
+/// A static address that must be moved to this node for a waiting pod.
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub claim: Arc<Claim>,
     pub need: Need,
-    /// Whether it is still safe on its old ENI, and when its ADD came. The lowest gets room first.
+    /// The sort key for getting room on an ENI, lowest first. It has whether the address is still
+    /// safe on its old ENI, and the time at which its ADD arrived.
     pub rank: (bool, u64),
 }
 
+/// A node's ENIs and cloud jobs, the ADDs that are waiting for them, and the timers that pause
+/// planning.
 #[derive(Debug, Default)]
 pub(super) struct Supply {
-    /// ADDs that wait for a new address.
+    /// The ADDs that are waiting for a new address, with their requirements.
     pub waiting: BTreeMap<Arc<AttachmentKey>, Need>,
-    /// ADDs that wait for their static address.
+    /// The ADDs that are waiting for their static address to be moved here.
     pub incoming: BTreeMap<Arc<AttachmentKey>, Incoming>,
-    /// See [`Planner::vacating`].
+    /// The ENIs that get no new pods, because their slots are needed. See [`Planner::vacating`].
     pub vacating: BTreeSet<EniNumber>,
-    /// By the number of their request for addresses, or of their proposal.
+    /// The planned jobs that are not in the ledger yet, by the number of their address request or
+    /// proposal.
     pub proposed: BTreeMap<u64, Proposed>,
-    /// vSwitches that had nothing free: until when, and whether others' warm ones were asked for too.
+    /// The vSwitches that recently had no free address, and how long to avoid asking each again.
     dry: BTreeMap<VSwitchId, Dry>,
-    /// The node's, as this actor was told, so that they fit what it was told of addresses: the term's view may be a turn ahead.
+    /// The node's ENIs. They are updated from the actor's mailbox, so that they are consistent with
+    /// its copy of the addresses. The term's shared view may be ahead of both.
     pub enis: BTreeMap<EniNumber, Arc<Eni>>,
-    /// As `enis`; also those that take an ENI of this node to elsewhere, as long as it is here.
+    /// The node's cloud jobs, updated in the same way as `enis`. This includes jobs that move an
+    /// ENI to another node, as long as it is still here.
     pub jobs: BTreeMap<JobId, Arc<Job>>,
-    /// Jobs that were marked urgent, and whether for a static pod.
+    /// The jobs that were already reported as urgent, each with whether that was for a static
+    /// address.
     hurried: BTreeSet<(JobId, bool)>,
-    /// Nothing is begun before.
+    /// The monotonic time before which no new job is started.
     rest_until_ms: u64,
-    /// When each ENI is old enough to go.
+    /// Maps each ENI to the monotonic time at which it is old enough to be deleted.
     old_at_ms: BTreeMap<EniNumber, u64>,
-    /// The last refusal at the account's quota for which other nodes were asked to make room.
+    /// The time of the last ENI quota error for which this node has already asked the nodes to
+    /// delete unused ENIs.
     pub room_asked_ms: Option<u64>,
-    /// Until then it fetches no warm addresses, because it has made such room.
+    /// The monotonic time until which the node pre-allocates no addresses, because it has deleted
+    /// ENIs to free quota for a waiting pod.
     pub spared_until_ms: u64,
-    /// What is warm, and for how long it has been.
+    /// Tracks how long the node's warm (pre-allocated) addresses have been unused.
     pub idle: Idle,
 }
 
 #[derive(Clone, Debug)]
 struct Dry {
     until_ms: u64,
-    /// Until then not even others' warm ones could be had.
+    /// The monotonic time until which the vSwitch is assumed to have no addresses even after
+    /// reclaiming other nodes' warm (pre-allocated) ones.
     scarce_until_ms: u64,
     why: Failure,
 }
@@ -146,7 +161,7 @@ impl Intent {
 }
 
 impl Proposed {
-    /// The existing ENI that it changes.
+    /// Returns the existing ENI that the job changes, if any.
     pub fn eni(&self) -> Option<EniNumber> {
         match self {
             Self::Move { eni, .. } => *eni,
@@ -165,18 +180,20 @@ impl Supply {
     pub fn new(enis: Vec<Arc<Eni>>, jobs: Vec<Arc<Job>>) -> Self {
         let mut supply = Self::default();
         supply.refresh(enis, jobs);
-        // Whoever led before has begun to warm it up.
+        // Skip the initial warm-up if the node already has ENIs, because a previous leader has
+        // started it.
         supply.idle = Idle::of_node(!supply.enis.is_empty());
         supply
     }
 
-    /// Replaces the known ENIs and jobs by these, which were just read from the ledger.
+    /// Replaces the stored ENIs and jobs with those just read from the ledger.
     pub fn refresh(&mut self, enis: Vec<Arc<Eni>>, jobs: Vec<Arc<Job>>) {
         self.enis = enis.into_iter().map(|row| (row.number, row)).collect();
         self.jobs = jobs.into_iter().map(|row| (row.id, row)).collect();
     }
 
-    /// An applied change; one of another node does nothing.
+    /// Updates the stored ENIs and jobs from a ledger change. Changes that concern only other nodes
+    /// have no effect.
     pub fn observe(&mut self, node: NodeId, change: &Change) {
         match change {
             Change::Eni { number, after, .. } => {
@@ -197,21 +214,23 @@ impl Supply {
         }
     }
 
-    /// Whether a step of this claim is on its way to the ledger.
+    /// Returns true if a job that moves this claim's address has been proposed, but is not in the
+    /// ledger yet.
     pub fn is_proposed(&self, claim: ClaimId) -> bool {
         self.proposed
             .values()
             .any(|one| matches!(one, Proposed::Move { claims, .. } if claims.contains(&claim)))
     }
 
-    /// Of all ADDs that wait.
+    /// Returns the requirements of all ADDs that are waiting for a new or a static address.
     pub fn needs(&self) -> impl Iterator<Item = &Need> {
         self.waiting
             .values()
             .chain(self.incoming.values().map(|one| &one.need))
     }
 
-    /// Marks the jobs that bring addresses as urgent, each once.
+    /// Returns an urgency notice for each job that adds addresses to the node, unless the same
+    /// notice was already returned.
     pub(crate) fn hurry(&mut self, is_static: bool) -> Vec<Urgent> {
         self.hurried.retain(|(id, _)| self.jobs.contains_key(id));
         let brings = self.jobs.values().filter(|job| job.work.brings());
@@ -220,7 +239,8 @@ impl Supply {
         new.map(|job| Urgent { job, is_static }).collect()
     }
 
-    /// A vSwitch had nothing.
+    /// Records that a vSwitch had no free address. `scarce` is true if reclaiming other nodes' warm
+    /// (pre-allocated) addresses was tried too.
     pub(crate) fn mark_dry(&mut self, vswitch: VSwitchId, scarce: bool, why: Failure, now_ms: u64) {
         let until_ms = now_ms + DRY_MS;
         let before = self.dry.get(&vswitch).map_or(0, |dry| dry.scarce_until_ms);
@@ -232,12 +252,13 @@ impl Supply {
         self.dry.insert(vswitch, dry);
     }
 
-    /// A vSwitch gave something.
+    /// Records that a vSwitch has granted addresses again.
     pub(crate) fn clear_dry(&mut self, vswitch: VSwitchId) {
         self.dry.remove(&vswitch);
     }
 
-    /// Pauses all planning after a job's proposal has failed, and returns until when.
+    /// Pauses all planning after a job's proposal has failed, and returns the time at which the
+    /// pause ends.
     pub(crate) fn rest(&mut self, now_ms: u64) -> u64 {
         self.rest_until_ms = now_ms + REFUSED_MS;
         self.rest_until_ms
@@ -247,7 +268,8 @@ impl Supply {
         now_ms < self.rest_until_ms
     }
 
-    /// Whether a vSwitch has no free address, and whether reclaiming warm ones has failed too.
+    /// Returns two flags: whether the vSwitch recently had no free address, and whether reclaiming
+    /// other nodes' warm (pre-allocated) addresses failed too.
     pub(crate) fn is_dry(&self, vswitch: VSwitchId, now_ms: u64) -> (bool, bool) {
         let dry = self.dry.get(&vswitch);
         (
@@ -256,7 +278,8 @@ impl Supply {
         )
     }
 
-    /// The IpAllocator's refusal, if all of these are dry.
+    /// Returns the `IpAllocator`'s error for the first vSwitch, if all of these vSwitches recently
+    /// had no free address.
     pub(crate) fn why_dry(&self, vswitches: &[VSwitchId], now_ms: u64) -> Option<&Failure> {
         let first = self.dry.get(vswitches.first()?)?;
         vswitches
@@ -265,7 +288,8 @@ impl Supply {
             .then_some(&first.why)
     }
 
-    /// When something that rests may be tried again, or an ENI is old enough to go.
+    /// Returns the next time at which a pause ends, or an ENI or a surplus address becomes old
+    /// enough to be released.
     pub(crate) fn next_try_ms(&self, now_ms: u64) -> Option<u64> {
         let dry = self.dry.values().map(|dry| dry.until_ms);
         let rest = [self.rest_until_ms, self.spared_until_ms];
@@ -277,7 +301,8 @@ impl Supply {
             .min()
     }
 
-    /// Notes when each ENI is old enough. One whose row does not say its age counts from now.
+    /// Records when each ENI will be old enough to be deleted. If the ledger has no creation time
+    /// for an ENI, its age counts from now.
     pub(crate) fn note_ages(&mut self, now_ms: u64, ledger_ms: u64) {
         self.old_at_ms
             .retain(|number, _| self.enis.contains_key(number));

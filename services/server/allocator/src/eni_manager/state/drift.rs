@@ -1,4 +1,5 @@
-//! Keeps new pods from what is gone or outdated in the cloud, and returns ENIs that must go.
+//! Keeps new pods away from ENIs and addresses that are missing or misconfigured in the cloud. It
+//! also decides which ENIs must be removed for that reason.
 
 use super::{Effect, EniManagerState, World};
 use crate::capacity::why_reduced;
@@ -15,25 +16,27 @@ use berth_domain::version::AUDIT;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// Between two looks at a static address whose ENI is being repaired.
+/// The interval at which an ADD rechecks a static address whose ENI is being repaired.
 const UNUSABLE_LOOK_MS: u64 = 500;
 
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// By the ledger alone, so it holds from the moment that the pool changes.
+    /// Returns true if the ENI should have its pool's security groups, but still has older ones.
+    /// This uses only the ledger, so it is true as soon as the pool changes.
     fn has_old_groups(&self, eni: &Eni, world: World<'_>) -> bool {
         let wanted = world
             .view
             .pool_of(&self.node)
             .map(|pool| pool.groups_of(&self.node));
-        // An older cluster cannot record new groups, and goes on as its release did.
+        // Skip the check for older cluster versions, which cannot record new security groups for an
+        // ENI.
         world.view.cluster_row().version >= AUDIT
             && eni.follows_pool()
             && wanted.is_some_and(|wanted| !wanted.is_empty() && wanted != eni.security_groups)
     }
 
-    /// Why no new pod may use this ENI.
+    /// Returns the reason why no new pod may use this ENI, or `None` if the ENI is usable.
     pub(super) fn defect(&self, eni: &Eni, world: World<'_>) -> Option<String> {
         let (troubles, id) = (world.cloud?.troubles, eni.id.as_ref()?);
         let gate = world.view.cloud_gate();
@@ -57,7 +60,7 @@ impl EniManagerState {
         Some(format!("ENI {id} {what}; see `berthctl check --cloud`"))
     }
 
-    /// This node's addresses that are no longer on their ENIs.
+    /// Returns this node's addresses that the last audit did not find on their ENIs in the cloud.
     pub(super) fn missing_addresses(&self, world: World<'_>) -> Vec<IpAddr> {
         let all = world
             .cloud
@@ -68,7 +71,8 @@ impl EniManagerState {
             .collect()
     }
 
-    /// A new pod would get the traffic of such an address's EIP.
+    /// Returns the addresses that have an elastic IP (EIP). New pods must not get them, because
+    /// they would receive the EIP's traffic.
     pub(super) fn addresses_with_eips(&self, world: World<'_>) -> Vec<IpAddr> {
         let all = world
             .cloud
@@ -77,7 +81,8 @@ impl EniManagerState {
         all.copied().collect()
     }
 
-    /// Corrects a decision by what the cloud has shown.
+    /// Adjusts an ADD's decision for problems that audits found in the cloud. The ADD waits if its
+    /// address is unusable, and a "node full" error explains any reduced capacity.
     pub(super) fn with_drift(&self, add: &Add, decision: Decision, world: World<'_>) -> Decision {
         match &decision {
             Decision::Bind(choice) if let Some(failure) = self.unusable(add, choice, world) => {
@@ -96,7 +101,8 @@ impl EniManagerState {
         }
     }
 
-    /// Why a pod must wait for the static address that is on this node. A repeated ADD gets what it has.
+    /// Returns the reason why the pod must wait, although its static address is already on this
+    /// node. A repeated ADD never waits, because it just gets its existing allocation.
     fn unusable(&self, add: &Add, choice: &Choice, world: World<'_>) -> Option<Failure> {
         let id = choice
             .eni
@@ -118,7 +124,8 @@ impl EniManagerState {
         Some(Failure::Unavailable { reason })
     }
 
-    /// Why this node takes no pods at all.
+    /// Returns the error for all ADDs on this node if `berthctl cloud release` has given up the
+    /// cluster's ENIs, and `None` otherwise.
     pub(super) fn released(&self, world: World<'_>) -> Option<Failure> {
         let reason = "`berthctl cloud release` has returned this cluster's ENIs; to start pods again, run `berthctl cloud release --undo`";
         let is_released = self.node.pool.is_some() && world.view.cluster_row().is_released;
@@ -127,7 +134,8 @@ impl EniManagerState {
         })
     }
 
-    /// The agent would give them to pods in an outage.
+    /// Asks the agent to return the addresses lent to it, if any of them has become unusable. The
+    /// agent would otherwise give them to pods while no leader is available.
     pub(super) fn recall_unfit(&self, world: World<'_>) {
         if self.node.pool.is_none() || self.warm.stock().lent().next().is_none() {
             return;
@@ -144,7 +152,9 @@ impl EniManagerState {
         }
     }
 
-    /// Adds the audit's findings to a plan's input. An ENI that only waits for its new groups stays open: that takes one call.
+    /// Marks an ENI in the planner's input as closed or stuck if an audit found a problem with it.
+    /// An ENI that is only waiting for new security groups stays open, because that update takes a
+    /// single call.
     pub(super) fn mark_drift(
         &self,
         usage: &mut EniUsage,
@@ -154,7 +164,8 @@ impl EniManagerState {
     ) {
         let row = &eni.row;
         let drift = &troubles.drift;
-        // The primary address has lost its IPv6 partner, and cannot leave the ENI with it.
+        // Detect a primary address that has lost its IPv6 partner. A primary address cannot be
+        // unassigned, so the whole ENI must go.
         let mut removable = eni.warm.iter().filter(|at| **at != row.primary);
         let is_unpaired =
             removable.clone().any(|at| eni.missing.contains(at)) && !removable.any(IpAddr::is_ipv4);
@@ -171,7 +182,8 @@ impl EniManagerState {
             usage.status = Status::Closed;
             eni.is_dispensable = !self.carries_members(row);
         } else if is_open && (is_outdated || troubles.bad_vswitch(row.vswitch).is_some()) {
-            // A mistake in the settings may leave no other ENI to park static addresses on.
+            // Keep the ENI if it stores idle static addresses. If the settings are wrong, there may
+            // be no other ENI to move them to.
             usage.status = if usage.parked > 0 {
                 Status::Stuck
             } else {
@@ -192,7 +204,9 @@ impl EniManagerState {
         work.any(|work| matches!(work, Work::Add(add) if matches!(add.phase, Phase::Parked(_))))
     }
 
-    /// Whether an ENI is detached and not deleted: it is broken but keeps others in the VPC from its claim's address, or may hold a lost claim's.
+    /// Returns true if an ENI must be detached instead of deleted. That applies to a broken ENI
+    /// that keeps other VPC resources from taking a claim's address, and to an ENI that may have
+    /// the address of a claim lost in a recovery.
     pub(super) fn guards_claim(&self, eni: EniNumber, world: World<'_>) -> bool {
         let (Some(row), Some(cloud)) = (self.supply.enis.get(&eni), world.cloud) else {
             return false;
@@ -213,7 +227,8 @@ impl EniManagerState {
                 .any(|row| row.kind == EniKind::Member)
     }
 
-    /// Whether the ENI is broken, or `berthctl cloud release` returns it.
+    /// Returns true if the ENI must be removed, because it is broken or `berthctl cloud release` is
+    /// in effect.
     pub(super) fn must_go(&self, eni: EniNumber, world: World<'_>) -> bool {
         let drift = world.cloud.map(|cloud| &cloud.troubles.drift);
         world.view.cluster_row().is_released
@@ -221,7 +236,8 @@ impl EniManagerState {
                 .is_some_and(|drift| drift.is_broken(eni) || drift.missing_on(eni).next().is_some())
     }
 
-    /// After `berthctl cloud release` every ENI is deleted, once the ledger would allow it.
+    /// Deletes every ENI of the node that the ledger would allow to be deleted. Used after
+    /// `berthctl cloud release`.
     pub(super) fn release_enis(
         &mut self,
         inventory: &Inventory,

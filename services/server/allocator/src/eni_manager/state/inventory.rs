@@ -1,4 +1,5 @@
-//! Builds the model of the node's ENIs from the actor's state, which also knows what is not in the ledger yet.
+//! Builds the planner's model of the node's ENIs. It uses the actor's state, which also includes
+//! proposals that are not in the ledger yet.
 
 use super::{CloudWorld, EniManagerState, World};
 use crate::eni_manager::supply::{
@@ -14,15 +15,19 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Added to each vSwitch's count. That lags, so it may rank the vSwitches, but only the IpAllocator's answer shows that one is exhausted.
+/// A large offset that is added to each vSwitch's count of free addresses, so that the model never
+/// sees it as exhausted. The count lags, so it is only used to rank vSwitches. Only the
+/// `IpAllocator`'s answer shows that one is really exhausted.
 const PLENTY: u64 = 1 << 32;
 
 impl EniManagerState {
-    /// None = the node is in no pool, the server has no cloud, or no audit has followed a recovery yet.
+    /// Builds the planner's input for this node. Returns `None` if the node is in no pool, the
+    /// server has no cloud, or no audit has run since a recent recovery.
     pub(super) fn inventory(&self, world: World<'_>) -> Option<Inventory> {
         let spec = world.spec_of(&self.node)?;
         let cloud = world.cloud?;
-        // A job could choose addresses that the lost cluster has put on ENIs, and keep those ENIs from being adopted.
+        // After a recovery, plan nothing until the first audit. A job could choose addresses that
+        // the lost cluster had put on other ENIs, and so prevent those ENIs from being adopted.
         if cloud.troubles.unaudited.is_none()
             && world.view.cloud_gate().may_be_behind(world.ledger_ms())
         {
@@ -170,7 +175,8 @@ impl EniManagerState {
         }
     }
 
-    /// They take a slot without a row of this node: their creation is only proposed, or they are moving away.
+    /// Returns the ENIs that occupy a slot on the node, although the ledger does not list them for
+    /// it. Their creation is only proposed so far, or they are moving to another node.
     fn enis_in_transit(&self, world: World<'_>) -> Vec<EniUsage> {
         let coming = self.supply.proposed.values().filter_map(|one| match one {
             Proposed::Action(Action::Fetch {
@@ -206,7 +212,8 @@ impl EniManagerState {
 
     fn member_creates(&self, enis: &[EniUsage], cloud: CloudWorld<'_>) -> usize {
         let rows = &self.supply.enis;
-        // Members have their own security groups, so the trunk's do not matter.
+        // Accept a trunk ENI with the wrong security groups, because its member ENIs have their
+        // own.
         let has_trunk = rows.values().any(|row| {
             let flaw = cloud.troubles.drift.enis.get(&row.number);
             row.kind == EniKind::Trunk

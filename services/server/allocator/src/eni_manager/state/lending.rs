@@ -1,4 +1,5 @@
-//! Lends addresses to the node's agent ahead of an outage. Until one comes, the agent's ordinary ADDs use them.
+//! Lends addresses to the node's agent, so that it can start pods while no leader is available. In
+//! normal operation, the agent offers these addresses with its ADDs.
 
 use super::waiting::Unfit;
 use super::{Effect, EniManagerState, Tag, World, chosen};
@@ -17,21 +18,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::Span;
 
-/// After a refusal: what was warm was taken meanwhile, or the session has ended.
+/// The pause before lending is tried again after the ledger rejected it. That happens if the
+/// addresses were taken meanwhile, or the agent's session has ended.
 const REST_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Lending {
-    /// Some are on their way into the agent's hands.
+    /// True while a proposal to lend addresses to the agent is in progress.
     is_under_way: bool,
-    /// Nothing is lent before; monotonic.
+    /// The monotonic time before which no addresses are lent.
     rest_until_ms: u64,
 }
 
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// What the agent keeps for this ADD, if it fits. A choice that was refused once is not made again.
+    /// Returns a choice that uses the lent addresses which the agent offered with this ADD, if they
+    /// suit the plan. The offer is ignored once the ledger has rejected a choice for this ADD.
     pub(super) fn offered(&self, add: &Add, plan: &Plan, world: World<'_>) -> Option<Choice> {
         let offered = &add.request.offered;
         if offered.is_empty() || add.refused > 0 || !plan.requested.is_empty() {
@@ -41,7 +44,8 @@ impl EniManagerState {
         let place = plan.candidates.iter().position(|row| row.id == *id)?;
         let vswitch = &plan.candidates[place];
         let is_whole = Families::of(vswitch).iter().count() == offered.len();
-        // The order of a PodNetworking is its own: what is first there has to be asked first.
+        // If a PodNetworking rule orders the vSwitches, accept only addresses from the first one,
+        // because it must be tried first.
         let is_in_order = place == 0 || !plan.is_ordered;
         let unfit = self.unfit(&plan.need(), world);
         let is_usable = !offered.iter().any(|at| unfit.addresses.contains(at));
@@ -51,7 +55,9 @@ impl EniManagerState {
         fits.then(|| chosen(plan, vswitch, eni.clone(), offered.clone(), Found::Lent))
     }
 
-    /// The agent gets what the node keeps warm in any case. Pods that wait come first, here and elsewhere.
+    /// Lends warm (pre-allocated) addresses to the agent, up to the number that the node keeps warm
+    /// anyway. Nothing is lent while pods are waiting for addresses on this node, or from a vSwitch
+    /// that is short of addresses.
     pub(super) fn lend(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         let waits = self.supply.needs().next().is_some() || !self.wanted.is_empty();
         if self.lending.is_under_way || waits || world.now_ms < self.lending.rest_until_ms {
@@ -72,7 +78,8 @@ impl EniManagerState {
         let has_more = |vswitch: &&Arc<VSwitch>| {
             let is_dry = world.free.get(&vswitch.id) == Some(&0);
             let is_wanted = world.sessions.is_recalled(&self.node.name, vswitch.id);
-            // An agent does not check namespaces.
+            // Lend only from vSwitches that all namespaces may use, because the agent does not
+            // check namespaces.
             let is_for_all = vswitch.namespaces().is_empty()
                 && default_vswitch::is_kept_warm(vswitch, &self.node, world.view);
             is_for_all
@@ -82,7 +89,8 @@ impl EniManagerState {
         };
         let vswitches = world.view.vswitches().filter(has_more);
         let vswitches = vswitches.map(|row| (row.id, Families::of(row))).collect();
-        // The agent gives them to pods without a rule.
+        // Lend only addresses that suit an ordinary pod, because the agent gives them to pods that
+        // have no PodNetworking rule.
         let ordinary = world
             .spec_of(&self.node)
             .and_then(|spec| spec.need(&Requirements::default(), world.view).ok());
@@ -107,8 +115,12 @@ impl EniManagerState {
         });
     }
 
-    /// An ADD offers a lent address only as it begins. If it waits and no job will bring one, the agent must return its own.
-    /// A static address needs that only if the plan awaits a pending address.
+    /// Asks the agent to return its lent addresses if an ADD is waiting and no cloud job will
+    /// supply an address. The agent offers a lent address only when an ADD starts, so a waiting ADD
+    /// cannot get one otherwise.
+    ///
+    /// For an ADD that waits for its static address, this is needed only if `is_awaited` is true,
+    /// meaning that the plan needs the place of a lent or cooling address.
     pub(super) fn recall_for_waiting(&self, is_awaited: bool, world: World<'_>) {
         let supply = &self.supply;
         let is_stuck = world

@@ -1,4 +1,5 @@
-//! The actor's upkeep: it batches requests, follows applied changes, keeps addresses warm, and cleans up at its end.
+//! The background work of a node's actor. It batches requests for free addresses, applies ledger
+//! changes, refills the warm (pre-allocated) addresses, and cleans up when the actor stops.
 
 use super::{Asked, Effect, EniManagerState, NodeSnapshot, Observation, Tag, World};
 use crate::eni_manager::choice::{self, Allocations};
@@ -19,7 +20,8 @@ use tracing::Span;
 // === impl EniManagerState ===
 
 impl EniManagerState {
-    /// Asks for all addresses wanted by now, one ask per vSwitch and kind of set.
+    /// Sends the queued requests for free addresses. ADDs that need the same vSwitch, IP families
+    /// and ranges share one request.
     pub(crate) fn flush(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         for ((vswitch, families, ranges), keys) in std::mem::take(&mut self.wanted) {
             let waits_until =
@@ -30,7 +32,7 @@ impl EniManagerState {
             let Some(give_up_at_ms) = keys.iter().filter_map(waits_until).min() else {
                 continue;
             };
-            // A node's lanes are far fewer than 2^32.
+            // The cast is safe, because a node has far fewer than 2^32 waiting ADDs.
             let count = keys.len() as u32;
             let asked = Asked {
                 vswitch,
@@ -62,7 +64,8 @@ impl EniManagerState {
         number
     }
 
-    /// Rows that changed, in order: this node's allocations and warm addresses, and its own.
+    /// Applies ledger changes to the state, in order. They may affect the node itself, or its
+    /// allocations, warm addresses, ENIs and cloud jobs.
     pub(crate) fn on_changed(&mut self, changes: &[Change]) {
         for change in changes {
             match change {
@@ -84,7 +87,8 @@ impl EniManagerState {
         }
     }
 
-    /// A time has come, a claim changed or facts arrived: parked ADDs look again.
+    /// Retries all waiting ADDs, and then refills the node's warm (pre-allocated) addresses. Called
+    /// when a timer fires, a watched claim changes, or the operator reports new Kubernetes state.
     pub(crate) fn on_wake(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         let parked = |lane: &VecDeque<Work>| matches!(lane.front(), Some(Work::Add(add)) if matches!(add.phase, Phase::Parked(_)));
         let mut keys: Vec<Arc<AttachmentKey>> = self
@@ -100,7 +104,8 @@ impl EniManagerState {
         self.restock(world, out);
     }
 
-    /// Asks for warm addresses if there are fewer than wanted, and lends the node's agent what is there.
+    /// Refills the node's warm (pre-allocated) addresses if there are too few, and lends available
+    /// ones to the node's agent. For a node in a pool, this plans the necessary cloud jobs.
     pub(crate) fn restock(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         match self.node.pool {
             Some(_) => self.supply(world, out),
@@ -109,7 +114,9 @@ impl EniManagerState {
         self.lend(world, out);
     }
 
-    /// Of one vSwitch, the one that the node's pods use; what is too many, or of another one, goes back by itself.
+    /// Maintains the warm (pre-allocated) addresses of a node without ENIs. They all come from the
+    /// vSwitch that the node's pods use. Surplus addresses, and those from other vSwitches, are
+    /// freed.
     fn keep_warm(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         let stocked = self.warm.stock().stocked();
         if self.node.warm_target == 0 && stocked.is_none() {
@@ -190,7 +197,8 @@ impl EniManagerState {
         });
     }
 
-    /// The term or the node is over: whoever waits is told. What is in the journal is told by the journal.
+    /// Fails all requests in progress, because the leader's term has ended or the node was removed.
+    /// A request that was already proposed gets an "unknown outcome" error instead of `failure`.
     pub fn end(&mut self, failure: &Failure) {
         let mut lanes: Vec<_> = self.lanes.drain().collect();
         lanes.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -216,7 +224,7 @@ impl EniManagerState {
         }
     }
 
-    /// Loaded anew from the ledger. What is in hand stays in hand.
+    /// Replaces the copy of the ledger's rows with a new snapshot. Requests in progress are kept.
     pub fn refresh(&mut self, snapshot: NodeSnapshot) {
         self.warm = Warm::new(snapshot.stock);
         self.supply.refresh(snapshot.enis, snapshot.jobs);
@@ -243,7 +251,8 @@ impl EniManagerState {
         }
     }
 
-    /// One allocation of each key in memory.
+    /// Returns an `Arc` of the key. It reuses the `Arc` of an existing allocation, so that each key
+    /// is in memory only once.
     pub(super) fn shared_key(&self, key: &AttachmentKey) -> Arc<AttachmentKey> {
         match self.allocations.get_key_value(key) {
             Some((key, _)) => Arc::clone(key),

@@ -1,4 +1,5 @@
-//! At the account's ENI quota, ENIs that carry no pod make room for pods that wait, on whichever node.
+//! Handles the cloud account's ENI quota. When it is reached, unused ENIs on any node are deleted
+//! to make room for the ENIs that waiting pods need.
 
 use super::{CloudWorld, Effect, EniManagerState, World};
 use crate::eni_manager::supply::is_stuck;
@@ -6,11 +7,13 @@ use crate::eni_manager::supply::{self, Action, CREATES_MAX};
 use berth_domain::id::NodeId;
 use berth_domain::row::Work;
 
-/// A node that has made room takes none back for warm addresses before the waiting node has had its turn.
+/// How long a node that has deleted ENIs for another node stops pre-allocating addresses. This lets
+/// the waiting node use the freed quota first.
 const SPARED_MS: u64 = 60_000;
 
 impl EniManagerState {
-    /// Once for each refusal.
+    /// Asks the nodes to delete unused ENIs, if this node has waiting pods and has hit the
+    /// account's ENI quota. It asks once for each rejection by the cloud.
     pub(super) fn ask_for_room(
         &mut self,
         cloud: CloudWorld<'_>,
@@ -38,7 +41,8 @@ impl EniManagerState {
         }));
     }
 
-    /// Deletes up to so many, however young they are, and returns how many.
+    /// Deletes up to `count` unused ENIs of this node, even recently created ones, and returns how
+    /// many it is deleting.
     pub(crate) fn spare_enis(
         &mut self,
         count: u32,
@@ -51,7 +55,9 @@ impl EniManagerState {
         else {
             return 0;
         };
-        // An ENI stays if a pod of this node will use it. One of another class goes, also for this node's own pods.
+        // Keep the ENIs that a waiting or scheduled pod of this node can use. An ENI with another
+        // vSwitch or other security groups is deleted, even if it is this node that needs the
+        // quota.
         let spec = &inventory.model.spec;
         let expected = self.expected(spec, world);
         let expects_ordinary = expected.ordinary > self.warm.stock().lent_sets();

@@ -1,7 +1,10 @@
-//! Moves a static address to its pod's node: it makes room here, takes the address off its old ENI, and assigns it here.
+//! Moves a static address to its pod's node. It makes room on an ENI here, unassigns the address
+//! from its old ENI, and assigns it here. If the pod has a dedicated ENI, a single cloud job moves
+//! the ENI with its address.
 //!
-//! Between two ENIs anybody in the VPC can take the address, so the room comes first. No row records a move: each step follows from where
-//! the address is, so any leader continues with the pod's next ADD. A pod's own ENI moves with its address, in one job.
+//! Room is made first, because any resource in the VPC could take the address while it is on no
+//! ENI. The ledger does not record the move. Each step follows from where the address currently is,
+//! so any leader can continue when the pod's ADD is retried.
 
 use super::{Effect, EniManagerState, World};
 use crate::eni_manager::choice::{Move, Source};
@@ -17,15 +20,19 @@ use berthd_replica::failure::Failure;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Nobody announces the end of the pause after a refusal of the cloud, which takes at least this long.
+/// The interval at which an ADD retries while its static address is being moved. Polling is needed,
+/// because nothing signals the end of the pause after a rejection by the cloud. That pause lasts at
+/// least this long.
 const RETRY_MS: u64 = 2_000;
-/// So many static addresses are on their way to one node at once, which is what one call of the cloud takes.
+/// The maximum number of static addresses that move to one node at the same time. This is as many
+/// as one cloud API call accepts.
 const IN_TRANSIT_MAX: usize = 10;
 
 type Served = Result<Vec<Step>, Shortage>;
 
 impl EniManagerState {
-    /// Begins the move's next step, and parks the ADD. None if it was answered.
+    /// Starts the next step of moving a static address to this node, and makes the ADD wait.
+    /// Returns `None` if the ADD has failed and been answered.
     pub(super) fn move_claim(
         &mut self,
         mut add: Box<Add>,
@@ -52,7 +59,8 @@ impl EniManagerState {
                 Ok(())
             }
         };
-        // The router parks no address that an ADD watches, so one that cannot come here is not watched.
+        // Watch the claim only if its address can move here. The router does not store a watched
+        // address on a detached ENI, so watching would leave it unprotected.
         out.extend(moving.is_ok().then(|| Effect::Watch(claim.name.clone())));
         let failure = match moving {
             Err(failure) if claim.lost.is_none() => failure,
@@ -74,7 +82,9 @@ impl EniManagerState {
         Some(add)
     }
 
-    /// Sets room aside for the static addresses that pods wait for, and returns the steps of those that no job brings yet.
+    /// Reserves room in the plan for the static addresses that waiting pods need. Addresses that a
+    /// cloud job is already bringing are skipped. Returns the planned steps for each remaining
+    /// claim.
     pub(super) fn plan_incoming(&self, planner: &mut Planner<'_>) -> Vec<(Arc<Claim>, Served)> {
         let jobs = self
             .supply
@@ -94,7 +104,9 @@ impl EniManagerState {
         all.into_iter().map(plan).collect()
     }
 
-    /// Moves the address if the model has no other step left; [`Self::supply`] takes the others. An error says why it cannot come now.
+    /// Starts the cloud job that moves the claim's address towards this node, once there is room
+    /// for it. [`Self::supply`] performs the steps that make room. Returns an error if the address
+    /// cannot be moved here at present.
     fn move_here(
         &mut self,
         wanted: &Move,
@@ -118,11 +130,13 @@ impl EniManagerState {
         let steps = steps.map_err(|shortage| self.why_waiting(need, &Err(shortage), world))?;
         let is_dry = self.supply.why_dry(&need.vswitches, world.now_ms).is_some();
         if is_dry && matches!(steps.first(), Some(Step::Create(..))) {
-            // The new ENI lacks its primary address.
+            // The address needs a new ENI, but the vSwitch has no free address for that ENI's
+            // primary address.
             return Err(self.why_waiting(need, &Err(Shortage::Addresses), world));
         }
         let plan = arrival(claim, &steps, &inventory);
-        // The ENI may be busy with another job, which will have ended when the address is free.
+        // The target ENI counts as having room even if another job is busy with it. That job will
+        // have ended by the time the address has left its old ENI.
         let has_room = plan.is_some()
             || matches!(steps[..], [Step::Assign(index)] if inventory.details.get(index).is_some_and(|eni| eni.row.state == EniState::InUse));
         match plan {
@@ -169,7 +183,9 @@ impl EniManagerState {
         Ok(())
     }
 
-    /// How many awaited addresses have begun to move. One that is lost, or stuck in a call, keeps no other waiting.
+    /// Returns how many of the static addresses that this node is waiting for are currently moving.
+    /// Addresses that another resource has taken, or whose job is stuck, do not count, so that they
+    /// do not block the others.
     fn in_transit(&self, world: World<'_>) -> usize {
         let moves = |claim: &Claim| match world.view.standing(claim) {
             Standing::Moves(id) => world
@@ -188,7 +204,8 @@ impl EniManagerState {
             .count()
     }
 
-    /// None while the cloud would refuse the claim's address on this node.
+    /// Returns the planner's input for moving the claim's address here, or `None` while the cloud
+    /// would reject that address on this node.
     fn inventory_for(&self, claim: &Claim, world: World<'_>) -> Option<Inventory> {
         let is_refused = world
             .cloud?
@@ -197,7 +214,9 @@ impl EniManagerState {
             .filter(|inventory| !inventory.is_blocked && !is_refused)
     }
 
-    /// The claim's own ENI, if this node would create the same, and no delayed call may detach it from here.
+    /// Returns the claim's dedicated ENI if it can be moved to this node as a whole. It must be
+    /// intact and match the ENI that this node would create. There must also be no delayed detach
+    /// call that could remove it from this node again.
     fn movable_eni<'a>(
         &self,
         claim: &Claim,
@@ -216,7 +235,8 @@ impl EniManagerState {
                 Some(Flaw::Deleted | Flaw::Regrouped)
             )
             && drift.missing_on(row.number).next().is_none();
-        // No row says which pool's tags an ENI has.
+        // Require all pools to have the same tags, because the ledger does not record which pool's
+        // tags an ENI has.
         let is_alike = world
             .view
             .pools()
@@ -230,7 +250,8 @@ impl EniManagerState {
         (is_intact && is_alike && !is_threatened).then_some(row)
     }
 
-    /// Takes the address off its ENI, on whichever node. An ENI of its own is deleted.
+    /// Starts the cloud job that removes the claim's address from its current ENI, on whichever
+    /// node that is. If the address is the ENI's primary address, the ENI is deleted.
     fn take_off(&mut self, wanted: &Move, world: World<'_>, out: &mut Vec<Effect>) {
         let claim = &wanted.claim;
         let (node, plan) = match &wanted.from {
@@ -266,7 +287,9 @@ impl EniManagerState {
         self.begin_move(vec![claim.id], node, plan, world, out);
     }
 
-    /// Does nothing while a step of this claim is proposed, or just after the ledger has refused a job: an instant retry might never end.
+    /// Proposes a cloud job for one step of moving the claims' addresses. Does nothing if a step
+    /// for one of them is already proposed. It also does nothing just after the ledger rejected a
+    /// job, because immediate retries could loop forever.
     fn begin_move(
         &mut self,
         claims: Vec<ClaimId>,
@@ -287,7 +310,8 @@ impl EniManagerState {
         self.propose_job(Proposed::Move { claims, eni }, node, plan, out);
     }
 
-    /// What the pod hears if its deadline comes first.
+    /// Returns an error that describes the progress of the move. The caller receives it if the
+    /// ADD's deadline comes first.
     fn progress(&self, wanted: &Move, world: World<'_>) -> Failure {
         let claim = &wanted.claim;
         let name = |id| {
@@ -344,7 +368,8 @@ impl EniManagerState {
     }
 }
 
-/// The job that puts the claim's address on this node, if that is the only step, and it can begin now.
+/// Returns the cloud job that puts the claim's address on this node, if that is the only remaining
+/// step and it can start now.
 fn arrival(claim: &Claim, steps: &[Step], inventory: &Inventory) -> Option<Plan> {
     let addresses = claim.addresses.clone();
     match steps {

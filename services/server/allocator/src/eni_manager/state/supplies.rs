@@ -1,4 +1,4 @@
-//! Plans for a node in a pool, and begins the jobs.
+//! Plans the ENIs and addresses of a node in a pool, and starts the cloud jobs that the plan needs.
 
 use super::{Asked, CloudWorld, Effect, EniManagerState, Tag, World};
 use crate::eni_manager::pod_networking;
@@ -16,26 +16,30 @@ use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use tracing::Span;
 
-/// A job waits so long for others' warm addresses: longer than a vSwitch waits for those that are on their way back.
+/// How long a cloud job's request for addresses waits while the vSwitch reclaims other nodes' warm
+/// (pre-allocated) addresses. This is longer than the 30 s for which the vSwitch itself waits for
+/// them.
 const SCARCE_WAIT_MS: u64 = 35_000;
 
-/// Pods that are scheduled to the node, and whose ADD has not come yet.
+/// The pods that are scheduled to the node, but whose ADD has not arrived yet.
 #[derive(Default)]
 pub(super) struct Expected {
-    /// Those that take one of the pool's warm addresses.
+    /// The number of pods that can use the pool's warm (pre-allocated) addresses.
     pub ordinary: u32,
-    /// Those that need an ENI of another class.
+    /// The requirements of the pods that need an ENI with another vSwitch or other security groups.
     pub others: Vec<Need>,
 }
 
 impl EniManagerState {
-    /// Serves the ADDs that wait, and begins jobs for what is still needed.
+    /// Retries the waiting ADDs that can now be served, and starts cloud jobs for the ENIs and
+    /// addresses that are still needed. Does nothing for a node outside pools.
     pub(super) fn supply(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         if self.node.pool.is_none() {
             return;
         }
         self.serve_waiting(world, out);
-        // An ADD that still waits enters itself again.
+        // Retry the ADDs that are waiting for a static address. An ADD that still has to wait adds
+        // itself to `incoming` again.
         for key in Vec::from_iter(self.supply.incoming.keys().cloned()) {
             self.supply.incoming.remove(&key);
             self.run(&key, world, out);
@@ -57,16 +61,18 @@ impl EniManagerState {
         self.schedule_retry(cloud, world.now_ms, out);
     }
 
-    /// Room goes to static addresses, then to waiting pods, then to expected ones, and last to warm addresses.
+    /// Plans how to use the node's ENI capacity, and starts the resulting cloud jobs. Capacity goes
+    /// first to static addresses, then to waiting pods, then to scheduled pods, and last to warm
+    /// (pre-allocated) addresses.
     fn plan(&mut self, inventory: &Inventory, world: World<'_>, out: &mut Vec<Effect>) {
         let spec = &inventory.model.spec;
         let expected = self.expected(spec, world);
         let (wanted, surplus) = self.warm_target(inventory, expected.ordinary, world.now_ms);
         let mut planner = Planner::new(inventory);
-        // Each ADD reports its own shortage.
+        // The result is ignored, because each ADD reports its own lack of capacity.
         self.plan_incoming(&mut planner);
         let mut waiting: Vec<&Need> = self.supply.waiting.values().collect();
-        // Those with the fewest options first.
+        // Plan the pods with the fewest options first.
         waiting.sort_by_key(|need| (spec.takes_warm(need), need.vswitches.len(), *need));
         for need in waiting {
             let _ = planner.waiting(need);
@@ -79,7 +85,8 @@ impl EniManagerState {
         }
         let vacating = std::mem::take(&mut planner.vacating);
         if !self.supply.vacating.is_subset(&vacating) {
-            // An ENI is open again, and an ADD may wait for its addresses.
+            // An ENI is no longer being vacated. Wake up again, because a waiting ADD may now use
+            // its addresses.
             out.push(Effect::WakeAt(world.now_ms + 1));
         }
         self.supply.vacating = vacating;
@@ -93,7 +100,8 @@ impl EniManagerState {
         self.recall_for_waiting(is_awaited, world);
     }
 
-    /// How many sets the ordinary ENIs should keep warm, and how many go back now. The agent's count as warm.
+    /// Returns how many address sets the pool's ordinary ENIs should keep warm (pre-allocated), and
+    /// how many should be released now. Addresses that are lent to the agent count as warm.
     fn warm_target(&mut self, inventory: &Inventory, expected: u32, now_ms: u64) -> (u32, u32) {
         let spec = &inventory.model.spec;
         let ordinary = inventory
@@ -154,13 +162,15 @@ impl EniManagerState {
         expected
     }
 
-    /// Wakes the actor when time alone may allow another job.
+    /// Schedules a wake-up for the next time at which another cloud job may become possible without
+    /// any other event.
     fn schedule_retry(&self, cloud: CloudWorld<'_>, now_ms: u64, out: &mut Vec<Effect>) {
         out.extend(self.supply.next_try_ms(now_ms).map(Effect::WakeAt));
         if self.supply.waiting.is_empty() {
             return;
         }
-        // After a refusal no job is left whose end would wake anybody.
+        // Wake up when the pause after a rejection by the cloud ends. The rejected job is gone, so
+        // no job's completion would wake the actor.
         let rest_ends_ms = cloud.troubles.next_end_ms(self.node.id, now_ms);
         out.extend(rest_ends_ms.map(Effect::WakeAt));
         if !self.supply.jobs.is_empty() {
@@ -209,7 +219,7 @@ impl EniManagerState {
         self.propose_job(Proposed::Action(action), self.node.id, plan, out);
     }
 
-    /// For a job that needs no new addresses.
+    /// Proposes a cloud job that needs no free addresses from a vSwitch.
     pub(super) fn propose_job(
         &mut self,
         proposed: Proposed,
@@ -227,7 +237,8 @@ impl EniManagerState {
         out.push(begin_job(node, plan, tag));
     }
 
-    /// The vSwitch has promised addresses for a job, or has none.
+    /// Handles the vSwitch's answer to a request for a cloud job's addresses. It proposes the job
+    /// if addresses were granted, and otherwise records that the vSwitch is exhausted.
     pub(super) fn on_job_grant(
         &mut self,
         number: u64,
@@ -266,7 +277,7 @@ impl EniManagerState {
         out.push(begin_job(self.node.id, plan, tag));
     }
 
-    /// What became of a job's begin.
+    /// Handles the ledger's result for a proposal to start a cloud job.
     pub(super) fn on_begun(
         &mut self,
         number: u64,
@@ -282,7 +293,9 @@ impl EniManagerState {
                 result: Ok(Outcome::Job(job)),
                 ..
             }) => {
-                // A claim's ENI is deleted by a job that knows of no claim, and its pod waits for that.
+                // Mark every step of a static address's move as urgent. A job that deletes a
+                // claim's ENI does not refer to the claim, so the cloud actor cannot see that a pod
+                // is waiting for it.
                 let is_move = matches!(begun, Some(Proposed::Move { .. }));
                 let urgent = Urgent {
                     job,
@@ -305,7 +318,8 @@ impl EniManagerState {
         self.supply(world, out);
     }
 
-    /// Jobs that were begun for warm addresses become urgent once a pod waits.
+    /// Raises the priority of the node's cloud jobs if a pod is waiting. They may have been started
+    /// only to pre-allocate addresses.
     fn hurry(&mut self, out: &mut Vec<Effect>) {
         let is_static = !self.supply.incoming.is_empty();
         if is_static || !self.supply.waiting.is_empty() {
@@ -314,7 +328,9 @@ impl EniManagerState {
         }
     }
 
-    /// Returns warm addresses to an exhausted vSwitch, except those for expected pods; see [`supply::yielded`]. False = none go.
+    /// Releases warm (pre-allocated) addresses to a vSwitch that has run out, except those needed
+    /// for pods already scheduled here. Returns false if none are released. See
+    /// [`supply::yielded`].
     pub(crate) fn on_yield(
         &mut self,
         vswitch: VSwitchId,

@@ -1,4 +1,5 @@
-//! Gives an ADD in a pool a warm address on an ENI that fits its need, or lets it wait for one.
+//! Serves ADDs on a node in a pool. An ADD gets a warm (pre-allocated) address on a suitable ENI,
+//! or waits until there is one.
 
 use super::{Effect, EniManagerState, World, chosen};
 use crate::eni_manager::choice::{Found, Plan};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What a pod must not get.
+/// The ENIs and addresses that a particular pod must not get.
 pub(super) struct Unfit {
     pub enis: Vec<EniId>,
     pub addresses: Vec<IpAddr>,
@@ -30,7 +31,8 @@ impl Unfit {
 }
 
 impl EniManagerState {
-    /// None if the ADD was answered.
+    /// Proposes a warm (pre-allocated) address on a suitable ENI for the ADD, or makes the ADD wait
+    /// for one. Returns `None` if the ADD has failed and been answered.
     pub(super) fn find_on_enis(
         &mut self,
         mut add: Box<Add>,
@@ -61,7 +63,8 @@ impl EniManagerState {
             add.answer(Err(failure));
             return None;
         }
-        // Whoever runs a parked ADD again also plans afterwards. Asking for a plan each time would never end.
+        // Request planning only for a new ADD. Code that retries a waiting ADD plans afterwards
+        // anyway, and a request on every retry would loop forever.
         if self.supply.waiting.is_empty() && matches!(add.phase, Phase::New) {
             out.push(Effect::Gather);
         }
@@ -71,7 +74,8 @@ impl EniManagerState {
         Some(add)
     }
 
-    /// Runs the waiting ADDs for which there is an address now, in the order of their arrival.
+    /// Retries the waiting ADDs for which a suitable address is now available, in the order of
+    /// their arrival.
     pub(super) fn serve_waiting(&mut self, world: World<'_>, out: &mut Vec<Effect>) {
         let mut waiting = Vec::new();
         for (key, need) in std::mem::take(&mut self.supply.waiting) {
@@ -102,7 +106,9 @@ impl EniManagerState {
         }
     }
 
-    /// Every warm or lent address passes this on its way to a pod or to the agent.
+    /// Returns the ENIs and addresses that a pod with these requirements must not get. Every warm
+    /// (pre-allocated) or lent address is checked against this before it goes to a pod or to the
+    /// agent.
     pub(super) fn unfit(&self, need: &Need, world: World<'_>) -> Unfit {
         let mut unfit = Unfit {
             enis: self.closed_enis(world),
@@ -117,14 +123,16 @@ impl EniManagerState {
             if !spec.fits(need, row.kind, &Class::of(row)) {
                 unfit.enis.extend(row.id.clone());
             } else if need.address != AddressKind::Dynamic && !spec.is_dedicated(need) {
-                // A static address must be able to leave its ENI.
+                // Do not use a shared ENI's primary address as a static address, because it could
+                // never move to another ENI.
                 unfit.addresses.push(row.primary);
             }
         }
         unfit
     }
 
-    /// ENIs that get no new pod: the pool blocks them, the node misses them, they have a defect, or their slot is needed.
+    /// Returns the ENIs that must get no new pods. These are blocked by the pool, missing in the
+    /// node's kernel, defective, or being vacated to free their slot.
     pub(super) fn closed_enis(&self, world: World<'_>) -> Vec<EniId> {
         let pool = world.view.pool_of(&self.node);
         let blocked = pool
@@ -144,7 +152,8 @@ impl EniManagerState {
             .collect()
     }
 
-    /// Why a pod has no address yet: in the cloud's words if it refused something, else by the model's answer.
+    /// Returns the error that explains why a pod has no address yet. It quotes the cloud's error if
+    /// the cloud rejected a request, and otherwise describes the planned `steps`.
     pub(super) fn why_waiting(
         &self,
         need: &Need,
@@ -237,7 +246,8 @@ impl EniManagerState {
         Failure::Unavailable { reason }
     }
 
-    /// How packets pass an ENI of this node.
+    /// Returns the description of an ENI that the node's data path needs to route a pod's packets
+    /// through it.
     pub(super) fn carrier(&self, eni: Option<&EniId>, world: World<'_>) -> Option<Carrier> {
         Carrier::of(
             eni?,

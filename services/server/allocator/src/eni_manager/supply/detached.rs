@@ -1,6 +1,8 @@
-//! Plans the jobs on detached ENIs, which hold idle static addresses. Pure.
+//! Plans the cloud jobs for detached ENIs. These ENIs store ("park") static addresses that no pod
+//! is using, so that no other cloud resource can take them. This code does no I/O.
 //!
-//! The detached ENIs of one vSwitch count as a node without an instance, so the nodes' [`Planner`] decides for them too.
+//! The detached ENIs of one vSwitch are modelled as a node without an instance, so that the nodes'
+//! [`Planner`] can be reused.
 
 mod inventory;
 
@@ -16,24 +18,29 @@ use berth_domain::row::{Claim, EniKind, NO_NODE};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// A vSwitch with fewer free addresses needs them for pods and claims, so each claim gets an ENI of its own.
+/// The number of free addresses that a vSwitch needs before one is spent as the primary address of
+/// a shared detached ENI. With fewer, the addresses are needed for pods and claims, so each claim
+/// gets its own ENI.
 const SPARE_ADDRESSES_MIN: usize = 16;
-/// After a conflict with a holder that no list shows, the next primary address is so much further on.
+/// The number of free addresses to skip when choosing a primary address, for each conflict with a
+/// resource that the cloud does not list.
 const CONFLICT_STRIDE: usize = 37;
-/// The claims of one vSwitch in one plan.
+/// The maximum number of claims per vSwitch that one plan handles.
 const CLAIMS_MAX: usize = 512;
 
-/// What the router knows beyond the ledger.
+/// The inputs for planning detached ENIs that are not in the ledger, and that the router supplies.
 #[derive(Debug, Default)]
 pub(crate) struct Demand {
-    /// The claims that are on no ENI, and are to be parked now.
+    /// The claims whose addresses are on no ENI, and should now be stored on a detached one.
     pub due: Vec<ClaimId>,
-    /// The vSwitches of all claims that are on no ENI. An empty ENI stays there.
+    /// The vSwitches that have a claim whose address is on no ENI. Empty detached ENIs in these
+    /// vSwitches are kept.
     pub vswitches: BTreeSet<VSwitchId>,
     pub errors: CloudErrors,
-    /// Monotonic.
+    /// The current monotonic time, in ms.
     pub now_ms: u64,
-    /// The ledger's own clock stands still between two entries.
+    /// The current ledger time. It is passed in because the ledger's own clock only advances with
+    /// each log entry.
     pub ledger_ms: u64,
 }
 
@@ -60,7 +67,7 @@ pub(crate) fn plan(ledger: &Ledger, demand: &Demand) -> Vec<Plan> {
 }
 
 fn plan_vswitch(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Vec<Plan> {
-    // A trunk that is on no node serves no pod.
+    // Delete a trunk ENI too, because a detached trunk serves no pod.
     let delete = |eni| Plan::DeleteEni {
         eni,
         trunk_too: true,
@@ -123,7 +130,9 @@ fn plan_vswitch(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Vec<Pla
     plans
 }
 
-/// The due claims, and those on an ENI whose primary address is wanted. Lost ones come last, and so keep no others waiting.
+/// Returns the claims whose addresses need a place on a detached ENI. These are the due claims, and
+/// those on an ENI whose primary address an administrator wants freed. Claims whose address another
+/// resource has taken come last, so that they do not delay the others.
 fn claims_to_park<'a>(
     ledger: &'a Ledger,
     demand: &Demand,
@@ -150,7 +159,8 @@ fn claims_to_park<'a>(
     claims
 }
 
-/// The jobs for claims that have their room on this ENI. One that is still parked leaves its old ENI only now.
+/// Returns the jobs that move these claims' addresses to the ENI at `index`. An address that is
+/// still on another ENI is unassigned only now that its new place is ready.
 fn moves(
     ledger: &Ledger,
     inventory: &Inventory,
@@ -185,7 +195,9 @@ fn moves(
     plans
 }
 
-/// Addresses for new shared ENIs, because a primary address cannot leave its ENI. The first free ones are left for the next claims.
+/// Returns free addresses to use as the primary addresses of new shared ENIs. A static address
+/// cannot serve as one, because a primary address cannot leave its ENI. The first free addresses
+/// are skipped, and left for future claims.
 fn spare_primaries(ledger: &Ledger, demand: &Demand, id: VSwitchId) -> Vec<IpAddr> {
     let conflicts = demand
         .errors

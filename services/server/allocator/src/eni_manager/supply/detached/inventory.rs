@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// How long an administrator has to create lost claims again, on an ENI that a recovery has left or adopted.
+/// How long a detached ENI is kept after a recovery has left or adopted it. This gives an
+/// administrator time to recreate lost claims for its addresses.
 const ADOPTED_STAYS_MS: u64 = 600_000;
 
 pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Inventory {
@@ -27,7 +28,8 @@ pub(super) fn of(ledger: &Ledger, demand: &Demand, vswitch: VSwitchId) -> Invent
                 .push((address, state));
         }
     }
-    // No packet passes a detached ENI, so any groups that the cloud accepts will do.
+    // Use any security groups that the cloud accepts. They do not matter, because a detached ENI
+    // carries no traffic.
     let mut groups =
         named_groups(ledger, vswitch).chain(ledger.enis().map(|eni| &eni.security_groups[..]));
     let groups = groups.find(|groups| {
@@ -139,7 +141,8 @@ fn eni(
         usage.status = Status::Stuck;
     }
     if row.last_instance.is_some() && usage.parked == 0 {
-        // A removed node's ENI need not wait until its pods' addresses have cooled.
+        // Ignore the cooling period of recently released addresses on a removed node's ENI, so that
+        // the ENI can be deleted sooner.
         usage.pending -= sets(&cooling);
     }
     let is_spared = has_pod || is_adopted(ledger, row, demand);
@@ -153,7 +156,8 @@ fn eni(
     (usage, eni)
 }
 
-/// Whether the ENI may hold the addresses of claims that a recovery has lost.
+/// Returns true if the ENI was recently left or adopted by a recovery, and so may still have the
+/// addresses of lost claims.
 fn is_adopted(ledger: &Ledger, eni: &Eni, demand: &Demand) -> bool {
     let recovery = ledger
         .recovery()
