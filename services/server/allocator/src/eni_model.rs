@@ -1,9 +1,11 @@
-//! The one model of a node's ENIs. The ENI manager, the scheduler, `explain` and the import all ask it. Pure.
+//! The model of a node's ENIs, which decides on which ENI a pod fits. The ENI manager, the
+//! scheduler, `explain` and the import all use it. This code does no I/O.
 //!
-//! An ENI has a [`Class`]. [`NodeSpec::need`] turns what is said about a pod into its [`Need`], or refuses what the node can never give.
-//! [`NodeEnis::serve`] then says by which steps the node serves that need now, or what it is short of.
+//! Each ENI has a [`Class`]: its vSwitch and security groups. [`NodeSpec::need`] turns a pod's
+//! settings into a [`Need`], or fails if the node can never meet them. [`NodeEnis::serve`] then
+//! returns the steps that give the pod an address, or the resource that is lacking.
 //!
-//! An IPv4 address and its IPv6 partner count as one address.
+//! The model counts an IPv4 address and its IPv6 partner as one address.
 
 mod ledger;
 mod need;
@@ -25,83 +27,92 @@ use berth_domain::row::{Eni, EniKind, Node, NodePool};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What all pods on one ENI have in common.
+/// The settings that all pods on one ENI share: its vSwitch and security groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Class {
     pub vswitch: VSwitchId,
-    /// Sorted. Empty = the pool's, whatever those become.
+    /// The security groups, sorted. An empty list means the pool's groups, even if those change
+    /// later.
     pub groups: Vec<SecurityGroup>,
 }
 
-/// What a node can have, whichever pods run on it.
+/// A node's ENI limits and pool settings, which do not depend on the pods that run on it.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     pub name: NodeName,
     pub zone: Zone,
     pub pool: Arc<NodePool>,
-    /// The pool's security groups, or else the instance's. Empty until the cloud has reported those.
+    /// The pool's security groups, or the instance's if the pool specifies none. Empty until the
+    /// cloud has reported the instance's groups.
     pub pool_groups: Vec<SecurityGroup>,
     pub eni_slots: u32,
-    /// 1 on an exclusive node.
+    /// The number of pod addresses per ENI. This is 1 on a node where each pod has its own ENI.
     pub addresses_per_eni: u32,
-    /// How many members its trunk can have; 0 in other modes. None = the cloud has not said yet.
+    /// The maximum number of member ENIs on the node's trunk ENI, or 0 if the pool uses no trunks.
+    /// `None` if the cloud has not reported the limit yet.
     pub member_slots: Option<u32>,
-    /// Whether its ENIs take an IPv6 address for each pod.
+    /// True if the node's ENIs can have an IPv6 address for each pod.
     pub supports_ipv6: bool,
 }
 
-/// A node's ENIs, and what it can still get.
+/// The model of one node's ENIs, and of the ENIs and addresses that the node can still get.
 #[derive(Clone, Debug)]
 pub struct NodeEnis {
     pub spec: NodeSpec,
-    /// Steps name an ENI by its index here, which never changes.
+    /// The node's ENIs. A [`Step`] refers to an ENI by its index in this list, which never changes.
     pub enis: Vec<EniUsage>,
-    /// How many more addresses the node can get from a vSwitch. One that is absent has no limit.
+    /// The number of addresses that the node can still get from each vSwitch. A vSwitch without an
+    /// entry has no limit.
     pub free: BTreeMap<VSwitchId, u64>,
-    /// False while the cloud refuses this node new ENIs.
+    /// False while the cloud rejects new ENIs for this node.
     pub can_create: bool,
-    /// Whether an idle static address that leaves this node can wait on a detached ENI.
+    /// True if an idle static address can be moved off this node and stored on a detached ENI.
     pub can_park: bool,
-    /// The classes of rules and claims that the cloud refuses for now, with their groups spelt out.
+    /// The combinations of vSwitch and security groups, from PodNetworking rules and claims, that
+    /// the cloud currently rejects. The groups are always listed explicitly.
     pub refused_classes: Vec<(VSwitchId, Vec<SecurityGroup>)>,
-    /// Their security groups that no ENI can have.
+    /// The security groups of PodNetworking rules and claims that cannot be used for any ENI.
     pub bad_groups: Vec<SecurityGroup>,
 }
 
-/// One ENI, with its addresses by use.
+/// One ENI in the model, with its addresses counted by how they are used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EniUsage {
-    /// None = it is not in the ledger yet.
+    /// The ENI's number in the ledger, or `None` if it is only planned so far.
     pub number: Option<EniNumber>,
     pub kind: EniKind,
     pub class: Class,
     pub status: Status,
-    /// Addresses that pods have, or that are set aside for them.
+    /// The number of addresses that pods use, or that are set aside for particular pods.
     pub pods: u32,
-    /// Unused addresses, also those that a job is bringing.
+    /// The number of unused addresses that a pod could take, including those that a cloud job is
+    /// still assigning.
     pub warm: u32,
-    /// Addresses that no pod uses, and none can have yet: they cool, are lent to the agent, or are being unassigned.
+    /// The number of unused addresses that no pod can take yet. They are cooling after their
+    /// release, lent to the agent, or being unassigned.
     pub pending: u32,
-    /// Static addresses whose pods are away.
+    /// The number of static addresses on the ENI that no pod is currently using.
     pub parked: u32,
     pub primary: Primary,
-    /// Set while the cloud takes fewer addresses on it than the instance type allows.
+    /// A reduced limit on the ENI's addresses. It is set while the cloud accepts fewer than the
+    /// instance type allows.
     pub limit: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It takes new pods, at the latest once it is attached.
+    /// The ENI accepts new pods, or will once it is attached.
     Open,
-    /// It takes no new pods, and gives its slot up after the last one.
+    /// The ENI accepts no new pods, and its slot is freed after its last pod is gone.
     Closed,
-    /// It takes no new pods, and Berth cannot free its slot.
+    /// The ENI accepts no new pods, and Berth cannot free its slot.
     Stuck,
-    /// A step has freed its slot.
+    /// A planned step has removed the ENI, and freed its slot.
     Removed,
 }
 
-/// Where an ENI's primary address is counted. It cannot leave its ENI, so on a shared one it never becomes static.
+/// The state of an ENI's primary address. It is tracked separately, because it cannot leave its
+/// ENI. On a shared ENI, it is therefore never used as a static address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Primary {
     Taken,
@@ -144,7 +155,8 @@ impl NodeSpec {
         }
     }
 
-    /// A stand-in for the node that detached ENIs lack. It has any number of slots, and its empty pool keeps nothing warm.
+    /// Returns the spec of an imaginary node that holds detached ENIs. It has unlimited ENI slots,
+    /// and its empty pool pre-allocates no addresses.
     pub(crate) fn detached(groups: Vec<SecurityGroup>) -> Self {
         let pool = NodePool {
             id: NodePoolId(0),
@@ -173,9 +185,10 @@ impl NodeSpec {
         }
     }
 
-    /// Whether a pod with this need may be on such an ENI.
+    /// Returns true if a pod with this need may use an ENI of the given kind and class.
     pub fn fits(&self, need: &Need, kind: EniKind, class: &Class) -> bool {
-        // A rule's ENI stays closed to other pods even if the pool gets the same groups.
+        // An ENI with a rule's own security groups stays closed to ordinary pods, even if the pool
+        // later gets the same groups.
         let is_for_others = !need.is_member && need.groups.is_empty() && !class.groups.is_empty();
         need.is_member == (kind == EniKind::Member)
             && need.vswitches.contains(&class.vswitch)
@@ -191,12 +204,14 @@ impl NodeSpec {
         }
     }
 
-    /// Whether such an ENI serves pods without a rule, and so keeps the node's warm addresses.
+    /// Returns true if an ENI of this class serves pods that have no PodNetworking rule. Only such
+    /// ENIs keep the node's warm (pre-allocated) addresses.
     pub fn is_ordinary(&self, class: &Class) -> bool {
         class.groups.is_empty() && self.pool.takes_from(class.vswitch)
     }
 
-    /// Whether ordinary ENIs can serve this need.
+    /// Returns true if the pool's ordinary ENIs, and so the node's warm (pre-allocated) addresses,
+    /// can serve this need.
     pub fn takes_warm(&self, need: &Need) -> bool {
         !need.is_member
             && need
@@ -205,12 +220,13 @@ impl NodeSpec {
                 .any(|id| self.is_ordinary(&self.class_for(need, *id)))
     }
 
-    /// Whether a pod with this need has an ENI to itself.
+    /// Returns true if a pod with this need gets an ENI to itself.
     pub fn is_dedicated(&self, need: &Need) -> bool {
         need.is_member || self.addresses_per_eni == 1
     }
 
-    /// The class of a new ENI for this need. A rule that only repeats what the pool has shares the pool's ENIs.
+    /// Returns the class that a new ENI for this need would have. If a rule only repeats the pool's
+    /// settings, its pods share the pool's ordinary ENIs.
     pub fn class_for(&self, need: &Need, vswitch: VSwitchId) -> Class {
         let groups = if need.is_member {
             self.groups_or_pools(&need.groups).to_vec()
@@ -222,7 +238,8 @@ impl NodeSpec {
         Class { vswitch, groups }
     }
 
-    /// Whether the pool blocks the ENI, or drains its vSwitch.
+    /// Returns true if the ENI must get no new pods, because the pool blocks it or is draining its
+    /// vSwitch.
     pub(crate) fn closes(&self, eni: &Eni) -> bool {
         self.pool.draining.contains(&eni.vswitch)
             || eni
@@ -233,7 +250,7 @@ impl NodeSpec {
 }
 
 impl NodeEnis {
-    /// A node without ENIs, which the cloud refuses nothing.
+    /// Creates the model of a node that has no ENIs, and no restrictions from the cloud.
     pub fn new(spec: NodeSpec) -> Self {
         Self {
             spec,
@@ -248,7 +265,7 @@ impl NodeEnis {
 }
 
 impl EniUsage {
-    /// Open, and without addresses.
+    /// Creates the model of an ENI that accepts pods, and has no addresses yet.
     pub fn new(kind: EniKind, class: Class) -> Self {
         Self {
             number: None,
@@ -264,7 +281,7 @@ impl EniUsage {
         }
     }
 
-    /// All its addresses.
+    /// Returns the total number of addresses on the ENI.
     pub fn load(&self) -> u32 {
         self.pods + self.warm + self.pending + self.parked
     }

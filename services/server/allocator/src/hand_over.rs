@@ -1,22 +1,25 @@
-//! Explains what a static address waits for before another sandbox of its pod may have it.
+//! Builds the messages that explain what must happen before a static address can pass from its old
+//! sandbox to a new one.
 
 use crate::sessions::TimeLeft;
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimName, NodeId};
 use berth_domain::row::{Fencing, Session, VSwitch};
 
-/// The current holder of a claim's address.
+/// Describes the node of the pod that currently holds a claim's address.
 #[derive(Clone, Copy, Debug)]
 pub struct Holder<'a> {
-    /// Its node's name.
+    /// The name of the node on which the pod runs.
     pub node: &'a str,
-    /// The last session of that node.
+    /// The latest session of that node's agent.
     pub session: Option<&'a Session>,
-    /// How that session stands; none if nobody here knows.
+    /// The time since that session's last renewal and until its expiry, or `None` if this server
+    /// does not track it.
     pub left: Option<TimeLeft>,
 }
 
-/// What proves that the holder is gone, and what an administrator can do; without the final period.
+/// Returns text that lists the events which would prove that the old pod is gone, and the command
+/// with which an administrator can confirm it. The text has no final period.
 pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> String {
     let node = holder.node;
     let by_itself = format!(
@@ -33,32 +36,38 @@ pub fn awaited(claim: &ClaimName, vswitch: &VSwitch, holder: Holder<'_>) -> Stri
     )
 }
 
-/// The command that makes a Deployment end an old pod before it starts a new one, whatever its strategy was.
+/// Returns the `kubectl` command that makes a Deployment stop an old pod before it starts a new
+/// one, whatever its current strategy is.
 pub fn no_surge_command(namespace: &str, deployment: &str) -> String {
     let patch = r#"{"spec":{"strategy":{"type":"RollingUpdate","rollingUpdate":{"maxSurge":0,"maxUnavailable":1}}}}"#;
     format!("kubectl patch deployment {deployment} -n {namespace} -p '{patch}'")
 }
 
-/// When the end of the node's session will be a proof if its agent stays silent, ms from now. None if it will be none, if nobody knows,
-/// and if the agent was heard of lately: then it will be again.
+/// Returns the time in ms until the expiry of the node's session frees the address, if the agent
+/// does not renew it.
+///
+/// Returns `None` if an expiry would not free the address, or the time is unknown. It also does so
+/// if the agent renewed recently, because it will then probably renew again.
 pub(crate) fn by_itself_ms(vswitch: &VSwitch, holder: Holder<'_>) -> Option<u64> {
     let left = holder.left.filter(|_| is_open_fence(vswitch, holder))?;
     (left.heard_ms_ago > left.expires_in_ms).then_some(left.expires_in_ms)
 }
 
-/// The session's end would be a proof, and it has not ended.
+/// Returns true if the node's session is still open, and its expiry would prove that the old pod
+/// can no longer use the address.
 fn is_open_fence(vswitch: &VSwitch, holder: Holder<'_>) -> bool {
     let session = holder.session;
     session.is_some_and(|session| is_fenced(vswitch, session))
 }
 
-/// Whether this session's agent fences the static addresses of this vSwitch.
+/// Returns true if the session is open, and its agent blocks this vSwitch's static addresses when
+/// the session expires (fencing `lease`).
 pub fn is_fenced(vswitch: &VSwitch, session: &Session) -> bool {
     let fences = session.fences_since.is_some() && session.expired.is_none();
     fences && vswitch.fencing() == Fencing::Lease
 }
 
-/// Whether the node has static addresses with fencing `lease`.
+/// Returns true if any pod on the node has a static address in a vSwitch with fencing `lease`.
 pub fn has_leases(ledger: &Ledger, node: NodeId) -> bool {
     ledger.node_allocations(node).any(|row| {
         let vswitch = ledger.vswitch(row.vswitch);

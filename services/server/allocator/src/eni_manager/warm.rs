@@ -1,4 +1,5 @@
-//! A node's warm addresses. ADDs use them first, and the actor refills them ahead of need.
+//! Manages a node's warm addresses, which are allocated to the node before any pod needs them. ADDs
+//! use them first, and the actor refills them in the background.
 
 use crate::term::LedgerView;
 use berth_domain::address::Family;
@@ -9,17 +10,18 @@ use berth_domain::row::{Change, VSwitch};
 use berthd_facts::Facts;
 use std::net::IpAddr;
 
-/// A vSwitch that had none is asked again after this: warmth is a convenience, the pods of others come first.
+/// The pause before a node requests warm (pre-allocated) addresses again from a vSwitch that had
+/// none. Pre-allocation is only an optimization, so other nodes' pods come first.
 const REST_MS: u64 = 5_000;
 
 #[derive(Debug)]
 pub(super) struct Warm {
     stock: NodeStock,
-    /// Until then nobody is asked; monotonic.
+    /// The monotonic time before which no addresses are requested or freed.
     rest_until_ms: u64,
 }
 
-/// What to ask a vSwitch for.
+/// The warm (pre-allocated) addresses that a node lacks, and should request from a vSwitch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Shortfall {
     pub vswitch: VSwitchId,
@@ -37,7 +39,9 @@ impl Warm {
         }
     }
 
-    /// A warm set, promised to the caller; none if there is no complete one. A stale peer comes last.
+    /// Takes one warm (pre-allocated) address of each IP family for the caller, or returns `None`
+    /// if there is no complete set. Addresses that some node's NetworkPolicy rules still associate
+    /// with a previous pod are used last.
     pub fn take(
         &mut self,
         vswitch: VSwitchId,
@@ -49,7 +53,8 @@ impl Warm {
             .or_else(|| self.stock.take_beside(vswitch, families, barred))
     }
 
-    /// The same, but none of [`Facts::stale_peers`].
+    /// Works like `take`, but never returns an address that some node's NetworkPolicy rules still
+    /// associate with a previous pod. See [`Facts::stale_peers`].
     pub(crate) fn take_unless_stale(
         &mut self,
         vswitch: VSwitchId,
@@ -78,12 +83,12 @@ impl Warm {
         found
     }
 
-    /// What stands on the node's ENIs.
+    /// Returns the node's stock of addresses that no pod is using.
     pub(crate) fn stock(&self) -> &NodeStock {
         &self.stock
     }
 
-    /// What was taken is not needed.
+    /// Makes addresses that were taken but not used available again.
     pub(crate) fn give_back(&mut self, addresses: &[IpAddr]) {
         self.stock.give_back(addresses);
     }
@@ -92,7 +97,8 @@ impl Warm {
         self.stock.observe(change);
     }
 
-    /// What is too many, or of another vSwitch than `home`. It is the caller's to free.
+    /// Takes the warm (pre-allocated) addresses that exceed the node's target, or are in another
+    /// vSwitch than `home`. The caller must free them.
     pub(crate) fn surplus(
         &mut self,
         home: Option<VSwitchId>,
@@ -104,13 +110,15 @@ impl Warm {
         }
     }
 
-    /// What is to be asked for now, and counts as asked for from now on.
+    /// Returns the addresses that should be requested now to reach the node's target, and records
+    /// them as requested.
     pub(crate) fn shortfall(&mut self, vswitch: &VSwitch, now_ms: u64) -> Option<Shortfall> {
         if self.stock.node().warm_target == 0 || now_ms < self.rest_until_ms {
             return None;
         }
         let families = Families::of(vswitch);
-        // What comes is stocked by one command. A vSwitch has one family at least, and the quotient is small.
+        // Request no more than fits into one ledger command. The cast is safe, because the quotient
+        // is small.
         let fit = (ADDRESSES_MAX / families.iter().count().max(1)) as u32;
         let count = self.stock.wanted(vswitch.id, families).min(fit);
         if count == 0 {
@@ -124,18 +132,18 @@ impl Warm {
         })
     }
 
-    /// So many that were asked for are here, or will not come.
+    /// Records that a request for `count` address sets has ended, whether or not it succeeded.
     pub fn answered(&mut self, vswitch: VSwitchId, count: u32) {
         self.stock.answered(vswitch, count);
     }
 
-    /// There were none: when to ask again.
+    /// Pauses requests after one has failed, and returns the time at which to try again.
     pub(crate) fn rest(&mut self, now_ms: u64) -> u64 {
         self.rest_until_ms = now_ms + REST_MS;
         self.rest_until_ms
     }
 
-    /// How many are warm, of both families.
+    /// Returns the total number of warm (pre-allocated) IPv4 and IPv6 addresses.
     pub fn len(&self, view: &LedgerView) -> usize {
         let of = |vswitch: VSwitchId| {
             Family::ALL

@@ -1,4 +1,5 @@
-//! An ADD or DEL in progress, with the callers that wait for its answer.
+//! The state of an ADD, DEL or GC in progress, including the callers that are waiting for its
+//! result.
 
 mod bind_group;
 
@@ -19,84 +20,89 @@ use tracing::Span;
 
 pub(super) use bind_group::{BindGroup, gathered};
 
-/// The answer of a DEL that ends several.
+/// The result of a DEL that releases several attachments.
 pub(super) type ReleasingAll = Result<Vec<Released>, Failure>;
 
-/// One thing to do for one attachment.
+/// An ADD or DEL in the queue of one pod interface.
 #[derive(Debug)]
 pub(super) enum Work {
-    /// An ADD. Boxed, because it leaves its lane and comes back at every step.
+    /// An ADD. It is boxed, because it is moved out of its queue and back at every step.
     Add(Box<Add>),
     Del(Del),
 }
 
-/// An ADD in hand.
+/// An ADD in progress.
 #[derive(Debug)]
 pub(super) struct Add {
-    /// The pod's owners, by the facts of the last decision.
+    /// The pod's owners in Kubernetes, as reported at the time of the last decision.
     pub owners: Option<Owners>,
-    /// The request's machine, if the cluster version can store it.
+    /// The ID of the machine that sent the request, if the cluster version can store it.
     pub machine: Option<MachineId>,
     pub request: Arc<Allocate>,
     pub key: Arc<AttachmentKey>,
-    /// Digest of what was asked for.
+    /// A digest of the request's parameters, used to recognize retries.
     pub parameters: [u8; 16],
-    /// Monotonic; what is not proposed by then is refused.
+    /// The monotonic time at which the ADD fails if it has not been proposed yet.
     pub give_up_at_ms: u64,
-    /// Monotonic; what is in no entry by then is given up.
+    /// The monotonic time at which the ADD's proposal is dropped if it is not in a raft entry yet.
     pub until_ms: u64,
-    /// When it came; how long a missing pod is waited for counts from here.
+    /// The monotonic time at which the ADD arrived. The wait for the operator to report the pod is
+    /// measured from here.
     pub came_at_ms: u64,
     pub span: Span,
-    /// The first is the one that caused the bind.
+    /// The callers that are waiting for the result. The first made the original request, and the
+    /// others are retries.
     pub callers: Vec<Reply<Allocating>>,
-    /// How often the ledger has refused a choice.
+    /// The number of choices that the ledger has rejected for this ADD.
     pub refused: u32,
-    /// With whom it is bound; none = by itself.
+    /// The group of interfaces that this one is allocated together with, or `None` if it is
+    /// allocated alone.
     pub group: Option<Arc<BindGroup>>,
-    /// The pod's request at the last decision.
+    /// The pod's address request, as computed for the last decision.
     pub wishes: Wishes,
-    /// Whether it follows its network's definition; unknown until that is applied.
+    /// Whether the ADD follows its network's CNI configuration, or has an exception from it. It is
+    /// `Unknown` until the configuration has been applied.
     pub provenance: Provenance,
     pub phase: Phase,
 }
 
-/// How far an ADD is.
+/// The stage that an ADD has reached.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// Nothing is under way.
+    /// The ADD has not been decided yet, or must be decided again.
     New,
-    /// It waits for something that will be said, or for a time.
+    /// The ADD is waiting for a notification or a timer. The caller receives this error if its
+    /// deadline comes first.
     Parked(Failure),
-    /// It waits for addresses of the plan's candidate with this number.
+    /// The ADD is waiting for free addresses from the vSwitch at index `candidate` in the plan.
     Asking {
         plan: Plan,
         candidate: usize,
-        /// Ends with the answer.
+        /// The tracing span that measures this wait. It ends when the phase is left.
         _grant: Span,
     },
-    /// What it is to get is known, and waits for that of the others of its pact.
+    /// The ADD's addresses are chosen, and it is waiting for the other interfaces of its group.
     Ready,
-    /// Its bind is in the journal, under this number.
+    /// The allocation has been proposed to the ledger, as the proposal with this `number`.
     Proposed { number: u64, choice: Choice },
 }
 
-/// A DEL in hand.
+/// A DEL in progress.
 #[derive(Debug)]
 pub(super) struct Del {
     pub request: Arc<Release>,
     pub key: Arc<AttachmentKey>,
     pub span: Span,
     pub callers: Vec<Reply<Releasing>>,
-    /// Monotonic; what is in no entry by then is given up.
+    /// The monotonic time at which the DEL's proposal is dropped if it is not in a raft entry yet.
     pub until_ms: u64,
-    /// The GCs that wait for it; none if a DEL says it.
+    /// The numbers of the GCs that are waiting for this release. Empty for a real DEL.
     pub jobs: Vec<u64>,
-    /// Its release is in the journal, under this number.
+    /// The number of the proposal that releases the addresses, once it has been made.
     pub proposed: Option<u64>,
 }
 
-/// A GC in hand.
+/// A CNI GC in progress, with the number of its releases that have not finished yet.
 #[derive(Debug)]
 pub(super) struct Job {
     pub reply: Option<Reply<Collecting>>,
@@ -108,7 +114,7 @@ pub(super) struct Job {
 // === impl Work ===
 
 impl Work {
-    /// Under which number the journal has it.
+    /// Returns the number of this request's pending proposal, or `None` if it has none.
     pub(crate) fn proposed(&self) -> Option<u64> {
         match self {
             Self::Add(add) => match add.phase {
@@ -123,7 +129,8 @@ impl Work {
 // === impl Add ===
 
 impl Add {
-    /// Tells everybody the same; only the first caller's ADD made something.
+    /// Sends the result to all callers. Only the first caller is told that the allocation was newly
+    /// created.
     pub fn answer(self, answer: Allocating) {
         let answer = match &self.group {
             Some(group) => answer.map_err(|why| group.fail(&self.key, why)),
@@ -141,17 +148,18 @@ impl Add {
         }
     }
 
-    /// The parts of its vSwitch that its network may use; none = all.
+    /// Returns the address ranges that the ADD's network may use, or `None` if it may use the whole
+    /// vSwitch.
     pub fn ranges(&self) -> Option<&Ranges> {
         self.request.definition.as_ref()?.limits()
     }
 
-    /// Whether its network may use the address.
+    /// Returns true if the ADD's network may use this address.
     pub(crate) fn may_have(&self, address: IpAddr) -> bool {
         { self.request.definition.as_ref() }.is_none_or(|one| one.allows(address))
     }
 
-    /// What is proposed for it, if this is chosen.
+    /// Builds the ledger command that allocates the chosen addresses to this ADD's interface.
     pub fn bind(&self, node: NodeId, choice: &Choice) -> Bind {
         let request = &self.request;
         Bind {
@@ -174,7 +182,8 @@ impl Add {
         }
     }
 
-    /// Whether another ADD of the key asks for the very same, so that one answer serves both. One that is bound with others waits for them.
+    /// Returns true if `other` is a retry of this ADD, so that one result serves both. An ADD that
+    /// is part of a group never counts as a retry, because it must wait for its group.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         other.group.is_none()
             && self.parameters == other.parameters
@@ -186,18 +195,20 @@ impl Add {
 // === impl Del ===
 
 impl Del {
-    /// Tells everybody.
+    /// Sends the result to all callers.
     pub fn answer(self, answer: Releasing) {
         for caller in self.callers {
             caller.answer(answer.clone());
         }
     }
 
-    /// Takes another's callers in if one release serves both; gives it back otherwise. A shim that waits in vain repeats
-    /// itself, a runtime calls it anew, and a queue of repetitions would make everybody wait longer still.
+    /// Merges `other` into this DEL if one release serves both, and otherwise returns it. The CNI
+    /// plugin and the runtime both retry slow DELs, and queueing every retry would make all of them
+    /// slower still.
     ///
-    /// The very same call, sent again, may join at any time. One that was invoked at another time joins what is not proposed
-    /// yet, and the later one's time counts: what it ends, the earlier one does too.
+    /// An exact resend can be merged at any time. A DEL that was invoked at another time is merged
+    /// only before this one is proposed. The later invocation time is then used, because it
+    /// releases everything that the earlier one would.
     pub fn join(&mut self, other: Self) -> Option<Self> {
         let (own, others) = (self.request.invoked_at_ms, other.request.invoked_at_ms);
         if !self.is_alike(&other) || (own != others && self.proposed.is_some()) {
@@ -213,12 +224,12 @@ impl Del {
         None
     }
 
-    /// Whether a GC says it rather than a DEL.
+    /// Returns true if this release comes from a GC, and not from a DEL.
     pub(crate) fn is_collected(&self) -> bool {
         !self.jobs.is_empty()
     }
 
-    /// Whether both want the same, apart from the time that they were invoked at.
+    /// Returns true if both DELs request the same release, apart from their invocation times.
     fn is_alike(&self, other: &Self) -> bool {
         let (one, two) = (&self.request, &other.request);
         self.is_collected() == other.is_collected()
@@ -230,7 +241,8 @@ impl Del {
             && one.stranger == two.stranger
     }
 
-    /// Whether it was invoked after this ADD, so that the ADD must not take effect any more.
+    /// Returns true if this DEL was invoked after the ADD in the same boot, so that the ADD must no
+    /// longer take effect.
     pub fn ends(&self, add: &Add) -> bool {
         !self.is_collected()
             && self.request.boot == add.request.boot

@@ -1,4 +1,4 @@
-//! Reads the model from the ledger's rows.
+//! Builds the model of a node's ENIs from the ledger.
 
 use super::{Class, EniUsage, NodeEnis, NodeSpec, Primary, Settings, Status};
 use crate::capacity::InstanceTypes;
@@ -12,7 +12,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 impl NodeEnis {
-    /// None = the node is in no pool. `free` has only the vSwitches that the cloud refuses, because all nodes share the others' addresses.
+    /// Builds the model of a node's ENIs, or returns `None` if the node is in no pool. `free` lists
+    /// only the vSwitches that are currently unusable, because the free addresses of the others are
+    /// shared by all nodes.
     pub fn of(
         ledger: &Ledger,
         node: &Node,
@@ -40,7 +42,8 @@ impl NodeEnis {
     }
 }
 
-/// Each list of security groups that a setting names. Those of this vSwitch's pools come first.
+/// Returns every non-empty list of security groups that a pool, node, PodNetworking rule or claim
+/// uses. The lists of pools that contain this vSwitch come first.
 pub(crate) fn named_groups(
     ledger: &Ledger,
     vswitch: VSwitchId,

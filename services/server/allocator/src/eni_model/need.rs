@@ -1,4 +1,5 @@
-//! Which ENIs a pod may be on, by its claim, its annotation, its rule and its node's pool.
+//! Determines which ENIs a pod may use, from its claim, its annotations, its PodNetworking rule and
+//! its node's pool.
 
 use super::NodeSpec;
 use berth_domain::capacity::NodeMode;
@@ -11,7 +12,8 @@ use std::sync::Arc;
 const UPGRADE: &str =
     "needs cluster version 8; finish the upgrade of the servers (see `berthctl version show`)";
 
-/// What the cluster's administrator has set up. The ledger and the leader's view of it both tell.
+/// Read access to the cluster's vSwitches, pools and PodNetworking rules. Both the ledger and the
+/// leader's view of it implement this.
 pub trait Settings {
     fn vswitch_row(&self, id: VSwitchId) -> Option<&Arc<VSwitch>>;
     fn is_in_a_pool(&self, id: VSwitchId) -> bool;
@@ -19,52 +21,56 @@ pub trait Settings {
     fn cluster_version(&self) -> ClusterVersion;
 }
 
-/// What is said about one interface of a pod, on whichever node. The default is an ordinary pod.
+/// The settings that apply to one interface of a pod, independent of its node. The default value
+/// describes an ordinary pod.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Requirements<'a> {
     pub rule: Option<&'a PodNetworking>,
-    /// The vSwitch that its annotation or its network names. It counts before the rule's.
+    /// The vSwitch that the pod's annotation or its network names. It takes precedence over the
+    /// rule's vSwitches.
     pub vswitch: Option<VSwitchId>,
-    /// It counts before both.
+    /// The settings of the pod's claim. They take precedence over both `vswitch` and `rule`.
     pub claim: Option<ClaimRequirements<'a>>,
     pub address: AddressKind,
 }
 
-/// What a claim or a claim template says.
+/// The vSwitch and security groups that a claim or a claim template requires.
 #[derive(Clone, Copy, Debug)]
 pub struct ClaimRequirements<'a> {
     pub name: &'a ClaimName,
-    /// None = it gets a new address in another zone.
+    /// The claim's vSwitch, or `None` if the claim is getting a new address in another zone.
     pub vswitch: Option<VSwitchId>,
-    /// Empty = the rule's, or else the pool's.
+    /// The claim's security groups. If this is empty, the rule's groups apply, or else the pool's.
     pub groups: &'a [SecurityGroup],
-    /// An administrator chose its vSwitch.
+    /// True if an administrator chose the claim's vSwitch.
     pub is_explicit: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AddressKind {
-    /// A claim has it already, so it needs only room. If it is parked on this node, see [`super::NodeEnis::unpark`].
+    /// An existing claim has the address, so it only needs a place on an ENI. If it is already on
+    /// this node, see [`super::NodeEnis::unpark`].
     Static,
-    /// A new one that a claim will keep.
+    /// A new address that a claim will keep.
     NewStatic,
     #[default]
     Dynamic,
 }
 
-/// What a pod needs of one node.
+/// A pod's requirements for an ENI and an address on one particular node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Need {
     pub address: AddressKind,
-    /// Any of these will do.
+    /// The vSwitches that the pod may use.
     pub vswitches: Vec<VSwitchId>,
-    /// Which of them gets a new ENI.
+    /// How to choose among `vswitches` when a new ENI is needed.
     pub choice: VSwitchChoice,
-    /// Sorted. Empty = the pool's.
+    /// The required security groups, sorted. An empty list means the pool's groups.
     pub groups: Vec<SecurityGroup>,
-    /// It gets an ENI of its own on the node's trunk.
+    /// True if the pod gets its own member ENI on the node's trunk ENI.
     pub is_member: bool,
-    /// Where a member's trunk is created if the node has none. Ordinary pods share the trunk, so these are the pool's.
+    /// The vSwitches in which the trunk ENI may be created if the node has none yet. These are the
+    /// pool's vSwitches, because ordinary pods use the trunk ENI too.
     pub trunk_vswitches: Vec<VSwitchId>,
 }
 
@@ -80,7 +86,7 @@ impl<'a> ClaimRequirements<'a> {
 }
 
 impl<'a> Requirements<'a> {
-    /// Of a pod that gets this claim's address.
+    /// Returns the requirements of a pod that gets this claim's address.
     pub fn of_claim(claim: &'a Claim, rule: Option<&'a PodNetworking>) -> Self {
         Self {
             rule,
@@ -90,7 +96,8 @@ impl<'a> Requirements<'a> {
         }
     }
 
-    /// Refuses what only ENIs can give, for a node outside pools.
+    /// Checks that a node without ENIs can serve the pod. Fails if the pod requires an ENI type or
+    /// security groups.
     pub fn check_without_enis(&self, node: &str) -> Result<(), Refusal> {
         let but = || format!("node {node} is in no pool and has no ENIs");
         if self.eni_type() != EniType::Default {
@@ -147,7 +154,8 @@ impl<'a> Requirements<'a> {
 }
 
 impl NodeSpec {
-    /// The pod's need on this node. A refusal holds until somebody changes the pod or the settings.
+    /// Computes the pod's requirements for an ENI on this node. An error is permanent until the pod
+    /// or the cluster's settings are changed.
     pub fn need(&self, pod: &Requirements<'_>, settings: &impl Settings) -> Result<Need, Refusal> {
         let groups = pod.groups();
         let has_own_groups = !groups.is_empty() && groups != self.pool_groups;
@@ -170,7 +178,9 @@ impl NodeSpec {
         })
     }
 
-    /// A claim whose own ENI is a member with the right groups keeps it on a node with a trunk, even if no rule asks for one.
+    /// Changes `need` so that the pod keeps its claim's existing trunk member ENI, `own`, even if
+    /// no rule asks for one. This applies if the node supports trunks, and the ENI has the right
+    /// security groups.
     pub fn keep_member(&self, need: &mut Need, own: &Eni, settings: &impl Settings) {
         if own.kind == EniKind::Member
             && self.member_slots != Some(0)
@@ -203,7 +213,7 @@ impl NodeSpec {
         Err(pod.refuse_type(&but))
     }
 
-    /// Those that the pod may use here; at least one.
+    /// Returns the vSwitches that the pod may use on this node. Fails if there is none.
     fn vswitches(
         &self,
         pod: &Requirements<'_>,
@@ -256,7 +266,8 @@ impl NodeSpec {
         Err(invalid(field, reason))
     }
 
-    /// Why the pod may not use a vSwitch of the node's zone.
+    /// Returns the reason why the pod may not use this vSwitch in the node's zone, or `None` if it
+    /// may.
     fn objection(
         &self,
         vswitch: &VSwitch,
@@ -280,7 +291,8 @@ impl NodeSpec {
         } else if vswitch.cloud.is_none() {
             "it has no cloud ID, so it cannot have ENIs; use a vSwitch of the VPC".to_owned()
         } else if is_in_a_rule && !is_in_its_rule && !claim.is_some_and(|claim| claim.is_explicit) {
-            // A claim that a pod made is no permission: the next pod of that name or key may be a stranger.
+            // A claim that an ADD created does not grant access to a rule's vSwitch. The next pod
+            // with the same name or key may be unrelated, and not selected by the rule.
             format!(
                 "it is not in pool {pool}, and the PodNetworking that names it does not apply to this pod; let that rule select the pod \
                  (see `berthctl policy list`), or give the pod a new claim with `berthctl claim create`"

@@ -1,4 +1,4 @@
-//! Whether a node can serve a need, and by which steps.
+//! Decides whether a node's ENIs can give a pod an address, and which steps that takes.
 
 use super::{AddressKind, Class, EniUsage, Need, NodeEnis, Primary, Shortage, Status};
 use berth_domain::id::{EniNumber, VSwitchId};
@@ -6,31 +6,33 @@ use berth_domain::row::{EniKind, VSwitchChoice};
 use std::cmp::Reverse;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A step towards a pod's address. The number is the ENI's index in [`NodeEnis::enis`].
+/// One step towards giving a pod an address. The `usize` is the ENI's index in [`NodeEnis::enis`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The pod takes a warm address.
+    /// The pod takes a warm (pre-allocated) address of the ENI.
     Take(usize),
-    /// The pod's address, new or static, is assigned to the ENI.
+    /// The pod's new or static address is assigned to the ENI.
     Assign(usize),
-    /// A pending address becomes warm. That takes only time.
+    /// The pod waits until one of the ENI's cooling or lent addresses becomes available.
     Await(usize),
-    /// A warm address leaves a full ENI.
+    /// A warm (pre-allocated) address is unassigned from a full ENI, to make room.
     Unassign(usize),
-    /// A parked static address leaves a full ENI, to be parked elsewhere.
+    /// An idle static address is moved off a full ENI, to make room. It is stored on another ENI
+    /// instead.
     Evict(usize),
-    /// An ENI without pods gives its slot up.
+    /// An ENI without pods is removed, to free its slot.
     Remove(usize),
-    /// A new ENI gets the next index, and a warm primary address.
+    /// A new ENI is created. It gets the next index, and its primary address is available to pods.
     Create(EniKind, Class),
-    /// The pod's static address comes with an ENI of its own.
+    /// The pod's static address comes with its own dedicated ENI.
     Attach(EniKind, Class),
 }
 
 impl NodeEnis {
-    /// The steps that give one more pod its address, in order. The quickest way comes first, and what disturbs others last.
+    /// Returns the steps, in order, that give one more pod an address. It prefers the quickest way,
+    /// and uses ways that displace other addresses or ENIs last.
     pub fn serve(&self, need: &Need) -> Result<Vec<Step>, Shortage> {
-        // Trunk members count against a node's limit of pods too.
+        // Check the node's pod limit first. Pods on trunk member ENIs count towards it too.
         let pods: u32 = self.enis.iter().map(|eni| eni.pods).sum();
         if pods
             >= self
@@ -57,14 +59,15 @@ impl NodeEnis {
         }
     }
 
-    /// Serves the need, and counts its pod from now on.
+    /// Finds the steps that serve the need, and applies them to the model, so that the pod is
+    /// counted from now on.
     pub fn admit(&mut self, need: &Need) -> Result<Vec<Step>, Shortage> {
         let steps = self.serve(need)?;
         self.apply(need, &steps);
         Ok(steps)
     }
 
-    /// How many more pods with this need fit, if no others come.
+    /// Returns how many more pods with this need fit on the node, if no other pods arrive.
     pub fn room(&self, need: &Need) -> u32 {
         let mut node = self.clone();
         let mut pods = 0;
@@ -74,7 +77,8 @@ impl NodeEnis {
         pods
     }
 
-    /// The instance's slots that are free or can be freed, less the one that is kept for a missing trunk.
+    /// Returns the number of the instance's ENI slots that are free or can be freed. One slot is
+    /// reserved if the node still needs a trunk ENI.
     pub fn spare_slots(&self) -> u32 {
         let lacks_trunk =
             self.spec.member_slots.is_some_and(|slots| slots > 0) && self.trunk().is_none();
@@ -84,8 +88,9 @@ impl NodeEnis {
             .sum()
     }
 
-    /// Counts a pod whose static address is parked on this ENI. False if the pod may not be there: the address then counts as
-    /// leaving, and the need is still to be admitted.
+    /// Counts a pod whose idle static address is already on this ENI, and returns true if the pod
+    /// may use the ENI. Otherwise the address is counted as leaving the ENI, and the caller must
+    /// still find a place for it.
     pub fn unpark(&mut self, need: &Need, number: EniNumber) -> bool {
         let Some(eni) = self
             .enis
@@ -104,7 +109,7 @@ impl NodeEnis {
         fits
     }
 
-    /// Takes the steps that [`Self::serve`] has just given for this need.
+    /// Updates the model with the steps that [`Self::serve`] has just returned for this need.
     pub fn apply(&mut self, need: &Need, steps: &[Step]) {
         let may_have_primary = self.may_have_primary(need);
         for step in steps {
@@ -153,7 +158,9 @@ impl NodeEnis {
         }
     }
 
-    /// Of the open ENIs that fit the need. Filling the fullest first lets the others become empty, and give their slots up.
+    /// Returns the index of the fullest open ENI that fits the need and satisfies `is_wanted`.
+    /// Filling the fullest ENI first lets the others become empty, so that their slots can be
+    /// freed.
     fn fullest(&self, need: &Need, is_wanted: impl Fn(&EniUsage) -> bool) -> Option<usize> {
         let found = self.enis.iter().enumerate().filter(|(_, eni)| {
             eni.status == Status::Open
@@ -173,7 +180,8 @@ impl NodeEnis {
         }
     }
 
-    /// Whether the ENI has a warm, or a pending, address that the pod can take or replace.
+    /// Returns true if the ENI has an address in the given state (warm or pending) that the pod can
+    /// take or replace.
     fn has(&self, need: &Need, eni: &EniUsage, state: Primary) -> bool {
         let count = if state == Primary::Warm {
             eni.warm
@@ -207,7 +215,8 @@ impl NodeEnis {
             .and_modify(|free| *free = free.saturating_sub(1));
     }
 
-    /// In the place of an address that no pod uses.
+    /// Returns the steps that put the pod on a full ENI, in the place of an address that no pod is
+    /// using.
     fn on_full_eni(&self, need: &Need) -> Option<Vec<Step>> {
         let with = |state| {
             self.fullest(need, |eni| {
@@ -235,7 +244,8 @@ impl NodeEnis {
 
     fn on_new_eni(&self, need: &Need) -> Result<Vec<Step>, Shortage> {
         let is_dedicated = self.spec.is_dedicated(need);
-        // A shared ENI needs a primary address beside a static one.
+        // Count the free addresses that the new ENI needs. A shared ENI needs a primary address in
+        // addition to a static one.
         let addresses = match need.address {
             AddressKind::Static if is_dedicated => 0,
             AddressKind::NewStatic if !is_dedicated => 2,
@@ -281,7 +291,8 @@ impl NodeEnis {
         Ok(steps)
     }
 
-    /// The vSwitch of a new ENI, of those that give so many addresses.
+    /// Chooses the vSwitch for a new ENI, among those that have at least `addresses` free
+    /// addresses.
     fn choose(
         &self,
         vswitches: &[VSwitchId],
@@ -307,7 +318,8 @@ impl NodeEnis {
         self.enis.iter().find(|eni| eni.kind == EniKind::Trunk)
     }
 
-    /// The steps that give a member, which takes so many addresses of this vSwitch, a place on the trunk.
+    /// Returns the steps that make room for a new member ENI on the trunk, creating the trunk ENI
+    /// if necessary. The member will take `addresses` addresses from `vswitch`.
     fn member_slot(
         &self,
         need: &Need,
@@ -336,7 +348,9 @@ impl NodeEnis {
         Ok(steps)
     }
 
-    /// The steps that free one of so many slots, of the trunk or of the instance.
+    /// Returns the steps that free one of `slots` ENI slots, either on the trunk or on the
+    /// instance. The list is empty if a slot is already free, and `None` is returned if none can be
+    /// freed.
     fn slot(&self, on_trunk: bool, slots: u32) -> Option<Vec<Step>> {
         let takes_one = |eni: &EniUsage| {
             eni.status != Status::Removed && (eni.kind == EniKind::Member) == on_trunk
@@ -348,7 +362,8 @@ impl NodeEnis {
             .filter(|(_, eni)| takes_one(eni))
             .collect();
         let missing = (enis.len() + 1).saturating_sub(slots as usize);
-        // A claim's own ENI is only detached, and keeps its address. A shared one needs another place for its parked addresses.
+        // A claim's dedicated ENI can always be removed, because it is only detached and keeps its
+        // address. A shared ENI with idle static addresses needs another place to store them.
         let is_dedicated = on_trunk || self.spec.addresses_per_eni == 1;
         enis.retain(|(_, eni)| {
             let guards_addresses =

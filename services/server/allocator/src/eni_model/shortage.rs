@@ -1,27 +1,28 @@
-//! What a node lacks for a pod, and what to do about it.
+//! The reasons why a node cannot give a pod an address, with advice for each.
 
 use std::fmt;
 
-/// Why a node cannot serve a need now.
+/// The reason why a node cannot give a pod an address at present.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortage {
-    /// It has as many pods as its instance type allows.
+    /// The node already has as many pods as its instance type allows.
     Full,
-    /// No ENI of the class can get another address, and no slot can be freed.
+    /// No suitable ENI has room for another address, and no ENI slot can be freed.
     Slots,
-    /// Pods use all members of its trunk.
+    /// All member ENIs of the node's trunk are in use by pods.
     Members,
-    /// It has no usable trunk, and cannot get one.
+    /// The node has no usable trunk ENI, and cannot create one.
     Trunk,
-    /// The cloud has not said whether the instance type supports trunks.
+    /// The cloud has not yet reported whether the instance type supports trunk ENIs.
     TrunkUnknown,
-    /// None of the need's vSwitches gives an address.
+    /// None of the pod's vSwitches has an address available.
     Addresses,
-    /// The cloud refuses new ENIs: all, or those of this class.
+    /// The cloud rejects new ENIs, either in general or with the pod's vSwitch and security groups.
     Quota,
 }
 
-/// Follows "node NAME cannot serve the pod: ".
+/// Formats the shortage as the end of a message that begins with "node NAME cannot serve the pod:
+/// ".
 impl fmt::Display for Shortage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

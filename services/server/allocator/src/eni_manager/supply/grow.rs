@@ -1,6 +1,7 @@
-//! Asks the model for each pod in turn, and batches the steps that can begin now into jobs, at most one per ENI.
+//! The planner for a node's cloud jobs. It asks the ENI model for the steps that each pod needs,
+//! and combines the steps that can start now into jobs, at most one per ENI.
 //!
-//! The later steps need no memory: each job's end causes a new plan.
+//! Later steps are not stored, because a new plan is made whenever a job ends.
 
 use super::{Action, Intent, Inventory, SETS_PER_JOB, shrink};
 use crate::eni_model::{AddressKind, Need, NodeEnis, Shortage, Status, Step};
@@ -12,17 +13,20 @@ use std::net::IpAddr;
 
 pub(in crate::eni_manager) struct Planner<'a> {
     inventory: &'a Inventory,
-    /// With the pods that were admitted so far.
+    /// A copy of the node's ENI model that includes the pods planned so far.
     model: NodeEnis,
-    /// By the ENI's index.
+    /// The jobs planned so far, keyed by the ENI's index in the model.
     actions: BTreeMap<usize, Action>,
     member_creates: usize,
-    /// A pod's vSwitches are exhausted, or the cloud refuses its class. The last slot stays free for it, or each retry would delete
-    /// a new warm ENI.
+    /// True if the node's last ENI slot must stay free for a pod that cannot be served yet, because
+    /// its vSwitches are exhausted or the cloud rejects its ENI. Otherwise pre-allocation would
+    /// fill the slot, and each retry would delete that new ENI again.
     keeps_a_slot: bool,
-    /// ENIs whose slots are needed. They must get no new pod while their addresses cool or come back from the agent.
+    /// The ENIs whose slots are needed for other ENIs. They must get no new pods while their
+    /// remaining addresses finish cooling or are returned by the agent.
     pub vacating: BTreeSet<EniNumber>,
-    /// Whether a pod needs an address that cools or is lent, or its place.
+    /// True if a pod is waiting for an address that is cooling after its release or is lent to the
+    /// agent, or for the place of such an address.
     pub awaits_pending: bool,
 }
 
@@ -41,7 +45,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// For a pod whose ADD waits. Only such a pod may have other nodes' warm addresses.
+    /// Plans an address for a pod whose ADD is waiting. Only such a pod may cause other nodes' warm
+    /// (pre-allocated) addresses to be reclaimed.
     pub fn waiting(&mut self, need: &Need) -> Result<Vec<Step>, Shortage> {
         let mut steps = self.model.serve(need);
         if !self.inventory.dry.is_empty()
@@ -55,7 +60,9 @@ impl<'a> Planner<'a> {
         steps.inspect(|steps| self.take(need, steps))
     }
 
-    /// Makes room for a waiting pod's static addresses. The last step, which moves them, is the caller's. No steps = they are here.
+    /// Plans room for the static addresses of a waiting pod, and returns the steps. The caller must
+    /// perform the last step, which moves the addresses. No steps means that the addresses are
+    /// already on a suitable ENI here.
     pub fn incoming(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let here = details
@@ -67,7 +74,8 @@ impl<'a> Planner<'a> {
         self.arriving(need, addresses)
     }
 
-    /// The same for addresses that cannot stay where they are.
+    /// Plans room for static addresses that must move to another ENI, and returns the steps. It
+    /// avoids ENIs from which a delayed unassign call could remove them again.
     pub fn arriving(&mut self, need: &Need, addresses: &[IpAddr]) -> Result<Vec<Step>, Shortage> {
         let details = &self.inventory.details;
         let mut barred = Vec::new();
@@ -86,7 +94,8 @@ impl<'a> Planner<'a> {
         steps
     }
 
-    /// For a rule's pod that is scheduled here. It gets its slot before ordinary pods spread over all ENIs.
+    /// Plans an ENI for a scheduled pod that cannot use the pool's ordinary ENIs. This reserves a
+    /// slot for it before ordinary pods spread over all slots.
     pub fn expected(&mut self, need: &Need) {
         match self.model.serve(need).as_deref() {
             Ok([Step::Evict(_), ..]) => {}
@@ -97,7 +106,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Keeps so many addresses warm, as far as that displaces nothing.
+    /// Plans `count` warm (pre-allocated) address sets, as far as that is possible without removing
+    /// other addresses or ENIs.
     pub fn keep_warm(&mut self, need: &Need, count: u32) {
         for _ in 0..count {
             match self.model.serve(need).as_deref() {
@@ -110,7 +120,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The jobs to begin now. Addresses go back, `surplus` warm ones among them, only while none have to come.
+    /// Returns the jobs to start now. Cleaning up addresses that are missing in the cloud comes
+    /// first. Unneeded addresses, including `surplus` warm ones, are released only if no other job
+    /// is planned.
     pub fn finish(self, surplus: u32) -> Vec<Action> {
         let repairs = shrink::missing(self.inventory);
         if !repairs.is_empty() {

@@ -1,37 +1,40 @@
-//! Computes how many warm address sets a node should have, and which ones it returns.
+//! Computes how many warm (pre-allocated) address sets a node should have, and how many it should
+//! release. A set is the addresses of one pod interface.
 
 use crate::periods::PERIODS;
 use berth_domain::row::IdleSettings;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Since when addresses are warm, and what went back.
+/// Tracks how long a node's warm (pre-allocated) addresses have been unused, and when some were
+/// last released.
 #[derive(Debug, Default)]
 pub(in crate::eni_manager) struct Idle {
     since_ms: BTreeMap<IpAddr, u64>,
-    /// Since when there is more than may be.
+    /// The time since which the node has had more warm addresses than its maximum.
     too_much_since_ms: Option<u64>,
     reclaimed_at_ms: Option<u64>,
-    /// When more of it is old enough to go.
+    /// The time at which the next warm address has been unused long enough to be released.
     old_at_ms: Option<u64>,
     is_warmed_up: bool,
 }
 
-/// What there is, in sets.
+/// A node's current numbers of address sets. A set is the addresses of one pod interface.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::eni_manager) struct Counts {
-    /// Warm and not promised.
+    /// The warm (pre-allocated) sets that no ADD has chosen.
     pub idle: u32,
-    /// Pods', or on their way to or from the cloud.
+    /// The sets that pods use, or that are being assigned or unassigned in the cloud.
     pub others: u32,
-    /// Of pods that will come.
+    /// The sets needed by pods that are scheduled to the node, but have not started yet.
     pub expected: u32,
 }
 
 // === impl Idle ===
 
 impl Idle {
-    /// Of a node that was warmed up, or begun to be, before.
+    /// Creates the state for a node. Pass `true` to skip the initial warm-up, for example if a
+    /// previous leader already started it.
     pub fn of_node(is_warmed_up: bool) -> Self {
         Self {
             is_warmed_up,
@@ -39,7 +42,8 @@ impl Idle {
         }
     }
 
-    /// How many sets are to be warm or on their way there.
+    /// Returns how many address sets should be warm (pre-allocated), including those that are still
+    /// being assigned.
     pub fn wanted(&mut self, settings: &IdleSettings, counts: Counts) -> u32 {
         let usual = settings.min.saturating_add(counts.expected);
         self.is_warmed_up |= counts.idle + counts.others >= settings.warm_up;
@@ -49,7 +53,8 @@ impl Idle {
         }
     }
 
-    /// How many sets go back now. `warm`: one address of each set that is warm.
+    /// Returns how many warm (pre-allocated) address sets should be released now. `warm` yields one
+    /// address of each such set.
     pub(crate) fn surplus(
         &mut self,
         settings: &IdleSettings,
@@ -81,7 +86,8 @@ impl Idle {
         }
     }
 
-    /// Of `spare` sets those that nobody has wanted for long, in batches.
+    /// Returns how many address sets to release because they have been unused for too long. At most
+    /// `spare` are released, in rate-limited batches.
     fn old(
         &mut self,
         settings: &IdleSettings,
@@ -118,12 +124,12 @@ impl Idle {
         }
     }
 
-    /// A batch has gone.
+    /// Records that a batch of addresses was released at `now_ms`.
     pub(crate) fn reclaimed(&mut self, now_ms: u64) {
         self.reclaimed_at_ms = Some(now_ms);
     }
 
-    /// When something may go back.
+    /// Returns the next time at which addresses may become due for release.
     pub(crate) fn due_ms(&self) -> Option<u64> {
         let above = self
             .too_much_since_ms

@@ -1,4 +1,5 @@
-//! The input of a plan: the model of the node's ENIs, and what else it takes to turn the model's steps into jobs.
+//! The planner's input: the model of a node's ENIs, and the details needed to turn the model's
+//! steps into cloud jobs.
 
 use crate::eni_model::{EniUsage, NodeEnis, NodeSpec, Status};
 use crate::term::{CloudErrors, Scope};
@@ -11,25 +12,31 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A step that has not ended by then is not counted on any more: an attach takes 2 to 5 s.
+/// The time after which a cloud job's step counts as stuck, so that planning no longer relies on
+/// it. For comparison, an attach takes 2 to 5 s.
 pub(in crate::eni_manager) const STUCK_MS: u64 = 20_000;
 
 #[derive(Debug)]
 pub(in crate::eni_manager) struct Inventory {
-    /// The ENIs of `details` come first, then those that are not the node's yet, or no longer.
+    /// The model of the node's ENIs. The ENIs in `details` come first, in the same order. They are
+    /// followed by ENIs that are only proposed, or are moving to another node.
     pub model: NodeEnis,
     pub details: Vec<EniDetail>,
-    /// vSwitches without free addresses. For waiting pods they reclaim other nodes' warm ones.
+    /// The vSwitches that have no free addresses. For waiting pods, they can still reclaim other
+    /// nodes' warm (pre-allocated) addresses.
     pub dry: BTreeSet<VSwitchId>,
-    /// vSwitches of which the cloud has refused a batch. A single address may still succeed.
+    /// The vSwitches in which the cloud has rejected a request for several addresses. A request for
+    /// a single address may still succeed.
     pub tight: BTreeSet<VSwitchId>,
-    /// vSwitches of which one call can fill an ENI.
+    /// The vSwitches in which a single API call can fill a whole ENI, because they are IPv4-only.
     pub bulk: BTreeSet<VSwitchId>,
-    /// How many more members may be begun now; 0 until the trunk is attached.
+    /// How many more trunk member ENIs may be created now. This is 0 until the trunk ENI is
+    /// attached.
     pub member_creates: usize,
-    /// No job may bring anything for now.
+    /// True if no job may currently add ENIs or addresses to the node.
     pub is_blocked: bool,
-    /// The budget of calls is low, so nothing is returned.
+    /// True if no addresses or ENIs should be released, because calls are restricted while the
+    /// cloud API is failing.
     pub keeps_all: bool,
     pub version: ClusterVersion,
 }
@@ -37,21 +44,26 @@ pub(in crate::eni_manager) struct Inventory {
 #[derive(Clone, Debug)]
 pub(in crate::eni_manager) struct EniDetail {
     pub row: Arc<Eni>,
-    /// Its warm addresses of both families that no ADD has chosen.
+    /// The ENI's warm (pre-allocated) IPv4 and IPv6 addresses that no ADD has chosen.
     pub warm: Vec<IpAddr>,
-    /// Static addresses whose pods are away, claim by claim.
+    /// The static addresses on the ENI that no pod is currently using, grouped by claim.
     pub parked: Vec<Vec<IpAddr>>,
-    /// Addresses that the cloud no longer has on it, and warm ones that an administrator wants.
+    /// The addresses to remove from the ENI: those that are missing in the cloud, and warm
+    /// (pre-allocated) ones that an administrator wants freed.
     pub missing: Vec<IpAddr>,
-    /// Addresses that a delayed call may still take off it, so they must not come back.
+    /// The addresses that a delayed unassign call may still remove from this ENI. They must not be
+    /// assigned to it again yet.
     pub left: Vec<IpAddr>,
-    /// How many of its places belong to jobs that its deletion would end.
+    /// The number of address sets that belong to jobs with an unknown outcome, which deleting the
+    /// ENI would end.
     pub in_doubt: u32,
-    /// A job may begin: it exists, is Berth's to change, and no call about it is under way.
+    /// True if a new job may start on this ENI: it exists, Berth may change it, and no call for it
+    /// is in progress.
     pub is_ready: bool,
-    /// It goes as soon as it is unused, whatever its age: it was changed in the cloud, or is detached.
+    /// True if the ENI should be deleted as soon as it is unused, regardless of its age. This
+    /// applies if it was changed outside Berth, or is detached.
     pub is_dispensable: bool,
-    /// It is old enough to be deleted although nobody waits for its slot.
+    /// True if the ENI is old enough to be deleted even though no pod is waiting for its slot.
     pub is_old: bool,
 }
 
@@ -60,8 +72,9 @@ impl Inventory {
         self.model.enis.iter().zip(&self.details)
     }
 
-    /// The claims that one job assigns: the first, and as many others as a call takes. One refused address fails the whole call, so
-    /// a claim goes alone if it is lost, or after a refusal.
+    /// Returns the claims whose addresses one job should assign: `first`, and as many `others` as
+    /// one API call accepts. One rejected address fails the whole call. So a claim is assigned
+    /// alone if another resource has taken its address, or after a rejection.
     pub fn batch<'a>(
         &self,
         first: &'a Claim,
@@ -82,7 +95,8 @@ impl Inventory {
         [first].into_iter().chain(others).take(most).collect()
     }
 
-    /// Whether a shared ENI that has to leave its node is kept, because it holds static addresses.
+    /// Returns true if a shared ENI that must leave its node should be detached instead of deleted,
+    /// because it stores static addresses.
     pub fn detaches(&self, eni: &EniDetail) -> bool {
         self.version >= INTEGRITY
             && eni
@@ -93,7 +107,7 @@ impl Inventory {
 }
 
 impl EniDetail {
-    /// An ENI without addresses or jobs.
+    /// Creates the details for an ENI, without counting any addresses or jobs yet.
     pub fn new(row: &Arc<Eni>, errors: &CloudErrors) -> Self {
         Self {
             row: Arc::clone(row),
@@ -108,10 +122,11 @@ impl EniDetail {
         }
     }
 
-    /// Takes the addresses with an EIP out of the warm and parked ones, each with an IPv6 partner, and counts them. They keep their
-    /// places as a pod's do, because the cloud does not say what an unassign does to an EIP.
+    /// Removes the addresses that have an elastic IP (EIP) from `warm` and `parked`, each with an
+    /// IPv6 partner, and returns how many sets were removed. They are then counted like addresses
+    /// in use, because the cloud does not document what unassigning them does to the EIP.
     pub fn set_eips_aside(&mut self, errors: &CloudErrors) -> u32 {
-        // A claim's own ENI takes the EIP along.
+        // A claim's primary address is not set aside, because its EIP moves with the ENI.
         let is_pinned = |addresses: &mut Vec<IpAddr>| {
             !addresses.contains(&self.row.primary)
                 && addresses.iter().any(|at| errors.eips.contains_key(at))
@@ -129,7 +144,8 @@ impl EniDetail {
         (count + pinned) as u32
     }
 
-    /// Counts the addresses of one of its jobs. A job that only waits out its doubt does not keep others from beginning.
+    /// Adds the addresses of one of the ENI's cloud jobs to `usage`, and updates `is_ready`. A job
+    /// that is only waiting for a call with an unknown outcome to expire does not block new jobs.
     pub fn count_job(&mut self, usage: &mut EniUsage, job: &Job, ledger_ms: u64) {
         let is_stuck = is_stuck(job, ledger_ms);
         let brings = !is_stuck
@@ -145,7 +161,8 @@ impl EniDetail {
         match self.row.state {
             EniState::Leaving if is_stuck => usage.status = Status::Stuck,
             EniState::Leaving => {}
-            // A call in doubt may keep these places for a quarter of an hour.
+            // Count a stuck job's addresses as in use. A call with an unknown outcome may block
+            // their places for 15 minutes.
             EniState::InUse | EniState::Kept if is_stuck => usage.pods += sets,
             _ if job.claim.is_some() && job.work.brings() => usage.pods += sets,
             _ if brings => usage.warm += sets,
@@ -162,12 +179,15 @@ impl EniDetail {
         };
     }
 
-    /// Whether the ledger would delete it, with the static addresses that it holds.
+    /// Returns true if the ledger would allow the ENI to be deleted. Idle static addresses on the
+    /// ENI do not prevent that.
     pub fn is_deletable(&self, usage: &EniUsage) -> bool {
         self.is_ready && usage.pods + usage.pending <= self.in_doubt
     }
 
-    /// See [`EniUsage::limit`]. After the pause that follows a refusal, one more address is tried.
+    /// Returns a reduced address limit for an ENI on which the cloud has rejected an assignment, or
+    /// `None` otherwise. Once the pause after the rejection is over, the limit allows one more
+    /// address. See [`EniUsage::limit`].
     pub fn limit(
         &self,
         usage: &EniUsage,
@@ -182,7 +202,7 @@ impl EniDetail {
             .then(|| spec.addresses_per_eni.min(usage.load() + more))
     }
 
-    /// One address of each warm set.
+    /// Returns the IPv4 address of each warm (pre-allocated) address set.
     pub fn warm_ipv4(&self) -> impl Iterator<Item = IpAddr> {
         self.warm.iter().copied().filter(IpAddr::is_ipv4)
     }
@@ -192,7 +212,8 @@ pub(in crate::eni_manager) fn is_stuck(job: &Job, ledger_ms: u64) -> bool {
     ledger_ms >= job.step_since_ms + STUCK_MS
 }
 
-/// How many places of an ENI these addresses take.
+/// Returns how many pod places on an ENI these addresses take. An IPv4 address and an IPv6 address
+/// share one place.
 pub(in crate::eni_manager) fn sets(addresses: &[IpAddr]) -> u32 {
     let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
     ipv4.max(addresses.len() - ipv4) as u32

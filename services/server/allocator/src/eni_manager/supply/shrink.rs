@@ -1,4 +1,5 @@
-//! Plans the return of addresses: whole ENIs first, then from the emptiest ENI.
+//! Plans the release of a node's unused ENIs and addresses. It deletes whole ENIs where possible,
+//! and otherwise takes addresses from the emptiest ENI.
 
 use super::{Action, EniDetail, Inventory, SETS_PER_JOB};
 use crate::eni_model::{EniUsage, Need, NodeEnis, Status};
@@ -8,7 +9,9 @@ use berth_domain::version::INTEGRITY;
 use std::cmp::Reverse;
 use std::net::IpAddr;
 
-/// Returns what no pod of the `planned` model takes. Only open, ordinary ENIs keep warm addresses, and they return just the `surplus`.
+/// Returns the jobs that release ENIs and addresses which no pod in the `planned` model needs. Only
+/// the pool's ordinary, open ENIs keep warm (pre-allocated) addresses, and they release just
+/// `surplus` sets.
 pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) -> Vec<Action> {
     if inventory.keeps_all {
         return Vec::new();
@@ -29,7 +32,7 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     if !actions.is_empty() || surplus == 0 {
         return actions;
     }
-    // One ENI at a time: the next plan counts the surplus again.
+    // Release the surplus from one ENI at a time. The next plan counts it again.
     let whole = ordinary
         .iter()
         .find(|(usage, eni)| is_unused(usage) && may_go(eni) && usage.load() <= surplus);
@@ -38,7 +41,8 @@ pub(super) fn unneeded(inventory: &Inventory, planned: &NodeEnis, surplus: u32) 
     whole.or_else(part).into_iter().collect()
 }
 
-/// Addresses that the cloud no longer has on their ENI leave it in the ledger too. A static one is then assigned anew, as after any move.
+/// Returns the jobs that remove addresses from their ENIs in the ledger, if they are already
+/// missing in the cloud. A static address is then assigned again, as after any move.
 pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
     let enis = inventory
         .enis()
@@ -48,7 +52,8 @@ pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
         let mut lost = eni.clone();
         lost.parked
             .retain(|addresses| addresses.iter().any(is_missing));
-        // `unassign` takes the last ones, each with a partner of the other family.
+        // Sort the missing addresses to the end, because `unassign` takes the last addresses of
+        // each IP family.
         lost.warm.sort_by_key(is_missing);
         let warm = eni
             .warm
@@ -59,8 +64,11 @@ pub(super) fn missing(inventory: &Inventory) -> Vec<Action> {
     actions.collect()
 }
 
-/// Returns up to `sets` warm sets to a vSwitch for which so many `pods` wait. A primary address goes last, with its ENI, however young
-/// that is, and only for a waiting pod. ENIs that suit a pod `waiting` on this node keep theirs.
+/// Returns the jobs that release up to `sets` warm (pre-allocated) address sets to an exhausted
+/// vSwitch, for which `pods` pods are waiting.
+///
+/// A primary address is released last, by deleting its ENI regardless of age, and only for a
+/// waiting pod. ENIs that suit one of this node's `waiting` pods keep their addresses.
 pub(in crate::eni_manager) fn yielded(
     inventory: &Inventory,
     waiting: &[&Need],
@@ -93,21 +101,23 @@ pub(in crate::eni_manager) fn yielded(
     actions
 }
 
-/// ENIs with nothing but warm addresses, except the trunk.
+/// Returns the ENIs that have only warm (pre-allocated) addresses, except for the trunk ENI.
 pub(in crate::eni_manager) fn unused(inventory: &Inventory) -> impl Iterator<Item = &EniUsage> {
     let unused = emptiest_first(inventory)
         .filter(|(usage, _)| is_unused(usage) && usage.kind != EniKind::Trunk);
     unused.map(|(usage, _)| usage)
 }
 
-/// Of those for which a job may begin.
+/// Returns the ENIs on which a job may start, sorted by their number of addresses, lowest first.
 fn emptiest_first(inventory: &Inventory) -> impl Iterator<Item = (&EniUsage, &EniDetail)> {
     let mut enis: Vec<_> = inventory.enis().filter(|(_, eni)| eni.is_ready).collect();
     enis.sort_by_key(|(usage, _)| (usage.load(), Reverse(usage.number)));
     enis.into_iter()
 }
 
-/// Warm addresses go, and from a closed ENI parked ones too. A young ENI itself stays until a pod needs its slot.
+/// Returns the next job that empties an ENI which is no longer needed. It releases warm
+/// (pre-allocated) addresses, and from a closed ENI also idle static ones. A recently created ENI
+/// itself is kept until a pod needs its slot.
 fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
     if usage.status == Status::Closed && usage.pods == 0 && inventory.detaches(eni) && may_go(eni) {
         return (usage.pending == 0).then_some(Action::Detach(eni.row.number));
@@ -122,7 +132,7 @@ fn drain(inventory: &Inventory, usage: &EniUsage, eni: &EniDetail) -> Option<Act
     action.filter(|action| may_go(eni) || !matches!(action, Action::Delete(_)))
 }
 
-/// Takes one parked static address off the node.
+/// Returns the job that removes one idle static address from the ENI, and so from the node.
 pub(super) fn evict(usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
     let addresses = eni.parked.first()?;
     Some(if addresses.contains(&eni.row.primary) {
@@ -132,7 +142,8 @@ pub(super) fn evict(usage: &EniUsage, eni: &EniDetail) -> Option<Action> {
     })
 }
 
-/// Frees an ENI's slot. A claim's own ENI is kept for it, if it is fit for a pod.
+/// Returns the job that frees an ENI's slot on the node. A claim's dedicated ENI is detached and
+/// kept if it is still usable. Any other ENI is deleted.
 pub(super) fn remove(usage: &EniUsage, eni: &EniDetail) -> Action {
     let is_a_claims = eni.parked.iter().flatten().any(|at| *at == eni.row.primary);
     if is_a_claims && usage.status == Status::Open && eni.missing.is_empty() {
@@ -150,7 +161,8 @@ fn may_go(eni: &EniDetail) -> bool {
     eni.is_dispensable || eni.is_old && eni.row.kind != EniKind::Trunk
 }
 
-/// Up to so many warm sets, so that the families stay in pairs. The last ones go, because pods get the first.
+/// Returns the job that unassigns up to `sets` warm (pre-allocated) address sets, keeping IPv4 and
+/// IPv6 addresses paired. It takes the last addresses, because pods take the first ones.
 pub(super) fn unassign(eni: &EniDetail, sets: u32) -> Option<Action> {
     let removable = eni.warm.iter().copied().filter(|at| *at != eni.row.primary);
     let (ipv4, ipv6): (Vec<_>, Vec<_>) = removable.partition(IpAddr::is_ipv4);

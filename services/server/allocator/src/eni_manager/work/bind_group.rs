@@ -1,4 +1,5 @@
-//! The state that ADDs share when they are bound together: a number, and the first failure among them.
+//! The state shared by ADDs whose interfaces are allocated together: the group's number and
+//! members, and its first failure.
 
 use berth_actors::{Reply, Unanswered};
 use berth_domain::id::AttachmentKey;
@@ -8,17 +9,17 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 #[derive(Debug)]
 pub(in crate::eni_manager) struct BindGroup {
     pub number: u64,
-    /// The cluster network's interface, or else the one that was named first.
+    /// The group's main interface: the one in the cluster network, or else the first one listed.
     pub first: Arc<AttachmentKey>,
-    /// All of them.
+    /// All interfaces in the group.
     pub keys: Vec<Arc<AttachmentKey>>,
     failure: OnceLock<Failure>,
 }
 
-/// What is still to come of an answer for all.
+/// Collects the results of several requests, until one combined reply can be sent.
 struct Missing<T> {
     answers: Vec<Option<T>>,
-    /// None once it was told.
+    /// The combined reply, or `None` once it has been answered or dropped.
     reply: Option<Reply<Result<Vec<T>, Failure>>>,
 }
 
@@ -35,18 +36,20 @@ impl BindGroup {
         }
     }
 
-    /// One of them has failed; what everybody is told, which is what failed first.
+    /// Records that one interface has failed, and returns the error to report for all of them. That
+    /// is always the group's first failure.
     pub fn fail(&self, key: &Arc<AttachmentKey>, why: Failure) -> Failure {
         self.failure.get_or_init(|| why.of_interface(key)).clone()
     }
 
-    /// None = all of them may still be bound.
+    /// Returns the group's first failure, or `None` if all interfaces may still succeed.
     pub fn failure(&self) -> Option<&Failure> {
         self.failure.get()
     }
 }
 
-/// A reply for each, which together are one: everybody's answer, or the first failure.
+/// Splits `reply` into `count` separate replies. `reply` receives all their results once every one
+/// has succeeded, or else the first failure.
 pub(in crate::eni_manager) fn gathered<T: Send + 'static>(
     count: usize,
     reply: Reply<Result<Vec<T>, Failure>>,
@@ -76,7 +79,7 @@ impl<T> Missing<T> {
                     reply.answer(Err(failure));
                 }
             }
-            // Dropped, as this one was.
+            // One of the separate replies was dropped, so drop the combined reply too.
             Err(Unanswered) => self.reply = None,
         }
         if self.answers.iter().all(Option::is_some)
