@@ -1,16 +1,19 @@
-//! Says whether the holder of an address is gone although no DEL has arrived. It only reads; the router acts on its verdicts.
+//! Decides whether the pod that holds an address (the holder) is gone, although no DEL has arrived
+//! for it. This module only reads state, and the router acts on its verdicts.
 //!
-//! | proof | how long it has to last |
+//! | proof | how long it must last |
 //! |---|---|
-//! | the node's agent has blocked the sandbox, as it is told to once Kubernetes has given the pod up | |
-//! | the node's runtime asks only in another boot | ten seconds |
-//! | a ready kubelet reports another boot | a minute |
-//! | the node is out of service, or it and the pod are deleted | half a minute, unless a pod waits |
-//! | the pod had ended before it was deleted, and its kubelet is ready | a minute and a half |
-//! | while a pod waits: the cloud, an expired lease, or [the overlay](overlay) | |
+//! | the node's agent has blocked the sandbox, which it is asked to do once Kubernetes has given up on the pod | |
+//! | the node's runtime makes calls only with a different boot ID | 10 s |
+//! | a ready kubelet reports a different boot ID | 60 s |
+//! | the node is out of service, or both the node and the pod are deleted | 30 s, unless a pod is waiting |
+//! | the pod had terminated before it was deleted, and its kubelet is ready | 90 s |
+//! | while a pod is waiting: the cloud reports the instance as off, a lease has expired, or [the overlay](overlay) drops the pod's packets | |
 //!
-//! An open session vetoes all that Kubernetes says, because a Node can be deleted or tainted while its pods run. Sessions are in the
-//! ledger, so the veto also binds a new leader that has not heard the agent yet. A machine that [still answers](liveness) has a veto too.
+//! An open agent session overrides all evidence from Kubernetes, because a Node can be deleted or
+//! tainted while its pods still run. Sessions are stored in the ledger, so this also holds for a
+//! new leader that the agent has not contacted yet. A machine that [still answers probes](liveness)
+//! overrides that evidence too.
 
 mod failover;
 mod liveness;
@@ -35,85 +38,101 @@ use berthd_replica::planted::{self, Planted};
 use std::cell::{LazyCell, OnceCell};
 use std::sync::Arc;
 
-/// Longer than two machines of one name are silent while both work, and short enough for pods that wait for their own node's addresses.
+/// How long a node must make calls only with a new boot ID before its old boot counts as ended. If
+/// two running machines share a node name, neither is quiet for this long. It is still short enough
+/// for pods that are waiting for their own node's old addresses.
 const REBOOTED_FOR_MS: u64 = 10_000;
-/// A kubelet that has just started says its boot after some seconds.
+/// How long a ready kubelet must report a different boot ID before the old boot counts as ended. A
+/// kubelet that has just started needs some seconds to report its boot ID.
 const OTHER_BOOT_FOR_MS: u64 = 60_000;
-/// No list, cache or restart under way explains a node's absence for so long.
+/// How long a Node must be missing from Kubernetes before that counts as proof. No incomplete
+/// listing, stale cache or restart can explain such a long absence.
 const NODE_GONE_FOR_MS: u64 = 30_000;
-/// By then Kubernetes has deleted the pods of a node that it has not got.
+/// How long a Node must be missing from Kubernetes before that alone counts as proof, even if its
+/// pod is still listed. By then Kubernetes has deleted the pods of a missing Node.
 pub(crate) const NODE_GONE_ALONE_MS: u64 = 100_000;
-/// Longer than Kubernetes takes to notice that a kubelet is silent (50 s), and than a kubelet takes to end a pod that was deleted by force.
+/// How long a terminated pod must have been deleted before its address is released. This is longer
+/// than Kubernetes takes to notice an unresponsive kubelet (50 s), and longer than a kubelet takes
+/// to stop a force-deleted pod.
 const POD_GONE_FOR_MS: u64 = 90_000;
 
-/// Judges holders by one state of the ledger.
+/// Decides whether the pods that hold addresses are gone, based on one state of the ledger.
 pub struct Judge<'a> {
     rows: &'a dyn Rows,
     facts: &'a Facts,
     sessions: &'a Sessions,
-    /// Finding the witnesses reads all nodes, so it happens once at most.
+    /// The nodes, sorted by whether they can confirm that they drop a fenced pod's packets. This is
+    /// computed at most once, because it reads all nodes.
     witnesses: OnceCell<witnesses::Witnesses<'a>>,
 }
 
-/// An allocation, with what the caller knows about it.
+/// An allocation to be judged, with the caller's additional information about it.
 #[derive(Clone, Copy)]
 pub(crate) struct Case<'a> {
     pub row: &'a Allocation,
     pub node: &'a Node,
     pub kubelet: &'a Kubelet,
-    /// The node's allocations, if the caller has them.
+    /// All allocations of the same node, or an empty list if the caller does not have them.
     pub neighbours: &'a [&'a Arc<Allocation>],
-    /// Another pod waits for the addresses. Only then is anything cut off.
+    /// True if another pod is waiting for the addresses. Only then may the old pod be forcibly cut
+    /// off.
     pub is_awaited: bool,
-    /// The cloud reports the node's machine as stopped or released since the bind.
+    /// True if the cloud has reported the node's instance as stopped or released since the
+    /// allocation was made.
     pub is_machine_off: bool,
 }
 
+/// The conclusion about whether the pod that holds an address is gone, and what to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Nothing shows that the holder is gone.
+    /// There is no evidence that the pod is gone.
     Stays,
-    /// The holder stays, because this condition of fencing `overlay` is not met.
+    /// The pod keeps the address, because this condition for fencing `overlay` is not met.
     Unmet(String),
-    /// The proof counts once the node's agent has blocked the sandbox, or has lost its session and its machine is off.
+    /// There is proof that the pod is gone, but its node still shows signs of life. The proof
+    /// counts once the agent has blocked the sandbox, or has lost its session and its machine is
+    /// off.
     Vetoed(Proof),
-    /// The node's agent is to block the sandbox. Only its confirmation counts, not the end of its session.
+    /// The node's agent should be asked to block the sandbox. The address is released only when the
+    /// agent confirms that, and not if its session merely ends.
     Block(Proof),
-    /// The other nodes are to drop the holder's packets.
+    /// The other nodes should be asked to drop the pod's packets.
     Drop(Proof),
-    /// The next pod may have the cloud take the addresses off the holder's ENI.
+    /// The waiting pod's ADD may have the cloud unassign the addresses from the old pod's ENI.
     Detach,
-    /// The holder's lease has expired, so the next bind ends it.
+    /// The lease on the address has expired, so the old node has blocked it. The next allocation of
+    /// the claim replaces the old one.
     Silenced,
     Gone(Proof),
 }
 
-/// A condition of an automatic move that is not met.
+/// An unmet condition that keeps an address from failing over automatically, with its remedy.
 struct Obstacle {
     cause: String,
     remedy: String,
 }
 
+/// Evidence that the pod which holds an address is gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proof {
-    /// The proof in words, for the history.
+    /// A description of the proof, which is recorded in the history.
     pub reason: String,
-    /// The facts that it rests on, if any.
+    /// The version of the reported Kubernetes state that the proof is based on, if any.
     pub facts: Option<FactsVersion>,
-    /// Kubernetes has no pod of the holder's name.
+    /// True if Kubernetes has no pod with the old pod's name.
     pub pod_gone: bool,
-    /// How long the proof has to last before it counts.
+    /// How long the proof must hold continuously before the address is released.
     pub lasts_ms: u64,
 }
 
-/// What Kubernetes says of the pod that has an allocation's uid.
+/// The state in Kubernetes of the pod that an allocation belongs to.
 #[derive(Clone, Copy)]
 enum Pod {
     MayRun,
     Terminating(FactsVersion),
     /// The pod is still terminating after its grace period.
     Overdue(FactsVersion),
-    /// The pod has completed, or another one has its name.
+    /// The pod has completed, or has been replaced by another pod with the same name.
     Ended(FactsVersion),
     Deleted(FactsVersion),
 }
@@ -157,7 +176,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether the holder is gone, for every kind of claim and of fencing, and for dynamic addresses.
+    /// Decides whether the pod that holds an allocation is gone. This covers dynamic addresses, and
+    /// static ones with any kind of claim and fencing.
     pub(crate) fn verdict(&self, case: Case<'_>) -> Verdict {
         let by_fence = if case.is_awaited {
             self.by_fence(case)
@@ -186,7 +206,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The verdict on a static holder that another pod waits for.
+    /// Returns the verdict on a pod whose static address another pod is waiting for.
     pub(crate) fn awaited(&self, row: &Allocation, is_machine_off: bool) -> Verdict {
         let Some(node) = self.rows.node(row.node) else {
             return Verdict::Stays;
@@ -201,7 +221,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Whether the claim's holder is fenced, or on a node that Kubernetes or the servers do not hear.
+    /// Returns true if the pod that holds the claim is being fenced, or if its node's agent or
+    /// kubelet has stopped reporting.
     pub(crate) fn is_in_doubt(&self, claim: &ClaimName) -> bool {
         let Some(ClaimState::Bound {
             node, generation, ..
@@ -216,7 +237,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// The proofs that hold even if the old pod still runs.
+    /// Checks the proofs that the old pod is cut off from the network. These are valid even if the
+    /// pod is still running.
     fn by_fence(&self, case: Case<'_>) -> Verdict {
         let Case { row, node, .. } = case;
         let name = &node.name;
@@ -245,7 +267,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The reason for a living agent to block a pod that its hung kubelet cannot end.
+    /// Returns the reason to ask the node's agent to block the pod, if there is one. This applies
+    /// if the agent is alive, but the kubelet is hung and cannot stop the pod.
     fn by_agent(&self, case: Case<'_>) -> Option<Proof> {
         let Case { row, node, .. } = case;
         let epoch = self.rows.session(node.id)?.epoch;
@@ -264,7 +287,9 @@ impl<'a> Judge<'a> {
         Some(Proof::at_once(reason, Some(version)))
     }
 
-    /// The facts by which the Node is `Unknown` and the pod has no grace period left. Facts that lag also lack a pod that has just started.
+    /// If the Node's status is `Unknown` and the pod is gone or past its grace period, returns the
+    /// version of the Kubernetes state that shows this. That state must be current, because an
+    /// older one also lacks pods that have just started.
     fn given_up_at(&self, case: Case<'_>) -> Option<FactsVersion> {
         let Case { row, node, .. } = case;
         if !has_uid(row)
@@ -279,7 +304,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// A deleted Node counts only once its pod is gone too: a node that was deleted by mistake comes back with its pods.
+    /// Returns a proof if the Node is marked out of service, or if both the Node and the pod are
+    /// deleted. A deleted Node alone is not enough, because a node that was deleted by mistake
+    /// comes back with its pods.
     fn by_node_object(&self, case: Case<'_>) -> Option<Proof> {
         let name = &case.node.name;
         let said = self
@@ -295,11 +322,14 @@ impl<'a> Judge<'a> {
         Some(Proof::at_once(reason, Some(version)))
     }
 
+    /// Checks the proofs that must hold for some time before they count. They are used when no pod
+    /// is waiting for the address.
     fn by_time(&self, case: Case<'_>, has_veto: bool) -> Option<Proof> {
         let Case {
             row, node, kubelet, ..
         } = case;
-        // Nearly every row is cleared without the pod's facts, which take the lock that ADDs need.
+        // Look up the pod lazily. Almost all allocations can be judged without it, and the lookup
+        // takes a lock that ADDs need too.
         let pod = LazyCell::new(|| {
             if row.pod.uid.as_str().is_empty() {
                 Pod::MayRun
@@ -348,7 +378,9 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// The proof's reason when a ready kubelet has another boot. Another machine ends nothing while the bind's own machine still calls.
+    /// Returns the text of the proof for the case that a ready kubelet reports a different boot ID
+    /// than the allocation. Returns `None` if that kubelet is on another machine, and the
+    /// allocation's own machine still makes CNI calls.
     fn by_other_boot(&self, case: Case<'_>) -> Option<String> {
         let Case { row, node, .. } = case;
         let name = &node.name;
@@ -364,7 +396,9 @@ impl<'a> Judge<'a> {
         is_silent.then(|| format!("another machine has become node {name}"))
     }
 
-    /// The node must be silent, because facts that lag also lack a pod that has just started.
+    /// Returns true if the address may be unassigned from the old pod's ENI. Besides the pod being
+    /// gone from Kubernetes, the agent and the kubelet must both be unresponsive. A lagging report
+    /// would also lack a pod that has just started.
     fn can_detach(&self, case: Case<'_>) -> bool {
         case.node.pool.is_some()
             && has_uid(case.row)
@@ -388,7 +422,9 @@ impl<'a> Judge<'a> {
             Lookup::NoSource | Lookup::Missing(_) => return Pod::MayRun,
         };
         if fact.uid.is_empty() || fact.uid != pod.uid.as_str() {
-            // A pod from a file on its node has two uids. So on the same node, only its own sandbox shows a successor.
+            // The reported pod has a different UID. That alone proves no replacement on the same
+            // node, because a kubelet's static pod has two UIDs. So require that the reported pod
+            // has its own sandbox, or is on another node.
             let has_sandbox = case
                 .neighbours
                 .iter()
@@ -397,7 +433,8 @@ impl<'a> Judge<'a> {
                 return Pod::Ended(version);
             }
         } else if fact.no_address {
-            // The pod had an address, so it is not on its host's network.
+            // The pod once had an address, so it does not use the host's network. Needing no
+            // address now means that it has terminated.
             return Pod::Ended(version);
         }
         if self.facts.is_past_grace_period(&fact) && fact.uid == pod.uid.as_str() {
@@ -426,7 +463,8 @@ impl<'a> Judge<'a> {
             && !self.sessions.is_locked_out(node.id)
     }
 
-    /// Whether the agent has missed a renewal that this leader would have accepted.
+    /// Returns true if the node's agent has no open session, or has missed a renewal. An agent
+    /// whose certificate the servers reject does not count, because it is still running.
     pub(crate) fn is_agent_silent(&self, node: &Node) -> bool {
         let open = self
             .rows
@@ -436,14 +474,16 @@ impl<'a> Judge<'a> {
             && !self.sessions.is_locked_out(node.id)
     }
 
-    /// Whether Kubernetes no longer hears the machine and boot that the agent spoke for. A replacement may have the node's name.
+    /// Returns true if the kubelet on the agent's machine no longer reports to Kubernetes. This
+    /// includes the case that a replacement machine or a new boot now uses the Node's name.
     fn is_kubelet_silent(&self, node: &Node) -> bool {
         self.facts.is_unreachable(node.name.small().as_str())
             || self.has_other_kubelet(node)
             || self.is_deleted(node)
     }
 
-    /// Whether the Node's kubelet is in another boot than the node's last agent.
+    /// Returns true if the Node's kubelet reports a different boot ID than the node's last agent
+    /// session.
     fn has_other_kubelet(&self, node: &Node) -> bool {
         self.rows.session(node.id).is_some_and(|session| {
             let known = Machine::of_node(node, Some(session));
@@ -451,7 +491,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Whether another machine's kubelet has taken over the Node, which nobody has deleted. Its boot is no reboot of this node.
+    /// Returns true if another machine's kubelet has taken over the same Node object. Its different
+    /// boot ID must not be mistaken for a reboot of this node.
     fn has_namesake(&self, node: &Node) -> bool {
         let Some(session) = self.rows.session(node.id) else {
             return false;
@@ -481,19 +522,20 @@ impl<'a> Judge<'a> {
         self.facts.node_matches(node.name.small().as_str(), is_met)
     }
 
-    /// Whether Kubernetes has no Node of this name any more.
+    /// Returns true if Kubernetes no longer has a Node with this name.
     pub(crate) fn is_deleted(&self, node: &Node) -> bool {
         self.facts
             .has_lost_node(node.name.small().as_str(), |name| self.is_ours(name))
     }
 
-    /// Whether a node that Kubernetes names is registered.
+    /// Returns true if the Kubernetes node with this name is registered in the ledger.
     pub(crate) fn is_ours(&self, name: &str) -> bool {
         NodeName::said(name).is_ok_and(|name| self.rows.has_node(&name))
     }
 }
 
-/// A pod from a file on its node has a hash in place of a uid, and lives on without its object.
+/// Returns true if the allocation's pod has a real Kubernetes UID. A kubelet's static pod has a
+/// hash instead, and keeps running even if its object is deleted.
 pub(crate) fn has_uid(row: &Allocation) -> bool {
     let uid = row.pod.uid.as_bytes();
     let is_hash = uid.len() == 32 && uid.iter().all(u8::is_ascii_hexdigit);

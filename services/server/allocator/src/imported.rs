@@ -1,4 +1,5 @@
-//! Makes the address of an imported virtual machine static, while its guest goes on using it. Pure.
+//! Turns the address of an imported virtual machine into a static address, while the machine keeps
+//! using it. This code does no I/O.
 
 use crate::term::LedgerView;
 use berth_domain::address::parse;
@@ -7,12 +8,13 @@ use berth_domain::id::{ClaimIdentity, ClaimName, PodName};
 use berth_domain::row::{Allocation, Policy};
 use berthd_facts::{Facts, INSTANCE, IPAM_CLAIM, Lookup, Object};
 
-/// For the history.
+/// The reason that the history records for such a claim.
 pub(crate) const REASON: &str = "the virtual machine keeps the address that it has";
-/// The network of an imported attachment whose real one is not known.
+/// The network name that an imported attachment has if its real network is unknown.
 const UNKNOWN_NETWORK: &str = "imported";
 
-/// Creates the claim with the row as its holder.
+/// Returns the command that creates a claim for the allocation's addresses. The allocation's pod
+/// then holds the claim.
 pub(crate) fn claim(row: &Allocation, name: ClaimName, policy: Policy) -> Command {
     Command::CreateClaim(CreateClaim {
         name,
@@ -23,7 +25,8 @@ pub(crate) fn claim(row: &Allocation, name: ClaimName, policy: Policy) -> Comman
     })
 }
 
-/// The claim that is due if the guest runs in this pod, and the pod names an IPAMClaim that asks for no other address.
+/// Returns the command that creates the claim for an imported pod's IPAMClaim, if that is due. The
+/// virtual machine must run in this pod, and the IPAMClaim must not ask for other addresses.
 pub(crate) fn ipam_claim(
     row: &Allocation,
     view: &LedgerView,

@@ -1,4 +1,5 @@
-//! Tells people why an address does not move, and whether it would leave a dead node. The checks are those of the verdict.
+//! Explains to users why a static address is not moving, and whether it would fail over
+//! automatically if its node died. It uses the same checks as the actual verdict.
 
 use super::overlay::{USE_TAINT, use_lease};
 use super::witnesses::{Blocker, Cause};
@@ -12,7 +13,7 @@ use berth_domain::workload::renames_pods;
 use berth_proto::v1::Failover;
 use berthd_facts::Lookup;
 
-/// A bound claim's allocation, and its node.
+/// The allocation that currently holds a claim, and its node.
 #[derive(Clone, Copy)]
 struct Holder<'a> {
     row: &'a Allocation,
@@ -20,7 +21,9 @@ struct Holder<'a> {
 }
 
 impl<'a> Judge<'a> {
-    /// The reason why a claim's address would not move by itself, as a sentence without its period. Only the leader knows it.
+    /// Returns the reason why the claim's address does not move to a waiting pod right now, as a
+    /// sentence without a final period. Returns `None` if there is no such reason, or this server
+    /// is not the leader.
     pub fn obstacle(&self, claim: &ClaimName) -> Option<String> {
         self.sessions.served_ms()?;
         let ClaimState::Bound { key, node, .. } = &self.rows.claim(claim)?.state else {
@@ -64,10 +67,12 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Whether the claim's address would leave a dead node by itself. Only the leader knows it.
+    /// Explains whether the claim's address would fail over automatically if its node died. Returns
+    /// `None` if this server is not the leader.
     pub fn failover(&self, ledger: &Ledger, claim: &ClaimName) -> Option<Failover> {
         self.sessions.served_ms()?;
-        // An egress claim's address has no holder, and its announcers need no fencing.
+        // Skip egress claims. No pod holds their address, and the nodes that announce it need no
+        // fencing.
         let claim = self.rows.claim(claim).filter(|_| !claim.is_egress())?;
         let explain = |one: &Obstacle| format!("{}; {}", one.cause, one.remedy);
         let fencing = self.check_fencing(claim, self.rows.vswitch(claim.vswitch)?);
@@ -95,7 +100,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// The nodes that keep fencing `overlay` from moving another node's address, each with a message.
+    /// Returns the nodes that prevent fencing `overlay` from failing over other nodes' addresses,
+    /// each with an explanatory message.
     pub fn failover_blockers(&self, ledger: &Ledger) -> Vec<(&'a NodeName, String)> {
         if ledger.is_recovering()
             || self.sessions.is_just_recovered()
@@ -107,7 +113,8 @@ impl<'a> Judge<'a> {
         }
         let all = self.witnesses();
         let faulty = all.blockers.len() + all.absent.len();
-        // Fewer than three nodes never had a failover.
+        // Report nothing for a cluster with fewer than three nodes, where this failover is never
+        // possible.
         if faulty == 0 || faulty + all.confirming.len() < 3 {
             return Vec::new();
         }
@@ -137,7 +144,8 @@ impl<'a> Judge<'a> {
         found
     }
 
-    /// False for what a restart of an agent, a change of leader or a machine's shutdown causes for some seconds.
+    /// Returns true if the node blocks failover for a lasting reason. Returns false for the brief
+    /// conditions that an agent's restart, a change of leader or a machine's shutdown causes.
     fn is_lasting(&self, blocker: &Blocker<'_>) -> bool {
         let node = blocker.node;
         let session = self
@@ -160,7 +168,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// The node of the claim's holder, if fencing `overlay` covers its address.
+    /// Returns the node of the pod that holds the claim, if fencing `overlay` applies to its
+    /// address.
     fn covered_node(&self, claim: &Claim) -> Option<NodeId> {
         let vswitch = self
             .rows
@@ -181,7 +190,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// The proof that would come by itself, in words. A claim without a holder is judged as if a healthy node had it.
+    /// Describes the event that would automatically prove the old pod to be cut off, or returns the
+    /// obstacle to that. A claim that no pod holds is evaluated as if it were on a healthy node.
     fn check_fencing(&self, claim: &Claim, vswitch: &VSwitch) -> Result<&'static str, Obstacle> {
         let holder = self.holder(claim);
         match vswitch.fencing() {
@@ -247,7 +257,8 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// When another pod would wait for the address while Kubernetes still lists the old one, in words.
+    /// Describes when a replacement pod would start waiting for the address, even though Kubernetes
+    /// still lists the old pod. Returns an obstacle if no such pod would come.
     fn check_successor(
         &self,
         claim: &Claim,

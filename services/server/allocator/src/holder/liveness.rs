@@ -1,5 +1,6 @@
-//! Signs that a silent node's machine still runs. They outweigh Kubernetes, because a hung machine's Node is often deleted or tainted
-//! before anybody has switched it off.
+//! Detects whether the machine of an unresponsive node is still running. Such signs of life
+//! override Kubernetes, because a hung machine's Node is often deleted or tainted before the
+//! machine is switched off.
 
 use super::{Case, Judge};
 use crate::sessions::ProbeTarget;
@@ -13,7 +14,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 impl<'a> Judge<'a> {
-    /// The nodes that the others are to probe.
+    /// Returns the nodes whose agents are unresponsive, which the other nodes should probe.
     pub(crate) fn silent_nodes(&self) -> Vec<ProbeTarget> {
         let reachable = self.real_nodes().filter(|node| address(node).is_some());
         let (silent, heard): (Vec<&Node>, Vec<&Node>) =
@@ -26,7 +27,8 @@ impl<'a> Judge<'a> {
         silent.into_iter().map(target).collect()
     }
 
-    /// Whether the holder may still use its addresses, although its agent has no session.
+    /// Returns true if the old pod may still be using its addresses, although its node's agent has
+    /// no session.
     pub(super) fn may_still_send(&self, case: Case<'_>) -> bool {
         let Case { row, node, .. } = case;
         let is_heard = matches!(case.kubelet, Kubelet::There { is_ready: true, boot } if *boot == *row.boot.as_str());
@@ -47,13 +49,15 @@ impl<'a> Judge<'a> {
         self.may_be_on(node)
     }
 
-    /// Whether a silent node must stay known, so that it is probed. One without pods may go, as after `kubeadm reset`.
+    /// Returns true if an unresponsive node may still run pods, and so must stay registered to be
+    /// probed. A node without pods may be removed, for example after `kubeadm reset`.
     pub fn may_have_live_pods(&self, ledger: &Ledger, node: &Node) -> bool {
         let has_pods = ledger.node_allocations(node.id).next().is_some();
         (has_pods || !node.fences.binds.is_empty()) && self.may_be_on(node)
     }
 
-    /// Whether the node's machine answers probes, or nobody has had the time to try.
+    /// Returns true if the node's machine answers probes, or the other nodes have not had time to
+    /// probe it yet.
     fn may_be_on(&self, node: &Node) -> bool {
         let may_answer =
             self.sessions.answers_probes(&node.name) || self.sessions.awaits_probes(&node.name);
@@ -64,13 +68,15 @@ impl<'a> Judge<'a> {
         self.sessions.answers_probes(&node.name) && !self.has_heir(node)
     }
 
-    /// Whether a kubelet in another boot has the node's name and address. Then it is that one's machine that answers.
+    /// Returns true if a kubelet with a different boot ID now uses the node's name and IP address.
+    /// Answers to probes then come from that replacement.
     fn has_heir(&self, node: &Node) -> bool {
         let addresses = self.facts.node_addresses(&node.name.small());
         address(node).is_some_and(|own| addresses.contains(&own)) && self.has_other_kubelet(node)
     }
 
-    /// The nodes that still run although they have lost a static address that nothing fences, each with a message.
+    /// Returns the nodes that are still running although one of their static addresses was taken
+    /// away without fencing. Each comes with a warning message.
     pub fn former_holders(&self) -> Vec<(&'a NodeName, String)> {
         let mut found = Vec::new();
         for node in self.real_nodes() {

@@ -1,6 +1,8 @@
-//! The conditions of fencing `overlay`. Each error names one that is not met.
+//! Checks the conditions for fencing `overlay`, in which the other nodes drop an old pod's packets
+//! so that its address can move. Each error names a condition that is not met.
 //!
-//! Only the confirmations make a move safe. The other conditions keep a pod from being cut off before Kubernetes has given it up.
+//! Only the other nodes' confirmations make the move safe. The remaining conditions keep a pod from
+//! being cut off before Kubernetes has given up on it.
 
 use super::witnesses::tunnel_address;
 use super::{Case, Judge, Obstacle, Pod, Proof, Verdict, has_uid};
@@ -83,7 +85,8 @@ impl Judge<'_> {
         Ok(Verdict::Gone(Proof::at_once(reason, Some(version))))
     }
 
-    /// The conditions that hold for every holder of the vSwitch's addresses.
+    /// Checks the conditions for fencing `overlay` that depend only on the cluster and the vSwitch,
+    /// and not on a particular pod.
     pub(super) fn check_network(
         &self,
         cluster: &ClusterName,
@@ -98,7 +101,9 @@ impl Judge<'_> {
         check_vswitch(vswitch)
     }
 
-    /// The node's own report counts too, because a cut-off node keeps the settings that it last heard.
+    /// Checks whether fencing `overlay` can cut off this allocation. Besides the vSwitch's
+    /// settings, this checks what the node itself reported, because a disconnected node keeps using
+    /// the last settings that it received.
     pub(super) fn check_address(
         &self,
         row: &Allocation,
@@ -128,7 +133,8 @@ impl Judge<'_> {
 
 pub(super) const USE_TAINT: &str = "when a node has died, switch it off and give it the taint node.kubernetes.io/out-of-service, or delete its Node";
 
-/// Says so if a vSwitch's settings rule out the automatic failover that its fencing stands for.
+/// Returns a warning if the vSwitch uses fencing `overlay`, but its other settings make automatic
+/// failover impossible.
 pub fn failover_warning(vswitch: &VSwitch) -> Option<String> {
     let Obstacle { cause, remedy } = check_vswitch(vswitch).err()?;
     (vswitch.fencing() == Fencing::Overlay).then(|| {

@@ -1,4 +1,4 @@
-//! Lets the judge read the ledger, or the actors' view of it.
+//! A trait that lets `Judge` read either the ledger or the actors' view of it.
 
 use crate::term::LedgerView;
 use berth_domain::Ledger;
@@ -7,13 +7,13 @@ use berth_domain::row::{Allocation, Claim, Fencing, Node, Session, VSwitch};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The rows that a verdict depends on.
+/// Read access to the ledger rows that are needed to decide whether a pod is gone.
 pub trait Rows {
     fn node(&self, id: NodeId) -> Option<&Arc<Node>>;
     fn has_node(&self, name: &NodeName) -> bool;
     fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
     fn session(&self, node: NodeId) -> Option<&Arc<Session>>;
-    /// Whether a recovery has ended the node's last session.
+    /// Returns true if the node had an agent session that was dropped by a recovery.
     fn has_lost_session(&self, node: NodeId) -> bool;
     fn has_lease_fencing(&self, address: IpAddr) -> bool;
     fn vswitch(&self, id: VSwitchId) -> Option<&Arc<VSwitch>>;

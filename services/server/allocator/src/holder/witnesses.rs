@@ -1,4 +1,5 @@
-//! Sorts the nodes for fencing `overlay`: each one confirms fences, is off, or blocks the failover of all others.
+//! Classifies the nodes for fencing `overlay`. Each node either confirms that it drops a fenced
+//! pod's packets, is switched off, or blocks the failover of all other nodes.
 
 use super::{Judge, Obstacle};
 use crate::sessions::FenceReport;
@@ -14,17 +15,19 @@ use std::sync::Arc;
 pub(super) struct Witnesses<'a> {
     pub confirming: Vec<Witness<'a>>,
     pub blockers: Vec<Blocker<'a>>,
-    /// The nodes that answer nobody, and may return. They count against the majority.
+    /// The nodes that are unreachable, but may come back. They count towards the total of which a
+    /// majority must confirm.
     pub absent: Vec<&'a Node>,
 }
 
-/// A node that the leader hears, and that must confirm every fence.
+/// A node whose agent is reporting to the leader. It must confirm that it drops a fenced pod's
+/// packets before the address can move.
 pub(super) struct Witness<'a> {
     pub node: &'a Node,
     pub report: Arc<FenceReport>,
 }
 
-/// A node that may hear an old pod, and confirms nothing.
+/// A node that might still receive an old pod's packets, but cannot confirm that it drops them.
 pub(super) struct Blocker<'a> {
     pub node: &'a Node,
     pub cause: Cause<'a>,
@@ -59,12 +62,14 @@ impl<'a> Judge<'a> {
                 Err(cause) => found.blockers.push(Blocker { node, cause }),
             }
         }
-        // Among silent nodes with one address, the replacement has the newest session.
+        // Handle the newest sessions first. If several unresponsive nodes have the same IP address,
+        // the one with the newest session has replaced the others.
         silent.sort_by_key(|node| Reverse(self.rows.session(node.id).map(|row| row.epoch)));
         for node in silent {
             let cause = match tunnel_address(node) {
                 _ if !self.is_kubelet_silent(node) => Some(Cause::NoAgent),
-                // A replacement has the node's address, so it answers the probes and gets the node's packets.
+                // Skip a node whose IP address a replacement now has. The replacement answers the
+                // probes, and receives the packets for that address.
                 Some(address) if !in_use.insert(address) => continue,
                 Some(_) if !planted::has(Planted::ProbesIgnored) => found.sign_of_life(node),
                 _ => None,
@@ -107,7 +112,8 @@ impl<'a> Judge<'a> {
 }
 
 impl<'a> Witnesses<'a> {
-    /// Whether the other nodes can fence this one, now or once it has died.
+    /// Checks that the other nodes can fence the node `holder`, now or after it dies. No other node
+    /// may block that, and a majority of all nodes must be able to confirm it.
     pub fn check_without(&self, holder: NodeId) -> Result<(), Obstacle> {
         if let Some(blocker) = self.blockers.iter().find(|one| one.node.id != holder) {
             return Err(blocker.obstacle());
@@ -134,7 +140,8 @@ impl<'a> Witnesses<'a> {
         Err(Obstacle::new(cause, remedy))
     }
 
-    /// None if every witness has probed the node in vain.
+    /// Returns the reason why the node may still be running, or `None` if every confirming node has
+    /// probed it without an answer.
     fn sign_of_life(&self, node: &Node) -> Option<Cause<'a>> {
         self.confirming.iter().find_map(|witness| {
             match witness.report.probes.get(node.name.as_str()) {

@@ -1,4 +1,8 @@
-//! The IpAllocator: a thin shell around [`IpAllocatorState`].
+//! The `IpAllocator` actor, which hands out one vSwitch's free addresses.
+//!
+//! The actor is a thin shell around [`IpAllocatorState`], which has the logic and does no I/O.
+//! During an ADD, the node's `EniManager` sends an [`Ask`], and this actor replies with addresses
+//! that it has reserved for that node.
 
 use super::message::{Changed, CreateClaim, NodeEnded, VSwitchSnapshot};
 use super::state::{Effect, IpAllocatorState, Observation, Tag};
@@ -17,10 +21,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use tracing::Span;
 
-/// After the raft thread had no time.
+/// The delay before the vSwitch's addresses are requested again, if the raft thread was too busy to
+/// read them.
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
 
-/// Hands out one vSwitch's free addresses.
+/// The actor that hands out one vSwitch's free addresses to nodes and claims.
 #[derive(Debug)]
 pub struct IpAllocator {
     state: IpAllocatorState,
@@ -29,13 +34,16 @@ pub struct IpAllocator {
     wake: OneTimer,
 }
 
-/// The term or the vSwitch is over.
+/// Stops the actor, because the leader's term has ended or the vSwitch was deleted. Waiting
+/// requests fail with the given error.
 #[derive(Clone, Debug)]
 pub struct End(pub Failure);
 
-/// Whether this node gives some back.
+/// A node's answer to a request to release warm (pre-allocated) addresses. The flag is true if it
+/// is releasing any.
 struct Taken(NodeId, bool);
 
+/// The result of a proposal to the ledger. `tag` identifies what the proposal was for.
 struct Answered {
     tag: Tag,
     committed: Committed,
@@ -44,7 +52,8 @@ struct Answered {
 // === impl IpAllocator ===
 
 impl IpAllocator {
-    /// Loads its addresses from the ledger. Requests wait meanwhile.
+    /// Creates the actor for a vSwitch. Once started, it loads the vSwitch's addresses from the
+    /// ledger, and queues requests until then.
     pub fn new(row: Arc<VSwitch>, term: Rc<Term>) -> Self {
         Self {
             id: row.id,
@@ -54,6 +63,8 @@ impl IpAllocator {
         }
     }
 
+    /// Requests a snapshot of the vSwitch's addresses. It is built on another thread, and arrives
+    /// as a message.
     fn load(&mut self, context: &mut Context<Self>) {
         let address = context.address();
         let reply = Reply::call(move |snapshot: Result<VSwitchSnapshot, Unanswered>| {
@@ -63,7 +74,8 @@ impl IpAllocator {
         ledger.read_frozen(reply, move |ledger, _| VSwitchSnapshot::of(ledger, id));
     }
 
-    /// A vSwitch in which Berth has no ENI yet may be full of others' addresses.
+    /// Starts a scan for addresses that other cloud resources use, if Berth has no ENI in this
+    /// vSwitch yet. Such a vSwitch may be full of them, so requests wait briefly for the result.
     fn survey_if_unused(&mut self, now_ms: u64) {
         if self.term.makes_enis.get()
             && self.state.take_survey_turn(now_ms)
@@ -80,6 +92,9 @@ impl IpAllocator {
         }
     }
 
+    /// Runs `work` on the state, and then performs the effects that it produced. Beforehand, it
+    /// passes the addresses to avoid to the state. Afterwards, it publishes the number of free
+    /// addresses to the other actors.
     fn work(
         &mut self,
         context: &mut Context<Self>,
@@ -109,7 +124,8 @@ impl IpAllocator {
                         address.deliver(Answered { tag, committed });
                     });
                     let span = Span::none();
-                    // Few of them, and each for many waiting requests: not to be refused for a full mailbox.
+                    // Use `deliver`, so that a full mailbox cannot reject the proposal. There are
+                    // few such proposals, and many requests may be waiting for each.
                     self.term.journal.deliver(Propose {
                         proposal,
                         span,
@@ -127,7 +143,8 @@ impl IpAllocator {
         }
     }
 
-    /// A node in a pool gives back through the cloud; from others it is a command.
+    /// Reclaims warm (pre-allocated) addresses from a node. A node in a pool is asked to unassign
+    /// them in the cloud. For any other node, a ledger command is enough.
     fn take(
         &mut self,
         node: NodeId,
@@ -231,7 +248,8 @@ impl Handler<NodeEnded> for IpAllocator {
 
 impl Handler<Changed> for IpAllocator {
     fn handle(&mut self, Changed(changes): Changed, context: &mut Context<Self>) {
-        // Other addresses than those that were loaded.
+        // Reload the addresses if the vSwitch itself was edited, because its set of addresses may
+        // have changed.
         let is_set = |(_, change): &Dated| {
             matches!(
                 change,

@@ -1,4 +1,5 @@
-//! The router's messages to an IpAllocator.
+//! The messages that the router sends to an `IpAllocator`, and the snapshot that it loads from the
+//! ledger.
 
 use berth_actors::Reply;
 use berth_domain::Ledger;
@@ -9,50 +10,53 @@ use berthd_replica::feed::Dated;
 use berthd_replica::journal::Committed;
 use std::net::IpAddr;
 
-/// An ENI manager has stopped, so its unused promises are free again.
+/// Reports that a node's `EniManager` has stopped, so that the unused addresses reserved for that
+/// node are free again.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeEnded(pub NodeId);
 
-/// A claim without addresses: they are chosen here.
+/// Asks the `IpAllocator` to choose the addresses for a new claim, and then to propose the claim.
 #[derive(Debug)]
 pub struct CreateClaim {
-    /// A `CreateClaim` without addresses in this vSwitch.
+    /// The proposal, whose command is a `CreateClaim` in this vSwitch without addresses.
     pub proposal: Proposal,
-    /// Then nobody waits any more; monotonic, ms.
+    /// The monotonic time, in ms, after which the caller no longer waits.
     pub give_up_at_ms: u64,
     pub reply: Reply<Committed>,
 }
 
-/// Applied changes of this vSwitch's addresses and row, in order.
+/// Delivers the applied ledger changes to this vSwitch and its addresses, in order.
 #[derive(Clone, Debug)]
 pub struct Changed(pub Vec<Dated>);
 
-/// Take a warm address back from its node, and keep it from everybody else until it is given back.
+/// Takes a warm (pre-allocated) address back from its node, because it was explicitly requested.
+/// The address is then kept from other requests until it is used or returned.
 #[derive(Debug)]
 pub struct TakeBack {
     /// The vSwitch that the address belongs to.
     pub vswitch: VSwitchId,
-    /// Where it is warm.
+    /// The node on which the address is pre-allocated.
     pub node: NodeId,
-    /// The warm address to take back.
+    /// The address to take back.
     pub address: IpAddr,
-    /// Told whether it is back.
+    /// Receives true if the address was taken back.
     pub reply: Reply<bool>,
 }
 
-/// The pool as the ledger has it at a revision; none if the vSwitch is gone.
+/// A copy of a vSwitch's addresses in the ledger, from which its `IpAllocator` starts.
 #[derive(Clone, Debug)]
 pub struct VSwitchSnapshot {
-    /// Its addresses.
+    /// The vSwitch's addresses, or `None` if the vSwitch no longer exists.
     pub pool: Option<VSwitchPool>,
-    /// As of.
+    /// The ledger revision at which the snapshot was taken.
     pub revision: Revision,
 }
 
 // === impl VSwitchSnapshot ===
 
 impl VSwitchSnapshot {
-    /// There may be a million addresses.
+    /// Copies the vSwitch's addresses from the ledger. This can be slow, because there may be a
+    /// million of them.
     pub fn of(ledger: &Ledger, id: VSwitchId) -> Self {
         Self {
             pool: VSwitchPool::new(ledger, id),

@@ -1,6 +1,8 @@
-//! The IpAllocator's state.
+//! The state of a vSwitch's `IpAllocator`: its free addresses, the addresses promised (reserved) to
+//! nodes, and the queue of waiting requests. The `serve` submodule answers those requests.
 //!
-//! Pure: time comes in with each call, and what is to be done goes out through [`Effect`].
+//! This code does no I/O. Its methods take the time as an argument, and return the actions to
+//! perform as [`Effect`]s.
 
 mod deferred;
 mod foreign;
@@ -27,57 +29,69 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Rows of one housekeeping step: as many as an entry has commands, so that it takes about as long.
+/// The maximum number of rows that one `Expire` command processes. It equals the number of commands
+/// in a raft entry, so that applying it takes about as long as a full entry.
 pub(crate) const EXPIRE_ROWS: u32 = 512;
-/// Warm addresses taken back at once at least: a dry vSwitch has a next pod, too.
+/// The minimum number of warm (pre-allocated) addresses that are reclaimed at once. An exhausted
+/// vSwitch will soon need addresses for further pods.
 const RECLAIM_BATCH: u32 = 4;
-/// At most: what one command takes, if all have both families.
+/// The maximum number of address sets that are reclaimed at once. This many fit into one command,
+/// even with both IP families.
 const RECLAIM_MAX: u32 = (ADDRESSES_MAX / 2) as u32;
-/// Choices that the ledger may refuse before the caller is told to come again.
+/// How many times the ledger may reject the addresses chosen for a claim before the caller gets the
+/// error.
 const REFUSED_MAX: u32 = 3;
-/// After a step that brought nothing, so that a wrong view cannot make a busy loop.
+/// The pause after an attempt to free addresses that yielded none. It prevents a busy loop if the
+/// actor's view is out of date.
 const LOOK_AGAIN_AFTER_MS: u64 = 100;
-/// What a node gives back through the cloud is waited for so long: a whole ENI takes up to 17 s.
+/// How long the vSwitch waits for addresses that a node is releasing in the cloud. Removing a whole
+/// ENI takes up to 17 s.
 const YIELD_MS: u64 = 30_000;
-/// A node that gave nothing back is passed over for so long: others have some, too.
+/// How long a node that released no addresses is skipped, so that other nodes are asked instead.
 const KEEPS_MS: u64 = 2_000;
 
+/// An action that [`IpAllocatorState`] needs its actor to perform.
 #[derive(Debug)]
 pub enum Effect {
-    /// Give this to the journal and bring back what came of it.
+    /// Proposes a command to the ledger. The result must be passed to
+    /// [`IpAllocatorState::on_committed`].
     Propose {
-        /// The command.
+        /// The command to propose.
         proposal: Proposal,
-        /// Comes back with the answer.
+        /// Identifies the proposal when its result is passed back.
         tag: Tag,
     },
-    /// Take these warm addresses back from their node, and call [`IpAllocatorState::on_taken`] with what came of it.
+    /// Reclaims these warm (pre-allocated) addresses from their node. For a node in a pool, its
+    /// answer must be passed to [`IpAllocatorState::on_taken`].
     Take {
         node: NodeId,
-        /// Of each family that is lacking.
+        /// The addresses to reclaim, from each IP family that has run out.
         addresses: Vec<IpAddr>,
-        /// So many pods wait for these; the rest is for the next ones.
+        /// The number of pods that are waiting for these addresses. Any further addresses are for
+        /// later pods.
         pods: u32,
     },
-    /// Call [`IpAllocatorState::on_wake`] at that monotonic time.
+    /// Calls [`IpAllocatorState::on_wake`] at this monotonic time.
     WakeAt(u64),
 }
 
-/// Names a proposal to its answer.
+/// Identifies what a proposal was for, so that its result can be routed back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tag {
-    /// Addresses that have cooled.
+    /// The proposal frees addresses whose cooling period has ended.
     Expire,
-    /// Warm addresses of some node.
+    /// The proposal frees a node's warm (pre-allocated) addresses.
     Reclaim,
-    /// Free addresses whose rows go.
+    /// The proposal deletes the ledger rows of free addresses.
     Forget,
-    /// A claim, by number.
+    /// The proposal creates a claim. The number is its key in `claims`.
     Claim(u64),
-    /// One warm address that somebody asks for by name, by number.
+    /// The proposal frees one warm (pre-allocated) address that was explicitly requested. The
+    /// number is its key in `taking_back`.
     TakeBack(u64),
 }
 
+/// One vSwitch's free and reserved addresses, and the requests that are waiting for addresses.
 #[derive(Debug)]
 pub struct IpAllocatorState {
     row: Arc<VSwitch>,
@@ -85,38 +99,44 @@ pub struct IpAllocatorState {
     deferred: Deferred,
     foreign: foreign::Avoidance,
     forgetting: forget::Forgetting,
-    /// What each node was promised and has neither taken nor given back.
+    /// The addresses that are reserved for each node, and that it has neither used nor returned
+    /// yet.
     promised: BTreeMap<NodeId, BTreeSet<IpAddr>>,
     clock: LedgerClock,
-    /// Who waits, the first first.
+    /// The requests that are waiting for addresses, oldest first.
     queue: VecDeque<Waiting>,
-    /// Claims whose command is in the journal.
+    /// The new claims that have been proposed to the ledger, by proposal number.
     claims: BTreeMap<u64, Claiming>,
-    /// Warm addresses that are taken back for somebody.
+    /// The explicitly requested warm addresses that are being taken back from their nodes, by
+    /// proposal number.
     taking_back: BTreeMap<u64, TakeBack>,
     number: u64,
     expiring: bool,
-    /// On their way back to the pool.
+    /// The warm (pre-allocated) addresses that are being reclaimed from nodes.
     reclaiming: Vec<IpAddr>,
-    /// Nodes that have not answered for theirs yet.
+    /// The number of nodes that have not yet answered a request to release addresses.
     asked: usize,
-    /// Nodes that gave nothing back, and until when they are passed over.
+    /// The nodes that recently released no addresses, each with the time until which it is skipped.
     keeping: BTreeMap<NodeId, u64>,
-    /// No relief is asked for before this time, because the last brought nothing.
+    /// The time before which no new attempt is made to free addresses, because the last one has
+    /// yielded none so far.
     rest_until_ms: u64,
-    /// Until then nobody else is asked to give back.
+    /// The time until which no further node is asked to release addresses, while earlier ones are
+    /// still being unassigned in the cloud.
     yielded_until_ms: u64,
 }
 
-/// The addresses, once they are loaded from the ledger.
+/// The vSwitch's addresses, which must first be loaded from the ledger.
 #[derive(Debug)]
 enum Pool {
-    /// On their way; what changes meanwhile is kept.
+    /// The addresses are being loaded. The list has the ledger changes that have arrived meanwhile.
     Loading(Vec<Dated>),
-    /// In step with what was applied; older changes are in it already.
+    /// The addresses are loaded, and are updated with every change. Changes up to the given
+    /// revision were already in the snapshot.
     Ready(Box<VSwitchPool>, Revision),
 }
 
+/// A request for addresses that is waiting to be served.
 #[derive(Debug)]
 struct Waiting {
     families: Families,
@@ -147,16 +167,17 @@ struct Claiming {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// Who waits for addresses.
+    /// The number of requests that are waiting for addresses.
     pub waiting: usize,
-    /// Promised and not taken yet.
+    /// The number of addresses that are reserved, but not yet in use.
     pub promised: usize,
 }
 
 // === impl IpAllocatorState ===
 
 impl IpAllocatorState {
-    /// Waits for its addresses: see [`IpAllocatorState::on_loaded`].
+    /// Creates the state. It serves no request until [`IpAllocatorState::on_loaded`] provides the
+    /// vSwitch's addresses.
     pub fn new(row: Arc<VSwitch>, clock: LedgerClock) -> Self {
         Self {
             row,
@@ -179,7 +200,7 @@ impl IpAllocatorState {
         }
     }
 
-    /// A node needs addresses.
+    /// Queues a node's request for free addresses, and serves it right away if possible.
     pub(crate) fn on_ask(&mut self, ask: Ask, now_ms: u64, out: &mut Vec<Effect>) {
         self.queue.push_back(Waiting {
             families: ask.families,
@@ -195,7 +216,7 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// A claim needs addresses.
+    /// Queues a request to choose addresses for a new claim, and serves it right away if possible.
     pub(crate) fn on_claim(&mut self, create: CreateClaim, now_ms: u64, out: &mut Vec<Effect>) {
         self.enqueue_claim(Claiming {
             proposal: create.proposal,
@@ -207,7 +228,8 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// Somebody asks by name for an address that is warm on a node.
+    /// Proposes to free an address that is warm (pre-allocated) on a node, because it was
+    /// explicitly requested.
     pub(crate) fn on_take_back(&mut self, take: TakeBack, out: &mut Vec<Effect>) {
         let reclaim = Reclaim {
             vswitch: self.row.id,
@@ -220,7 +242,8 @@ impl IpAllocatorState {
         self.propose(Command::Reclaim(reclaim), tag, out);
     }
 
-    /// Which of those that are taken back are free by these changes.
+    /// Returns those addresses that are being taken back from nodes, and that these changes have
+    /// freed.
     fn taken_back(&self, changes: &[Dated]) -> Vec<IpAddr> {
         if self.taking_back.is_empty() {
             return Vec::new();
@@ -240,7 +263,8 @@ impl IpAllocatorState {
         freed.filter(wanted).collect()
     }
 
-    /// From the moment at which it is free it is nobody else's.
+    /// Reserves an address that was just taken back from its node, so that no other request gets
+    /// it.
     fn keep_taken_back(&mut self, address: IpAddr) {
         let is_kept = match &mut self.pool {
             Pool::Ready(pool, _) => pool.promise(address),
@@ -261,7 +285,8 @@ impl IpAllocatorState {
         });
     }
 
-    /// Promised addresses come back.
+    /// Makes reserved addresses that a node did not use available again, and serves waiting
+    /// requests with them.
     pub(crate) fn on_give_back(
         &mut self,
         node: NodeId,
@@ -270,7 +295,8 @@ impl IpAllocatorState {
         out: &mut Vec<Effect>,
     ) {
         if node == NO_NODE {
-            // Whoever asked for it has given up before it was back.
+            // Cancel any pending take-back of these addresses. Its requester gave up before the
+            // address was freed.
             let wanted = |take: &TakeBack| !addresses.contains(&take.address);
             self.taking_back.retain(|_, take| wanted(take));
         }
@@ -278,9 +304,10 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// A node's actor has ended.
+    /// Frees all addresses that are reserved for a node, because the node's actor has ended.
     pub(crate) fn on_node_ended(&mut self, node: NodeId, now_ms: u64, out: &mut Vec<Effect>) {
-        // What it still waits for nobody would take, nor give back.
+        // Drop the node's waiting requests. Addresses granted to them would never be used or
+        // returned.
         self.queue.retain(|waiting| waiting.node() != node);
         let left: Vec<IpAddr> = self.promised.remove(&node).into_iter().flatten().collect();
         self.give_back(node, &left);
@@ -298,7 +325,7 @@ impl IpAllocatorState {
         }
     }
 
-    /// Applied changes of this vSwitch.
+    /// Applies ledger changes to this vSwitch and its addresses, and then serves waiting requests.
     pub(crate) fn on_changed(&mut self, changes: Vec<Dated>, now_ms: u64, out: &mut Vec<Effect>) {
         for (_, change) in &changes {
             match change {
@@ -306,7 +333,9 @@ impl IpAllocatorState {
                     after: Some(row), ..
                 } => self.row = Arc::clone(row),
                 Change::Address { address, .. } => {
-                    // Nodes without promises go, or every change would visit every node.
+                    // The ledger now has a new state for the address, which ends its reservation.
+                    // Also remove nodes without reservations, or every change would have to visit
+                    // every node.
                     self.promised.retain(|_, promised| {
                         promised.remove(address);
                         !promised.is_empty()
@@ -328,7 +357,9 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// What was loaded from the ledger, brought up to date. What is promised stays promised. False if the vSwitch is gone.
+    /// Installs a snapshot of the vSwitch's addresses, and replays the changes that arrived while
+    /// it was loading. Existing reservations are kept. Returns false if the vSwitch no longer
+    /// exists.
     pub(crate) fn on_loaded(
         &mut self,
         snapshot: VSwitchSnapshot,
@@ -342,7 +373,8 @@ impl IpAllocatorState {
             let kept = feed::later(std::mem::take(kept), snapshot.revision);
             kept.iter().for_each(|change| pool.observe(change));
             for address in self.promised.values().flatten() {
-                // One that cannot be promised is in use by now, and so no promise.
+                // Ignore a failure. It means that the address is in use by now, and needs no
+                // reservation.
                 pool.promise(*address);
             }
             self.pool = Pool::Ready(Box::new(pool), snapshot.revision);
@@ -351,7 +383,9 @@ impl IpAllocatorState {
         true
     }
 
-    /// The view was wrong several times: whoever comes now waits until it is loaded anew. False if that is under way.
+    /// Discards the loaded addresses, for example because choices from them were repeatedly
+    /// rejected. Requests wait until the caller has loaded them again. Returns false if a load is
+    /// already in progress.
     pub fn reload(&mut self) -> bool {
         let is_ready = matches!(self.pool, Pool::Ready(..));
         if is_ready {
@@ -362,7 +396,8 @@ impl IpAllocatorState {
         is_ready
     }
 
-    /// Whether a node in a pool gives some of its warm addresses back. They come through the cloud, which takes a while.
+    /// Handles a pool node's answer to a request to release warm (pre-allocated) addresses. `some`
+    /// is true if it is releasing any. They must be unassigned in the cloud, which takes a while.
     pub(crate) fn on_taken(
         &mut self,
         node: NodeId,
@@ -373,7 +408,8 @@ impl IpAllocatorState {
         self.reclaimed();
         if some {
             self.yielded_until_ms = now_ms + YIELD_MS;
-            // That they are on their way is seen once their jobs are begun; until then it would be asked for more.
+            // Pause briefly. The release becomes visible only once the node's cloud jobs have
+            // started, and until then more addresses would be reclaimed than needed.
             self.rest_until_ms = now_ms + LOOK_AGAIN_AFTER_MS;
         } else {
             self.keeping.insert(node, now_ms + KEEPS_MS);
@@ -381,7 +417,8 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// The command that takes a node's warm addresses back where no cloud is in between.
+    /// Proposes the command that frees a node's warm (pre-allocated) addresses. This is for nodes
+    /// without ENIs, where no cloud call is needed.
     pub(crate) fn reclaim_of(
         &mut self,
         node: NodeId,
@@ -397,12 +434,12 @@ impl IpAllocatorState {
         self.propose(Command::Reclaim(reclaim), Tag::Reclaim, out);
     }
 
-    /// A time has come.
+    /// Handles a timer by trying to serve the waiting requests again.
     pub(crate) fn on_wake(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         self.serve(now_ms, out);
     }
 
-    /// What the journal says of a proposal.
+    /// Handles the result of a proposal, according to what the proposal was for.
     pub(crate) fn on_committed(
         &mut self,
         tag: Tag,
@@ -442,7 +479,9 @@ impl IpAllocatorState {
             return;
         };
         let taken = match &committed {
-            // The feed settles what was taken; where that is not known the term is over.
+            // Keep the reservation if the claim was created, because the resulting ledger change
+            // ends it. Also keep it if the outcome is unknown, because the leader's term is then
+            // over anyway.
             Ok(Answer { result: Ok(_), .. }) => return claiming.reply.answer(committed),
             Err(failure) if !failure.is_certain() => return claiming.reply.answer(committed),
             Ok(Answer {
@@ -464,14 +503,15 @@ impl IpAllocatorState {
         self.serve(now_ms, out);
     }
 
-    /// The term is over: whoever waits is told.
+    /// Fails all waiting requests, because the leader's term has ended or the vSwitch was deleted.
     pub fn end(&mut self, failure: &Failure) {
         for waiting in self.queue.drain(..) {
             waiting.refuse(failure.clone());
         }
     }
 
-    /// Complete sets that can be promised now; none while it is loaded.
+    /// Returns how many more pods could get addresses right now, with one address per IP family.
+    /// Returns `None` while the addresses are being loaded.
     pub fn free_sets(&self) -> Option<u64> {
         let Pool::Ready(pool, _) = &self.pool else {
             return None;
@@ -491,7 +531,7 @@ impl IpAllocatorState {
 // === impl Waiting ===
 
 impl Waiting {
-    /// A claim stands on no node.
+    /// Returns the node for which the addresses are reserved, or `NO_NODE` for a claim.
     fn node(&self) -> NodeId {
         match &self.who {
             Requester::Node { node, .. } => *node,

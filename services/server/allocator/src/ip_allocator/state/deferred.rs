@@ -1,6 +1,9 @@
-//! Free addresses that are handed out last, because a node still admits them with their former holders' NetworkPolicy rights.
+//! Defers the use of "stale peers": free addresses that some node's NetworkPolicy rules still
+//! associate with their previous pod. They are handed out last, because a new pod would inherit
+//! that pod's access.
 //!
-//! They are set aside as promises when their turn comes. So each is passed over once, however many ADDs follow.
+//! When such an address comes up in the pool, it is reserved and set aside here. It is therefore
+//! skipped only once, however many ADDs follow.
 
 use super::Waiting;
 use berth_domain::address::{AddressRange, Family};
@@ -13,14 +16,16 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     stale_peers: Option<Arc<HashSet<IpAddr>>>,
-    /// For each family, by place: the longest free first.
+    /// The deferred addresses of each IP family, keyed by a sequence number. The address that has
+    /// been free the longest comes first.
     queues: [BTreeMap<u64, IpAddr>; 2],
     places: BTreeMap<IpAddr, u64>,
     last_place: u64,
 }
 
 impl Deferred {
-    /// Gives the pool back what is not among them.
+    /// Replaces the set of addresses that must be deferred. Deferred addresses that are no longer
+    /// in the set are returned to the pool.
     pub fn set_stale_peers(
         &mut self,
         stale_peers: Option<Arc<HashSet<IpAddr>>>,
@@ -42,7 +47,8 @@ impl Deferred {
         }
     }
 
-    /// Gives the pool an applied change. A pod may have asked for a deferred address by name.
+    /// Applies a ledger change to the pool, and stops deferring the changed address. A pod may have
+    /// requested a deferred address explicitly.
     pub fn observe(&mut self, pool: &mut VSwitchPool, change: &Change) {
         pool.observe(change);
         if let Change::Address { address, .. } = change {
@@ -56,18 +62,21 @@ impl Deferred {
         }
     }
 
-    /// The pool is gone, with its promises.
+    /// Forgets all deferred addresses. Call this when the pool is discarded, which also drops their
+    /// reservations.
     pub fn clear(&mut self) {
         (self.queues, self.places) = Default::default();
     }
 
-    /// The pool's, together with the deferred ones.
+    /// Returns the number of complete address sets that are free, counting both the pool's
+    /// addresses and the deferred ones.
     pub fn free_sets(&self, pool: &VSwitchPool, families: Families) -> u128 {
         let free = |family| pool.available(family) + self.queues[family as usize].len() as u128;
         families.iter().map(free).min().unwrap_or(0)
     }
 
-    /// Address sets without a stale peer.
+    /// Takes address sets for a request from the pool. It skips and sets aside any address that
+    /// NetworkPolicy rules still associate with a previous pod.
     pub(crate) fn take_others(
         &mut self,
         pool: &mut VSwitchPool,
@@ -92,7 +101,8 @@ impl Deferred {
         (0..waiting.count).map_while(|_| take(pool)).collect()
     }
 
-    /// Address sets that have a stale peer in each family that has nothing else.
+    /// Takes address sets for a request, and falls back to deferred addresses for each IP family
+    /// that has no others.
     pub(crate) fn take_any(
         &mut self,
         pool: &mut VSwitchPool,

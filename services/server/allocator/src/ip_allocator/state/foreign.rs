@@ -1,4 +1,5 @@
-//! Avoids the addresses that others use in a cloud's vSwitch, before the ledger knows them.
+//! Avoids addresses that other cloud resources use or may use in the vSwitch, but that the ledger
+//! does not record as foreign.
 
 use super::{Effect, IpAllocatorState};
 use crate::periods::PERIODS;
@@ -8,24 +9,29 @@ use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-/// A survey serves the requests of so long.
+/// How long the result of a scan for other resources' addresses is considered fresh. No new scan is
+/// requested within this time.
 const SURVEY_FRESH_MS: u64 = 10_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Avoidance {
     next_survey_ms: u64,
-    /// Requests wait for a survey until then.
+    /// The monotonic time until which requests wait for a scan of the vSwitch.
     pub paused_until_ms: u64,
     hidden_conflicts: u32,
-    /// Others' IPv6 blocks, in order and without overlaps.
+    /// The IPv6 blocks that other cloud resources use, sorted and without overlaps.
     blocks: Arc<[IpNet]>,
-    /// What an administrator is taking off the ENIs.
+    /// The address ranges that an administrator is having removed from the ENIs.
     pub wanted: Vec<AddressRange>,
 }
 
 impl Avoidance {
-    /// Where to look first. Holders that no list shows tend to have a block of addresses, so each conflict with one moves the
-    /// start: to the middle of the vSwitch, then to its quarters, its eighths, and so on. Others' blocks and wanted ranges are left out.
+    /// Returns the ranges from which to take addresses first, or `None` if there is no preference.
+    /// They exclude other resources' IPv6 blocks, and the ranges that an administrator is freeing.
+    ///
+    /// Resources that the cloud does not list tend to use a contiguous block. So each conflict with
+    /// one moves the start: to the middle of the vSwitch, then to its quarters, its eighths, and so
+    /// on.
     pub fn preferred_ranges(&self, row: &VSwitch) -> Option<Vec<AddressRange>> {
         let fraction = u128::from(self.hidden_conflicts).reverse_bits();
         let subnets = row.ipv4.iter().chain(&row.ipv6);
@@ -40,7 +46,7 @@ impl Avoidance {
     }
 }
 
-/// What these ordered blocks leave of a range.
+/// Returns the parts of `range` that are not covered by `blocks`, which must be sorted.
 fn without(range: AddressRange, blocks: &[AddressRange]) -> Vec<AddressRange> {
     let mut gaps = Vec::new();
     let mut from = number(range.first);
@@ -49,7 +55,8 @@ fn without(range: AddressRange, blocks: &[AddressRange]) -> Vec<AddressRange> {
         gaps.push(from..number(block.first).min(last));
         from = from.max(number(block.last).saturating_add(1));
     }
-    // The cloud reserves a vSwitch's last address, so the open end loses nothing.
+    // This half-open range omits the last address. That loses nothing, because the cloud reserves a
+    // vSwitch's last address.
     gaps.push(from..last);
     let gaps = gaps.into_iter().filter(|gap| !gap.is_empty());
     gaps.map(|gap| AddressRange {
@@ -59,7 +66,7 @@ fn without(range: AddressRange, blocks: &[AddressRange]) -> Vec<AddressRange> {
     .collect()
 }
 
-/// A subnet from `fraction / 2^128` of its size on.
+/// Returns the end part of a subnet, starting at an offset of `fraction / 2^128` of its size.
 fn tail(subnet: &Subnet, fraction: u128) -> AddressRange {
     let offset = fraction
         .checked_shr(subnet.cidr.prefix_len().into())
@@ -75,7 +82,8 @@ fn tail(subnet: &Subnet, fraction: u128) -> AddressRange {
 }
 
 impl IpAllocatorState {
-    /// True at most once in [`SURVEY_FRESH_MS`], and only in a cloud.
+    /// Returns true if a new scan of the vSwitch may be requested. That is the case at most once
+    /// per [`SURVEY_FRESH_MS`], and only for a cloud vSwitch.
     pub(crate) fn take_survey_turn(&mut self, now_ms: u64) -> bool {
         let is_due = self.row.cloud.is_some() && now_ms >= self.foreign.next_survey_ms;
         if is_due {
@@ -84,7 +92,8 @@ impl IpAllocatorState {
         is_due
     }
 
-    /// A slow survey is not waited for: the cloud still refuses an address that is taken.
+    /// Pauses requests until the scan of the vSwitch has finished, but only for a limited time. It
+    /// is safe to continue without the scan, because the cloud rejects addresses that are taken.
     pub(crate) fn await_survey(&mut self, now_ms: u64) {
         self.foreign.paused_until_ms = now_ms + PERIODS.lookup_ms;
     }

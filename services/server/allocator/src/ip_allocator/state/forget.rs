@@ -1,20 +1,24 @@
-//! Drops the rows of free addresses that new pods have not taken, as after a peak, or in a ledger of an earlier release.
+//! Deletes the ledger rows of free addresses that are not being reused. Such rows pile up after a
+//! peak in the number of pods, or come from an earlier release.
 
 use super::{Effect, IpAllocatorState, Pool, Tag};
 use berth_domain::apply::ADDRESSES_MAX;
 use berth_domain::command::{Command, Forget};
 use std::net::IpAddr;
 
-/// A surplus must last this long. A new leader has learnt by then which addresses a node may still admit.
+/// How long surplus rows must exist before they are deleted. By then, a new leader has learned
+/// which addresses the nodes' NetworkPolicy rules still associate with previous pods.
 const SURPLUS_MS: u64 = 30_000;
-/// Fewer rows are not worth an event.
+/// The number of surplus rows that is tolerated. Deleting so few is not worth an event in the
+/// history.
 const SURPLUS_MIN: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Forgetting {
-    /// When the surplus goes; none = there is none.
+    /// The time at which the surplus rows are deleted, or `None` if there is no surplus.
     due_ms: Option<u64>,
-    /// The addresses of the command in the journal. They are promised, so that no pod gets one meanwhile.
+    /// The addresses whose rows the pending proposal deletes. They are reserved, so that no pod
+    /// gets one meanwhile.
     pub addresses: Vec<IpAddr>,
 }
 
@@ -34,7 +38,8 @@ impl IpAllocatorState {
         if now_ms < due_ms {
             return out.push(Effect::WakeAt(due_ms));
         }
-        // The next leader finds the addresses that a silent node still admits by their rows.
+        // Keep the rows of addresses that an unresponsive node's NetworkPolicy rules may still
+        // associate with a previous pod. The next leader needs those rows to find such addresses.
         let known = pool.surplus().filter(|free| !self.deferred.is_stale(free));
         let mut addresses = Vec::from_iter(known.take(ADDRESSES_MAX));
         addresses.retain(|address| pool.promise(*address));
@@ -50,10 +55,12 @@ impl IpAllocatorState {
         );
     }
 
-    /// The command is refused below cluster version 11, and during a recovery.
+    /// Handles the result of a proposal to delete rows. The ledger rejects that command below
+    /// cluster version 11, and during a recovery.
     pub(super) fn on_forgotten(&mut self, has_helped: bool, now_ms: u64, out: &mut Vec<Effect>) {
         let addresses = std::mem::take(&mut self.forgetting.addresses);
-        // After a success the change ends the promises.
+        // Cancel the reservations only after a failure. After a success, the resulting ledger
+        // changes end them.
         if !has_helped && let Pool::Ready(pool, _) = &mut self.pool {
             pool.give_back(&addresses);
             self.forgetting.due_ms = None;

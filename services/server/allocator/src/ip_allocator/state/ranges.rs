@@ -1,4 +1,5 @@
-//! Finds addresses for a network that may use only some ranges of the vSwitch, when none of these is free.
+//! Handles a request that is limited to certain ranges of the vSwitch, when no address in those
+//! ranges is free.
 
 use super::serve::Relief;
 use super::{EXPIRE_ROWS, Effect, IpAllocatorState, Pool, Tag};
@@ -10,7 +11,9 @@ use berthd_replica::failure::Failure;
 // === impl IpAllocatorState ===
 
 impl IpAllocatorState {
-    /// Waits for a cooling address of the ranges. Warm ones the gate takes back: only the ledger tells which of them are lent.
+    /// Makes the request wait for an address in the ranges to finish cooling, or fails it if none
+    /// will in time. Warm (pre-allocated) addresses in the ranges are reclaimed by the leader's
+    /// admission code instead, because only the ledger shows which of them are lent to agents.
     pub(super) fn relieve_within(
         &mut self,
         ranges: &[AddressRange],
