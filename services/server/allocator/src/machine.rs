@@ -1,20 +1,22 @@
-//! Decides whether two sightings are one machine, for agents, shims and kubelets alike. Pure.
+//! Compares machine IDs and boot IDs, to decide whether two reports come from the same machine. The
+//! reports may be from an agent, the CNI plugin or a kubelet. This code does no I/O.
 //!
-//! What a machine must prove before it takes another one's place is its caller's rule.
+//! The callers decide what a machine must prove before it may replace another.
 
 use berth_domain::id::BootId;
 use berth_domain::row::{Node, Session};
 use berth_proto::v1::NodeFact;
 
-/// The ids that an agent, a shim or a kubelet reports for its machine. An empty text is unknown, and differs from nothing.
+/// The IDs that an agent, the CNI plugin or a kubelet reports for its machine. An empty ID is
+/// unknown, and never counts as different from another ID.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sighting<'a> {
-    /// The id that outlives a reboot.
+    /// The machine ID, which stays the same across reboots.
     pub machine: &'a str,
     pub boot: &'a str,
 }
 
-/// The machine that the ledger has for a node or a bind.
+/// What the ledger records about the machine of a node or an allocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Machine<'a> {
     pub last: Sighting<'a>,
@@ -22,25 +24,28 @@ pub struct Machine<'a> {
     pub refused_boots: &'a [BootId],
 }
 
-/// The result of comparing a sighting with a known machine.
+/// The result of comparing a report's IDs with a known machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     Same,
-    /// Another boot, and nothing shows another machine. A clone looks like this until both have been heard.
+    /// The boot ID differs, and nothing indicates another machine. A cloned machine looks like this
+    /// too, until both machines have been seen running.
     Rebooted,
-    /// The boot id matches and the machine id differs, as containers on one host have it.
+    /// The boot ID matches but the machine ID differs, as it does for containers on the same host.
     SharesKernel,
-    /// Another boot with another id.
+    /// The machine ID differs, and the boot ID does not match.
     OtherMachine,
-    /// A boot that was heard beside the known one.
+    /// The boot ID was seen running at the same time as the known boot, so another machine uses the
+    /// same node name.
     Namesake,
-    /// A boot that the known one has ended.
+    /// The boot ID belongs to an earlier boot, which the known boot has replaced.
     Superseded,
-    /// A boot is missing, and the ids do not differ.
+    /// A boot ID is missing, and the machine IDs do not differ.
     Unknown,
 }
 
-/// As machine-id(5) has it. Anything else was given by a cloud or a person, and never changes.
+/// Returns true if the text has the format of machine-id(5). Any other node identity was assigned
+/// by a cloud or a person, and never changes.
 pub fn is_machine_id(text: &str) -> bool {
     text == "uninitialized" || text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
@@ -55,7 +60,8 @@ impl<'a> Sighting<'a> {
 }
 
 impl<'a> Machine<'a> {
-    /// A node's machine, as its agent names it.
+    /// Returns a node's machine as its agent identifies it, which is by the node's registered
+    /// identity.
     pub fn of_agent(node: &'a Node, session: Option<&'a Session>) -> Self {
         Self {
             last: Sighting {
@@ -67,7 +73,8 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// A node's machine, as shims and kubelets name it: they know only machine ids.
+    /// Returns a node's machine for comparison with reports of the CNI plugin or a kubelet. Those
+    /// report only machine IDs, so any other kind of node identity is treated as unknown.
     pub fn of_node(node: &'a Node, session: Option<&'a Session>) -> Self {
         let mut known = Self::of_agent(node, session);
         if !node.names_its_machine() || !is_machine_id(known.last.machine) {
@@ -76,7 +83,7 @@ impl<'a> Machine<'a> {
         known
     }
 
-    /// A machine of which one sighting is all that is known.
+    /// Returns a machine that is known only from a single report.
     pub fn seen_once(last: Sighting<'a>) -> Self {
         Self {
             last,
@@ -108,12 +115,12 @@ impl<'a> Machine<'a> {
 }
 
 impl Relation {
-    /// Whether the sighting is of the known kernel, while it runs.
+    /// Returns true if the report comes from the same boot as the known machine.
     pub fn is_same_boot(self) -> bool {
         matches!(self, Self::Same | Self::SharesKernel)
     }
 
-    /// Whether the sighting is certainly of another kernel.
+    /// Returns true if the report certainly comes from a different boot than the known machine.
     pub fn is_other_boot(self) -> bool {
         !self.is_same_boot() && self != Self::Unknown
     }

@@ -1,15 +1,17 @@
-//! Checks that a vSwitch can assign the addresses that a caller requests. The ledger checks again; this earlier refusal names the
-//! caller's field and the CIDRs.
+//! Checks that a vSwitch can assign the addresses that a caller requests. The ledger checks this
+//! again, but the error here is more helpful, because it names the caller's field and the valid
+//! CIDRs.
 
 use berth_domain::row::VSwitch;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// CIDRs that a refusal names; a sentence of more is not read.
+/// The maximum number of vSwitches that an error message lists, to keep the message readable.
 const CIDRS_NAMED_MAX: usize = 8;
 
-/// Refuses an address that is outside these vSwitches or excluded there. The refusal names `field`.
+/// Fails if an address is outside all of these vSwitches, or is excluded in its vSwitch. The error
+/// names `field` as the source of the address.
 pub fn check<'a>(
     field: &'static str,
     addresses: &[IpAddr],

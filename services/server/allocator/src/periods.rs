@@ -1,6 +1,7 @@
-//! The periods of the leader's work with the cloud.
+//! The intervals and timeouts of the leader's work with the cloud.
 //!
-//! Tests of whole servers change them with `BERTH_TEST_PERIODS=audit=1000,surplus=5000`, in ms. Only debug builds read that.
+//! Tests that run whole servers override them with an environment variable, such as
+//! `BERTH_TEST_PERIODS=audit=1000,surplus=5000` (in ms). Only debug builds read it.
 
 use std::sync::LazyLock;
 
@@ -8,7 +9,7 @@ pub static PERIODS: LazyLock<Periods> = LazyLock::new(|| {
     if cfg!(debug_assertions)
         && let Ok(changes) = std::env::var("BERTH_TEST_PERIODS")
     {
-        // A test with a typo must fail.
+        // Panic on an invalid value, so that a test with a typo fails.
         return Periods::changed(&changes).expect("BERTH_TEST_PERIODS has NAME=MS pairs");
     }
     Periods::default()
@@ -19,17 +20,21 @@ pub struct Periods {
     pub audit: Schedule,
     pub inventory: Schedule,
     pub survey: Schedule,
-    /// The pause after the cloud failed to describe instance types.
+    /// The pause before retrying after the cloud failed to describe instance types.
     pub types_retry_ms: u64,
-    /// A node returns warm addresses once it has had too many for this long.
+    /// How long a node must have had too many warm (pre-allocated) addresses before it releases the
+    /// surplus.
     pub surplus_ms: u64,
-    /// A node collects new pods for this long, so that one call to the cloud serves them all.
+    /// How long a node collects newly arrived pods before planning, so that one cloud API call
+    /// serves them all.
     pub gather_ms: u64,
-    /// A command that asks the cloud waits at least this long, even if it could do without the answer. So does a vSwitch's first address.
+    /// How long a command is willing to wait for an optional lookup in the cloud. The first request
+    /// for a vSwitch's addresses waits equally long for the scan of that vSwitch.
     pub lookup_ms: u64,
 }
 
-/// When a leader begins its rounds of one kind.
+/// The schedule of a periodic task: the delay after a leader's term starts, and the interval from
+/// then on.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Schedule {
     pub first_ms: u64,
@@ -44,14 +49,16 @@ impl Schedule {
 
 impl Default for Periods {
     fn default() -> Self {
-        // The first rounds wait until unfinished jobs have been resumed. The audit is last, because it judges the inventory.
+        // Delay the first rounds until unfinished cloud jobs have been resumed. The audit starts
+        // last, because it uses the results of the inventory.
         Self {
             audit: Schedule::new(20_000, 60_000),
             inventory: Schedule::new(15_000, 60_000),
             survey: Schedule::new(15_000, 600_000),
             types_retry_ms: 30_000,
             surplus_ms: 60_000,
-            // A scheduler binds many pods in a moment; a kubelet takes longer to call for them.
+            // This is enough to batch the pods that the scheduler places in one burst. The kubelet
+            // takes longer than that to send their ADDs.
             gather_ms: 20,
             lookup_ms: 2_000,
         }
@@ -59,7 +66,8 @@ impl Default for Periods {
 }
 
 impl Periods {
-    /// The last value for a name wins.
+    /// Returns the default periods with the overrides in `changes` applied, or `None` if that text
+    /// is invalid. If a name occurs twice, the last value wins.
     fn changed(changes: &str) -> Option<Self> {
         let mut periods = Self::default();
         for change in changes.split_terminator(',') {

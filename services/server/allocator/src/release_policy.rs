@@ -1,17 +1,21 @@
-//! A claim's policy as people write it: "keep" or "never", "delete", "scale-down", "ttl=10m".
+//! Parses and formats a claim's release policy as users write it: "keep" or "never", "delete",
+//! "scale-down", or "ttl=10m".
 
 use berth_conventions::input::length_of_time;
 use berth_domain::row::Policy;
 use berthd_facts::annotations::plain;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Keeps an annotated address after its last pod, unless the pod or its rule says otherwise.
+/// The default release policy for an address that a pod requests by annotation. The address is kept
+/// for ten minutes after its last pod, unless the pod or its PodNetworking rule sets another
+/// policy.
 pub(crate) const OF_NAMED_ADDRESS: Policy = Policy::Ttl { ttl_ms: 600_000 };
-/// A claim that outlives its pod by less cannot survive a rescheduling: a new node may have to be started, and its images fetched.
+/// The minimum TTL of a claim. A shorter one would not survive rescheduling, for which a new node
+/// may have to start and pull images.
 const TTL_LEAST_MS: u64 = 300_000;
-/// Ten years; what lasts longer is `keep`.
+/// The maximum TTL of a claim, which is ten years. For longer than that, use the policy `keep`.
 const TTL_MOST_MS: u64 = 315_360_000_000;
-/// What is accepted in this process; see [`accept_ttls_from`].
+/// The minimum TTL that this process accepts. See [`accept_ttls_from`].
 static LEAST_MS: AtomicU64 = AtomicU64::new(TTL_LEAST_MS);
 const UNITS: [(&str, u64); 5] = [
     ("ms", 1),
@@ -23,12 +27,14 @@ const UNITS: [(&str, u64); 5] = [
 const FORM: &str =
     "use \"keep\" (or \"never\"), \"delete\", \"scale-down\" or \"ttl=10m\" (units ms, s, m, h, d)";
 
-/// Accepts shorter TTLs in this process, for the simulation. The ledger itself has no minimum.
+/// Lowers the minimum TTL that this process accepts, for use in simulations. The ledger itself has
+/// no minimum.
 pub fn accept_ttls_from(least_ms: u64) {
     LEAST_MS.store(least_ms, Ordering::Relaxed);
 }
 
-/// Takes any letter case and spaces. The error lists the allowed values.
+/// Parses a release policy, ignoring letter case and spaces. The error message lists the allowed
+/// values.
 pub fn parse(text: &str) -> Result<Policy, String> {
     match plain(text).as_str() {
         "keep" | "never" => Ok(Policy::Never),
@@ -38,7 +44,8 @@ pub fn parse(text: &str) -> Result<Policy, String> {
             let refused = |why: &str| format!("{text:?} is not a release policy{why}: {FORM}");
             let parts = text.split_once('=').filter(|(key, _)| plain(key) == "ttl");
             let (key, length) = parts.ok_or_else(|| refused(""))?;
-            // In "ttl=10M" the capital may mean months; in "TTL=10M" it is one of many.
+            // Lowercase the unit only if "ttl" is not in lower case either. In "ttl=10M", the
+            // capital M may be meant as months, whereas "TTL=10M" is simply all upper case.
             let length = match key.trim() {
                 "ttl" => length.to_owned(),
                 _ => length.to_lowercase(),
@@ -58,7 +65,8 @@ pub fn parse(text: &str) -> Result<Policy, String> {
     }
 }
 
-/// Uses the largest unit that is exact. Writes "keep" as "never", which released programs compare with.
+/// Formats a release policy. A TTL is written in the largest unit that represents it exactly.
+/// "keep" is written as "never", because released programs compare against that text.
 pub fn text(policy: Policy) -> String {
     match policy {
         Policy::Never => "never".into(),

@@ -1,6 +1,9 @@
-//! Says what one interface of a pod should have, from the pod, its owners, rules, claims and templates. Pure.
+//! Computes what one interface of a pod should get: its claim, addresses, vSwitches, security
+//! groups and release policy. The inputs are the pod, its owners, PodNetworking rules, claims and
+//! claim templates. This code does no I/O.
 //!
-//! The ADD, the scheduler, recovery, the claims' life cycle and diagnostics all ask here, so they cannot disagree.
+//! ADDs, the scheduler, recovery, claim expiry and diagnostics all use this module, so they cannot
+//! disagree.
 
 mod asked;
 mod inputs;
@@ -19,36 +22,40 @@ use berth_domain::row::{Claim, ClaimTemplate, PodNetworking, Policy};
 use berthd_facts::INSTANCE;
 use std::sync::Arc;
 
-/// What one interface should have. The default is an ordinary pod's.
+/// Describes what one interface of a pod should get. The default value describes an ordinary pod
+/// with a dynamic address.
 #[derive(Clone, Debug, Default)]
 pub struct AddressRequest {
-    /// The claim to use or to make. If this is open, the address is dynamic.
+    /// The claim to use or create. If this is not set, the address is dynamic.
     pub claim: Part<Wanted>,
-    /// The wanted claim's row, if it exists and is no slot.
+    /// The claim itself, if it already exists. This is always `None` for a claim template's slot.
     pub existing: Option<Arc<Claim>>,
     pub addresses: Part<Addresses>,
     pub vswitches: Part<Vec<VSwitchId>>,
     pub groups: Part<Vec<SecurityGroup>>,
     pub policy: Part<Policy>,
-    /// The PodNetworking that applies.
+    /// The PodNetworking rule that applies to the pod.
     pub rule: Option<Arc<PodNetworking>>,
-    /// What the pod asks for itself. It gets a new address by this, also in another zone or when no slot is free.
+    /// What the pod requests, regardless of any existing claim. This is used whenever the pod needs
+    /// a new address, including in another zone or when its template has no free slot.
     pub asked: Asked,
 }
 
-/// A kind of claim.
+/// The kind of claim that a pod should get.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// The claim that has the pod's name.
+    /// The pod's own claim, which is named after the pod.
     Own,
     Key(ClaimKey),
-    /// Any slot of this template.
+    /// Any slot (numbered claim) of this claim template.
     Slot(Arc<ClaimTemplate>),
-    /// The claim of a virtual machine or an IPAMClaim. The ADD needs proof that the pod is theirs.
+    /// The claim of a virtual machine or an IPAMClaim. The ADD must verify that the pod belongs to
+    /// that owner.
     Owned(ClaimIdentity),
 }
 
 impl AddressRequest {
+    /// Computes the request for one interface of a pod.
     pub fn of(pod: &Pod, interface: &Interface<'_>, rows: &impl Rows) -> Self {
         let rule = pod.rule(rows);
         let asked = Asked::read(pod, interface, rule.as_deref(), rows);
@@ -60,12 +67,15 @@ impl AddressRequest {
             ..Self::default()
         };
         request.choose_claim(pod, interface, rows);
-        // Each source fills what those before it have left open.
+        // Apply the sources from strongest to weakest. Each one sets only the parts that are still
+        // unset.
         request.follow_template();
         if request.asked.policy.annotation().is_some() {
             request.policy.or(&request.asked.policy);
         }
-        // A claim that an ADD made declares nothing: it only records what was asked for then.
+        // A claim that an administrator created or changed takes precedence over the PodNetworking
+        // rule. A claim that an ADD created does not, because it only records what was requested at
+        // the time.
         let existing = request.existing.clone();
         if let Some(claim) = existing.as_ref().filter(|row| row.first_add_wall_ms == 0) {
             request.follow_claim(claim);
@@ -79,7 +89,8 @@ impl AddressRequest {
         request
     }
 
-    /// The request of `eth0`, for callers that know neither the pod's sandbox nor its network.
+    /// Computes the request for the pod's `eth0`. This is for callers that have neither the pod's
+    /// sandbox nor its network.
     pub fn of_pod(pod: &Pod, rows: &impl Rows) -> Self {
         Self::of(pod, &Interface::eth0(pod, rows), rows)
     }
@@ -91,7 +102,9 @@ impl AddressRequest {
         }
     }
 
-    /// The pod's own claim comes first, then its IPAMClaim's, a key's, its machine's, a slot, and a new claim of its own.
+    /// Chooses the claim, in this order of preference: the pod's existing own claim, its
+    /// IPAMClaim's, a claim named by key, its virtual machine's, a template's slot, or a new claim
+    /// of its own.
     fn choose_claim(&mut self, pod: &Pod, interface: &Interface<'_>, rows: &impl Rows) {
         let row = |identity| rows.claim_row(&pod.claim_name(identity)).cloned();
         let asked = &self.asked;
@@ -109,7 +122,9 @@ impl AddressRequest {
         } else {
             let key = asked.key().cloned();
             self.existing = key.and_then(|key| row(ClaimIdentity::Key(key)));
-            // These policies go by one pod's name, which a key does not have.
+            // With the policies `delete` and `scale-down`, give a new annotated address a claim
+            // named after the pod. Those policies depend on one pod's name, which a claim keyed by
+            // the address does not have.
             let is_by_name = matches!(
                 asked.policy.get(),
                 Some(Policy::Delete | Policy::OnScaleDown)
@@ -153,7 +168,8 @@ impl AddressRequest {
         }
     }
 
-    /// The parts that are not open, in phrases that each end in a source.
+    /// Describes the parts of the request that are set, for users. Each phrase ends with the source
+    /// of its values.
     pub fn described(&self, rows: &impl Rows) -> Vec<String> {
         let claim = self.claim.described(|wanted| match wanted {
             Wanted::Own => "a static address of its own".to_owned(),
@@ -184,7 +200,8 @@ impl AddressRequest {
 }
 
 impl Pod {
-    /// The claim that its IPAMClaim, or else its virtual machine, would have for an interface.
+    /// Returns the identity of the claim that the pod's IPAMClaim, or else its virtual machine,
+    /// would have for this interface.
     fn owned_claim(&self, interface: &str) -> Option<ClaimIdentity> {
         let fact = &self.named.fact;
         if let Some(reference) = fact.ipam_claims.get(interface) {
@@ -198,7 +215,8 @@ impl Pod {
     }
 }
 
-/// The rest of a sentence about a static address that was asked for.
+/// Returns the error text for a pod that requests a static address although its PodNetworking rule
+/// forbids that.
 pub fn no_statics(rule: &PodNetworking) -> String {
     format!(
         "a static address was requested, but PodNetworking {} does not allow static addresses for its pods; see `berthctl policy show {}`",
@@ -206,13 +224,13 @@ pub fn no_statics(rule: &PodNetworking) -> String {
     )
 }
 
-/// Names the choice: "vSwitch a or b".
+/// Formats a list of vSwitches as alternatives, such as "vSwitch a or b".
 pub fn vswitch_names(ids: &[VSwitchId], rows: &impl Rows) -> String {
     let listed = rows.vswitch_rows().filter(|row| ids.contains(&row.id));
     format!("vSwitch {}", joined(listed.map(|row| &row.name), " or "))
 }
 
-/// Writes a policy as the manual's annotations do.
+/// Formats a release policy as the manual writes it in annotations, with "keep" instead of "never".
 pub fn policy_word(policy: Policy) -> String {
     match policy {
         Policy::Never => "keep".to_owned(),

@@ -1,8 +1,10 @@
-//! Finds the actor of each request, starts actors on demand, and keeps them in step with what is applied.
+//! The router, which passes each request to the right actor, starts actors on demand, and forwards
+//! applied ledger changes to them.
 //!
-//! One per process, through all terms: it begins a term once this leader has applied an entry of it, and ends all
-//! actors with it. What raft says comes here first, so that an actor hears of a change before it hears an outcome
-//! that rests on it.
+//! Each process has one router, which outlives leader terms. It starts a term's actors once this
+//! leader has applied an entry of that term, and stops them when the term ends. All raft events
+//! pass through the router, so an actor always receives a ledger change before the proposal result
+//! that depends on it.
 
 mod actors;
 mod cloud_limits;
@@ -60,11 +62,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
 
-/// After the raft thread had no time.
+/// The delay before the ledger snapshot is requested again, if the raft thread was too busy to
+/// provide it.
 const LOAD_AGAIN_AFTER_MS: u64 = 10;
-/// An administrator who creates a claim waits so long for an address.
+/// How long an administrator's request to create a claim waits for a free address.
 const CLAIM_DEADLINE_MS: u64 = 10_000;
 
+/// The actor that routes requests and ledger changes to the other actors, and starts and stops them
+/// with each leader term.
 #[derive(Debug)]
 pub struct Router {
     spawner: Spawner,
@@ -73,7 +78,8 @@ pub struct Router {
     sessions: Sessions,
     ledger: LedgerReader,
     role: Role,
-    /// Says `ready` only once the actors are there.
+    /// Publishes this server's raft role. Unlike in `role`, `ready` is set only once the term's
+    /// actors are running.
     announced: watch::Sender<Role>,
     first_version: ClusterVersion,
     provision: Option<Provision>,
@@ -84,13 +90,15 @@ pub struct Router {
 
 #[derive(Debug)]
 enum Stage {
-    /// It does not lead, or not yet.
+    /// This server is not the leader, or is not ready to lead yet.
     Idle,
-    /// It leads; what its actors start from is on its way. Groups applied meanwhile are kept.
+    /// This server is the leader, and is loading the ledger snapshot that its actors start from.
+    /// `kept` has the entries applied meanwhile.
     Starting {
         number: u64,
         kept: Vec<Effect>,
-        /// Some if the term goes on, and only its actors start again.
+        /// The term's existing clock, if the term continues and only its actors are being
+        /// restarted.
         clock: Option<LedgerClock>,
     },
     TermActors(TermActors),
@@ -138,13 +146,13 @@ impl Router {
         }
     }
 
-    /// The version of a new cluster, if this replica is its first leader.
+    /// Sets the cluster version that a new cluster starts with if this server is its first leader.
     pub fn with_first_version(mut self, version: ClusterVersion) -> Self {
         self.first_version = version;
         self
     }
 
-    /// The cloud in which ENIs are made, and the cache for its instance types.
+    /// Sets the cloud in which ENIs are created, and the cache for its instance types.
     pub fn with_cloud(mut self, provision: Option<Provision>, types: InstanceTypes) -> Self {
         self.provision = provision;
         self.instance_types = types;
@@ -217,7 +225,8 @@ impl Router {
             return;
         };
         let clock = clock.unwrap_or_else(|| {
-            // From now, not from when the ledger was frozen: late is allowed.
+            // Start the ledger clock now, and not at the time of the snapshot. This makes ledger
+            // time run slightly behind, which can only delay expiries.
             let clock = LedgerClock::start(start.ledger_ms, context.now_ms());
             self.journal.deliver(Begin {
                 clock,
@@ -309,7 +318,8 @@ impl Router {
         match &mut self.stage {
             Stage::Idle => {}
             Stage::Starting { kept, .. } => kept.extend(effects),
-            // The actors' views and plans rest on sessions and cloud jobs that the recovery has dropped.
+            // Restart all actors after a recovery. Their views and plans depend on sessions and
+            // cloud jobs that the recovery has dropped.
             Stage::TermActors(leading) if leading.is_recovered_by(&effects) => {
                 leading.stop();
                 let number = leading.term.number;
@@ -327,6 +337,8 @@ impl Router {
 
     // === requests ===
 
+    /// Passes an ADD, DEL or GC to the `EniManager` of the node that it names. Fails the request if
+    /// this server is not the leader.
     fn route(&mut self, request: Request, context: &mut Context<Self>) {
         let Some(leading) = self.leading() else {
             return request.refuse(Failure::NotLeader {
@@ -380,7 +392,8 @@ impl Router {
         }
     }
 
-    /// A DEL from a node that is not known goes to wherever its attachment is bound.
+    /// Handles a DEL from an unknown node, by searching the ledger for the node that has its
+    /// attachment.
     fn locate(&mut self, request: Request, context: &mut Context<Self>) {
         let Request::Del { request: del, .. } = &request else {
             return; // only those are located
@@ -449,7 +462,8 @@ impl TermActors {
             address.deliver(eni_manager::End(failure.clone()));
         }
         self.term.leads.store(false, Ordering::Release);
-        // Taken out, so that the term and its actors do not keep each other.
+        // Clear the term's references to the actors. The actors also refer to the term, so this
+        // cycle would otherwise leak.
         self.term.pooled.take();
         self.term.cloud.take();
         self.term.vswitches.take();
@@ -494,7 +508,8 @@ impl Handler<Turn> for Router {
                 }
                 Event::Dropped { data, reason } => settled.push(Settled::Dropped { data, reason }),
                 Event::Role(role) => {
-                    // What came before belongs to the term before.
+                    // Process the events so far before the role changes, because they belong to the
+                    // previous term.
                     self.apply(std::mem::take(&mut effects), context);
                     self.journal.deliver(Settle(std::mem::take(&mut settled)));
                     self.on_role(role, context);

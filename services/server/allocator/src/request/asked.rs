@@ -1,4 +1,5 @@
-//! Reads what a pod asks for on one interface, whether or not it has a claim of its own.
+//! Reads what a pod requests for one interface through its annotations, PodNetworking rule and
+//! claim template. An existing claim of the pod's own is not considered here.
 
 use super::{Addresses, Fit, Interface, Part, Pod, Rows, Source, Wanted, listed, no_statics};
 use crate::release_policy;
@@ -15,19 +16,23 @@ use berthd_facts::annotations::{
 use std::net::IpAddr;
 use std::sync::Arc;
 
+/// What a pod requests for one interface, regardless of any claim that it already has.
 #[derive(Clone, Debug, Default)]
 pub struct Asked {
-    /// The key that the pod names, else that of its annotated address, else its template.
+    /// The claim that the pod may share with other pods. This is the key in its annotation, or else
+    /// a key for its annotated address, or else its claim template.
     pub shared: Part<Wanted>,
-    /// The addresses in its annotation.
+    /// The addresses in the pod's address annotation.
     pub addresses: Part<Addresses>,
-    /// The vSwitch in its annotation, else that of its annotated address.
+    /// The vSwitch in the pod's annotation, or else the vSwitch that contains its annotated
+    /// address.
     pub vswitch: Part<VSwitchId>,
-    /// The policy in its annotation, else its rule's.
+    /// The release policy in the pod's annotation, or else that of its PodNetworking rule.
     pub policy: Part<Policy>,
-    /// Whether its annotation says `scale-down`, which is valid only with that owner.
+    /// True if the pod's annotation has the policy `scale-down`, which is valid only for a
+    /// StatefulSet's pod.
     pub needs_stateful_set: bool,
-    /// Whether its own claim may get a new address in another zone.
+    /// Whether the pod's own claim may get a new address if the pod is scheduled to another zone.
     pub may_change_zone: Part<bool>,
 }
 
@@ -100,7 +105,7 @@ impl Asked {
         }
     }
 
-    /// The annotations that count, each as "name=value".
+    /// Returns the annotations that affect this request, each formatted as "name=value".
     pub fn annotations(&self) -> Vec<String> {
         let parts = [
             self.policy.annotation(),
@@ -116,12 +121,14 @@ impl Asked {
         all
     }
 
-    /// Whether the key is made of the annotated address, so that the claim follows that address from pod to pod.
+    /// Returns true if the claim's key is derived from the annotated address. Any pod in the
+    /// namespace that requests this address then gets the same claim.
     pub(super) fn is_keyed_by_address(&self) -> bool {
         self.addresses.get().is_some() && self.key().is_some_and(|key| key.address().is_some())
     }
 
-    /// The policy of the claim that an ADD makes; none = it makes none.
+    /// Returns the release policy for the claim that an ADD would create, or `None` if the ADD
+    /// creates no claim.
     pub fn policy_of_new_claim(&self) -> Result<Option<Policy>, Refusal> {
         let default = self
             .is_keyed_by_address()
@@ -135,7 +142,8 @@ impl<R: Rows> Reader<'_, R> {
         self.interface.said(&self.pod.named.fact, known)
     }
 
-    /// The vSwitch's name, in the letter case of the vSwitch that is meant.
+    /// Returns the vSwitch name in the annotation, with its letter case corrected to match an
+    /// existing vSwitch.
     fn vswitch_name<'a>(&'a self, said: &'a Said) -> &'a str {
         annotations::meant(
             &said.value,
@@ -199,7 +207,8 @@ impl<R: Rows> Reader<'_, R> {
         }
     }
 
-    /// The key under which the pod's namespace has reserved one of these addresses, else a key made of the first.
+    /// Returns the key of a claim in the pod's namespace that already has one of these addresses.
+    /// If there is none, returns a key derived from the first address.
     fn key_of(&self, addresses: &[IpAddr]) -> Option<ClaimKey> {
         let mut claims = addresses.iter().filter_map(|at| self.rows.claim_with(*at));
         let reserved = claims.find_map(|claim| match &claim.name.identity {

@@ -1,4 +1,5 @@
-//! What a request is computed from: a pod, one of its interfaces, and rows.
+//! The inputs from which an address request is computed: a pod, one of its interfaces, and the
+//! ledger's rows.
 
 use super::slots::last_slot;
 use crate::term::LedgerView;
@@ -15,25 +16,30 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub struct Pod {
     pub named: NamedPod,
-    /// Whether its labels and its namespace's are known. Without them no rule applies.
+    /// True if the labels of the pod and its namespace are known. Without them, no PodNetworking
+    /// rule applies.
     pub has_labels: bool,
-    /// The number of its StatefulSet's first pod; none = unknown.
+    /// The ordinal of the first pod in the pod's StatefulSet, or `None` if that is unknown.
     pub first_ordinal: Option<u32>,
 }
 
 pub struct Interface<'a> {
     pub link: Link<'a>,
-    /// Whether its network honours other address managers' annotations.
+    /// True if the interface's network honours the annotations of other IPAM plugins.
     pub peer_annotations: bool,
-    /// The existing claim with the pod's name that is for this interface.
+    /// The existing claim that is named after the pod and belongs to this interface, if any.
     pub own_claim: Option<&'a Arc<Claim>>,
     pub placement: &'a dyn Placement,
 }
 
-/// Decides whether an interface gets a static address that names no interface: a key's, a template's, or an annotated one.
+/// Decides whether an interface gets a static address that is not tied to a particular interface.
+/// Such an address comes from a claim key, a claim template or an annotation.
 pub trait Placement {
-    /// `vswitch` is the address', if that is known. `annotated` is the vSwitch that an annotation names for this very interface.
-    /// `has_it` tells an interface that has the address already.
+    /// Returns how well this interface suits the static address.
+    ///
+    /// - `vswitch` is the address's vSwitch, if known.
+    /// - `annotated` is the vSwitch that an annotation names for this specific interface.
+    /// - `has_it` returns true for an allocation that already has the address.
     fn fit(
         &self,
         vswitch: Option<&VSwitch>,
@@ -42,33 +48,38 @@ pub trait Placement {
     ) -> Fit;
 }
 
-/// The best fit comes first.
+/// How well an interface suits a static address. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fit {
     Yes,
-    /// The interface's network does not use the vSwitch, but no other interface will take the address.
+    /// The interface's network does not use the vSwitch, but no other interface will take the
+    /// address.
     LastResort,
     No,
 }
 
-/// The placement for callers that do not know the pod's other interfaces: this one takes everything.
+/// The placement for callers that have no information about the pod's other interfaces. It accepts
+/// every address for this interface.
 pub struct Unplaced;
 
-/// The rows that a request depends on. The ledger and the leader's view of it both have them.
+/// Read access to the rows that an address request depends on. Both the ledger and the leader's
+/// view of it implement this.
 pub trait Rows {
     fn vswitch_rows(&self) -> impl Iterator<Item = &Arc<VSwitch>>;
     fn vswitch_with(&self, address: IpAddr) -> Option<&Arc<VSwitch>>;
     fn rules(&self) -> impl Iterator<Item = &Arc<PodNetworking>>;
     fn templates(&self) -> impl Iterator<Item = &Arc<ClaimTemplate>>;
     fn claim_row(&self, name: &ClaimName) -> Option<&Arc<Claim>>;
-    /// The claim that has an address.
+    /// Returns the claim that has this address, if any.
     fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>>;
-    /// The keys of the namespace's claims: at least those that differ from this name's only in letter case.
+    /// Returns claim keys in the namespace of `name`. The result includes at least all keys that
+    /// differ from its key only in letter case.
     fn keys_near(&self, name: &ClaimName) -> impl Iterator<Item = &str>;
-    /// The allocation of a claim's holder.
+    /// Returns the allocation of the attachment that currently holds a claim.
     fn holder_row(&self, key: &AttachmentKey) -> Option<&Allocation>;
 
-    /// The pod that has a claim, or else the one that it is named after or remembers.
+    /// Returns the name of the pod that holds the claim. If no pod holds it, returns the pod that
+    /// the claim is named after, or else its recorded last pod.
     fn last_pod<'a>(&'a self, claim: &'a Claim) -> Option<&'a PodName> {
         match &claim.state {
             ClaimState::Bound { key, .. } => Some(&self.holder_row(key)?.pod.name),
@@ -81,14 +92,15 @@ pub trait Rows {
 }
 
 impl Pod {
-    /// A pod as the facts report it.
+    /// Creates a `Pod` from the Kubernetes state that the operator has reported.
     pub fn reported(named: NamedPod, facts: &Facts) -> Self {
         let mut pod = Self {
             named,
             has_labels: true,
             first_ordinal: None,
         };
-        // Only an annotation can need the ordinal, and most pods have none.
+        // Look up the StatefulSet only if the pod has annotations. Only an annotation can need the
+        // ordinal, and most pods have none.
         if !pod.named.fact.annotations.is_empty()
             && let Some((set, _)) = pod.stateful_set()
         {
@@ -98,7 +110,8 @@ impl Pod {
         pod
     }
 
-    /// A reported pod, for a caller that has only the pod's own fact.
+    /// Creates a `Pod` from the pod's own reported state, and looks up its namespace's labels in
+    /// `facts`.
     pub fn with_fact(
         cluster: &ClusterName,
         namespace: &Namespace,
@@ -116,22 +129,25 @@ impl Pod {
         Self::reported(named, facts)
     }
 
-    /// Counts ordinals from 0 if the facts lack the StatefulSet, as an ADD does once it has waited for them.
+    /// Assumes that ordinals start at 0 if the pod's StatefulSet has not been reported. An ADD does
+    /// this once it has waited long enough for the report.
     pub fn or_counted_from_zero(mut self) -> Self {
         self.first_ordinal.get_or_insert(0);
         self
     }
 
-    /// The pod's StatefulSet and its number there, if it can have one.
+    /// Returns the pod's StatefulSet and its ordinal, as derived from its name. Returns `None` if
+    /// the name has no ordinal, or the pod has another kind of owner.
     pub(crate) fn stateful_set(&self) -> Option<(String, u32)> {
         let owner = &self.named.fact.owner;
         stateful_set_of(&self.named.name)
             .filter(|_| owner.is_empty() || owner.starts_with("StatefulSet/"))
     }
 
-    /// The PodNetworking that applies.
+    /// Returns the PodNetworking rule that applies to the pod, if any.
     pub fn rule(&self, rows: &impl Rows) -> Option<Arc<PodNetworking>> {
-        // A rule for all pods would send a load test's to real vSwitches.
+        // Apply no rule without labels, or to a load test's pods. A rule that selects all pods
+        // would otherwise give those pods addresses from real vSwitches.
         if !self.has_labels || self.named.cluster.is_load_test() {
             return None;
         }
@@ -141,10 +157,11 @@ impl Pod {
         rows.rules().find(|rule| rule.id == id).cloned()
     }
 
-    /// The claim templates that select the pod, the most specific first.
+    /// Returns the claim templates that select the pod, with the most specific first.
     pub fn templates<'a>(&self, rows: &'a impl Rows) -> Vec<&'a Arc<ClaimTemplate>> {
         let pod = &self.named;
-        // Unknown labels would pass a selector that only excludes.
+        // Select nothing if the pod's labels are unknown. Empty labels would wrongly match a
+        // selector that has only exclusions.
         if !self.has_labels && pod.fact.owner.is_empty() && pod.fact.labels.is_empty() {
             return Vec::new();
         }
@@ -154,7 +171,8 @@ impl Pod {
             })
         };
         let mut selecting = pod.fact.templates(near());
-        // Velero restores pods without their owner, which adopts them only later.
+        // For a pod without an owner, also match templates in which a pod with this name had a
+        // slot. Velero restores pods without their owner, which adopts them only later.
         if selecting.is_empty() && pod.fact.owner.is_empty() {
             selecting.extend(near().filter(|row| {
                 row.selection()
@@ -165,7 +183,7 @@ impl Pod {
         selecting
     }
 
-    /// The name of a claim in the pod's namespace.
+    /// Returns the full name of the claim with this identity in the pod's namespace.
     pub fn claim_name(&self, identity: ClaimIdentity) -> ClaimName {
         ClaimName {
             cluster: self.named.cluster.clone(),
@@ -176,7 +194,7 @@ impl Pod {
 }
 
 impl<'a> Interface<'a> {
-    /// An interface of which only the names are known.
+    /// Creates an interface of which only the interface name and network name are known.
     pub fn named(link: Link<'a>) -> Self {
         Self {
             link,
@@ -186,7 +204,9 @@ impl<'a> Interface<'a> {
         }
     }
 
-    /// Berth's annotation for this interface, else a peer's.
+    /// Returns the value of the Berth annotation `known` for this interface. If it is not set,
+    /// returns the equivalent annotation of another IPAM plugin, provided that the network honours
+    /// those.
     pub(crate) fn said(&self, fact: &PodFact, known: &str) -> Option<Said> {
         if fact.annotations.is_empty() {
             return None;
@@ -196,7 +216,8 @@ impl<'a> Interface<'a> {
             .or_else(|| self.peer_annotations.then(of_peers)?)
     }
 
-    /// The pod network's interface, in a network of unknown name.
+    /// Creates the pod's `eth0` interface in the cluster network, for callers that do not have the
+    /// network's name.
     pub fn eth0(pod: &Pod, rows: &'a impl Rows) -> Self {
         let own = pod.claim_name(ClaimIdentity::Pod(pod.named.name.clone()));
         Self {

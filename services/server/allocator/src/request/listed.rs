@@ -1,11 +1,13 @@
-//! Picks a pod's addresses from the list in its annotation: those that its name last had, or else those of its ordinal.
+//! Picks a StatefulSet pod's addresses from the list in its annotation. The pod gets the entry that
+//! a pod with its name had last, or else the entry for its ordinal.
 
 use super::{Addresses, Pod, Rows};
 use berth_domain::row::{Claim, ClaimState};
 use berth_domain::workload::stateful_set_of;
 use berthd_facts::annotations::addresses::AddressList;
 
-/// A range may have billions of addresses, so only this many are searched.
+/// The maximum number of list entries that are searched, because a range may contain billions of
+/// addresses.
 const SEARCHED_MAX: u32 = 1_024;
 
 pub(super) fn pick(list: &AddressList, pod: &Pod, rows: &impl Rows) -> Result<Addresses, String> {
@@ -33,7 +35,8 @@ pub(super) fn pick(list: &AddressList, pod: &Pod, rows: &impl Rows) -> Result<Ad
         let place = ordinal.checked_sub(pod.first_ordinal?)?;
         (place < count).then_some(place)
     };
-    // Pods that follow retired ones wrap around, so that they choose different places even if they start together.
+    // Also prefer the entry at the ordinal modulo the list's length. Pods that replace
+    // lower-numbered ones then choose different entries, even if they start at the same time.
     let preferred = place_of(ordinal).into_iter().chain([ordinal % count]);
     let mut places = preferred.chain(0..count.min(SEARCHED_MAX));
     let mut last = None;
@@ -52,7 +55,8 @@ pub(super) fn pick(list: &AddressList, pod: &Pod, rows: &impl Rows) -> Result<Ad
         return Ok(Addresses::Within(list.ranges()));
     }
     let by_ordinal = place_of(ordinal).ok_or_else(too_few)?;
-    // Only the set's own pods are passed over: a set that replaces another must inherit the addresses in order.
+    // Skip only entries that belong to current pods of the same StatefulSet. A StatefulSet that
+    // replaces another must inherit its addresses in order.
     let is_reserved = |claim: &Claim| {
         let other = rows.last_pod(claim).and_then(stateful_set_of);
         other.is_some_and(|(its_set, ordinal)| its_set == set && place_of(ordinal).is_some())

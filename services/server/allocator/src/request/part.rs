@@ -1,4 +1,5 @@
-//! One part of a request, and who has declared it.
+//! One part of an address request, such as its vSwitches or release policy, together with the
+//! source that set it.
 
 use super::joined;
 use berth_domain::address::AddressRange;
@@ -12,11 +13,11 @@ use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
 pub enum Part<T> {
-    /// Nobody has said anything.
+    /// No source has set this part.
     #[default]
     Open,
     Set(T, Source),
-    /// An ADD that needs this part is refused.
+    /// The source has an invalid value. An ADD that needs this part fails with this error.
     Invalid(Box<Refusal>),
 }
 
@@ -31,12 +32,13 @@ pub enum Source {
     Default,
 }
 
-/// The addresses that an interface may have. An IP family that is not listed is open.
+/// The addresses that an interface may have. An IP family that is not listed is unrestricted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// At most one of each family, IPv4 first.
+    /// Exactly these addresses. There is at most one per IP family, with IPv4 first.
     Exactly(Vec<IpAddr>),
-    /// A template's list, or an annotation's while the pod's place in it is unknown.
+    /// Any address in these ranges. They come from a claim template, or from an annotation's list
+    /// while the pod's position in it is unknown.
     Within(Vec<AddressRange>),
 }
 
@@ -45,7 +47,7 @@ impl<T: Clone> Part<T> {
         Self::Invalid(Box::new(Refusal::Invalid { field, reason }))
     }
 
-    /// The value, for callers to whom nonsense restricts nothing.
+    /// Returns the value if it is set. An invalid value is treated as unset.
     pub fn get(&self) -> Option<&T> {
         self.checked().ok()?
     }
@@ -58,7 +60,7 @@ impl<T: Clone> Part<T> {
         }
     }
 
-    /// The annotation that has set this part.
+    /// Returns the annotation that set this part, if its source is an annotation.
     pub fn annotation(&self) -> Option<&Said> {
         match self {
             Self::Set(_, Source::Annotation(said)) => Some(said),
@@ -74,21 +76,21 @@ impl<T: Clone> Part<T> {
         }
     }
 
-    /// Takes the other part if this one is open.
+    /// Copies `other` into this part if this part is still unset.
     pub(super) fn or(&mut self, other: &Self) {
         if let Self::Open = self {
             self.clone_from(other);
         }
     }
 
-    /// Takes the value if this part is open.
+    /// Sets the value and its source if this part is still unset.
     pub(super) fn fill(&mut self, value: T, source: &Source) {
         if let Self::Open = self {
             *self = Self::Set(value, source.clone());
         }
     }
 
-    /// The value and its source, in words.
+    /// Returns descriptions of the value and of its source, or `None` if this part is unset.
     pub(super) fn described(&self, words: impl Fn(&T) -> String) -> Option<(String, String)> {
         match self {
             Self::Open => None,
@@ -99,7 +101,7 @@ impl<T: Clone> Part<T> {
 }
 
 impl<T: Clone> Part<Vec<T>> {
-    /// An empty list leaves the part open.
+    /// Sets the list and its source if this part is still unset, and the list is not empty.
     pub(super) fn fill_list(&mut self, list: &[T], source: &Source) {
         if !list.is_empty() {
             self.fill(list.to_vec(), source);
@@ -121,7 +123,7 @@ impl fmt::Display for Source {
 }
 
 impl Addresses {
-    /// Whether an interface with these addresses has what is asked for.
+    /// Returns true if an interface with the addresses `held` satisfies this requirement.
     pub fn are_met_by(&self, held: &[IpAddr]) -> bool {
         match self {
             Self::Exactly(addresses) => addresses.iter().all(|at| held.contains(at)),

@@ -1,4 +1,4 @@
-//! Says which slot of a claim template is a pod's own.
+//! Determines which slot (numbered claim) of a claim template belongs to a pod.
 
 use super::{AddressRequest, Pod, Rows};
 use berth_domain::id::{ClaimTemplateName, PodName};
@@ -6,7 +6,8 @@ use berth_domain::row::ClaimTemplate;
 use berth_domain::workload::stateful_set_of;
 use berthd_facts::{Facts, Lookup};
 
-/// A pod's place among its StatefulSet's ordinals. The template may have fewer slots. None = any other pod.
+/// Returns the pod's position among its StatefulSet's ordinals, counted from 0. The position may
+/// exceed the template's slots. Returns `None` if the pod is not in a StatefulSet.
 pub fn ordinal_slot(
     facts: &Facts,
     template: &ClaimTemplateName,
@@ -18,7 +19,8 @@ pub fn ordinal_slot(
     ordinal.checked_sub(ordinals.map_or(0, |(range, _)| range.start))
 }
 
-/// The pod that has a slot, or had it last. A pod of the template's former workload does not count.
+/// Returns the pod that holds the slot, or held it last. A pod from a workload that the template no
+/// longer selects is ignored.
 pub(crate) fn pod_of_slot<'a>(
     template: &ClaimTemplate,
     number: u32,
@@ -28,13 +30,16 @@ pub(crate) fn pod_of_slot<'a>(
     template.selection().may_select(pod).then_some(pod)
 }
 
-/// The slot that a pod of this name has, or had last.
+/// Returns the slot that a pod with this name holds, or held last.
 pub fn last_slot(template: &ClaimTemplate, pod: &PodName, rows: &impl Rows) -> Option<u32> {
     (0..template.slots).find(|number| pod_of_slot(template, *number, rows) == Some(pod))
 }
 
-/// The only slot that a pod takes: its name's last, or else its ordinal's. None = it takes any free one, also if its ordinal's is
-/// another pod's, because waiting for that would never end.
+/// Returns the only slot that the pod may take: the one that a pod with its name had last, or else
+/// the one for its ordinal.
+///
+/// Returns `None` if the pod may take any free slot. That is also the case if its ordinal's slot
+/// belongs to another pod, because it would wait for that slot forever.
 pub fn own_slot(
     template: &ClaimTemplate,
     pod: &PodName,
@@ -48,7 +53,8 @@ pub fn own_slot(
     })
 }
 
-/// The slot's last pod, if that still asks for a slot, or its StatefulSet will create it again.
+/// Returns the pod for which a free slot is being kept. That is the slot's last pod, if it still
+/// exists and requests a slot, or if its StatefulSet will create it again.
 pub fn reserved_for<'a>(
     template: &ClaimTemplate,
     number: u32,

@@ -1,4 +1,5 @@
-//! Recognises the claim of a pod that was faster than its template or rule.
+//! Recognizes a claim that an ADD created because the pod started just before its claim template or
+//! PodNetworking rule was applied.
 
 use super::{AddressRequest, Rows, Wanted};
 use berth_domain::id::ClaimIdentity;
@@ -6,8 +7,9 @@ use berthd_facts::Facts;
 use berthd_facts::declared::{RULE, TEMPLATE, is_young};
 
 impl AddressRequest {
-    /// Whether the pod's own claim ends at its next start: its only sandbox so far made it just before a template, or a rule with other
-    /// vSwitches, was declared.
+    /// Returns true if the pod's own claim should be ended when the pod next starts. That is the
+    /// case if the claim has had only one sandbox, and was created just before a claim template for
+    /// the pod, or a rule with other vSwitches.
     pub fn claim_gives_way(&self, rows: &impl Rows, facts: &Facts) -> bool {
         let Some(claim) = self
             .existing

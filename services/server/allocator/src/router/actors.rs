@@ -1,4 +1,5 @@
-//! Starts one term's actors on demand, passes applied changes to them, and ends them.
+//! Manages the actors of one leader term: starts them on demand, passes applied ledger changes to
+//! them, and stops them.
 
 use super::housekeeping::Housekeeping;
 use crate::cloud::{self, CloudActor, Provision};
@@ -21,27 +22,31 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(super) struct TermActors {
     pub term: Rc<Term>,
-    /// In order, as everything that sends to all: a run in the simulator repeats itself.
+    /// The nodes' actors. The map is ordered, like all collections used to broadcast messages, so
+    /// that simulation runs are reproducible.
     pub nodes: BTreeMap<NodeId, Address<EniManager>>,
     pub vswitches: BTreeMap<VSwitchId, Address<IpAllocator>>,
-    /// None until it is started.
+    /// The cloud actor, or `None` if it has not been started.
     pub cloud: Option<Address<CloudActor>>,
     pub mailboxes: Mailboxes,
     pub housekeeping: Housekeeping,
-    /// A new cluster's leader is not ready until the journal has answered the first raise: it would refuse commands as too new.
+    /// True while a new cluster's first leader is waiting for the initial cluster version to be
+    /// committed. The leader is not ready until then, because it would reject commands as too new.
     pub awaits_first_version: bool,
 }
 
-/// How many messages the actors of a term may have waiting; more are refused as busy.
+/// The mailbox capacities of a term's actors. Requests beyond these are rejected as busy.
 #[derive(Clone, Copy, Debug)]
 pub struct Mailboxes {
-    /// Requests of one node. It starts a few hundred pods at most.
+    /// The capacity of a node's mailbox. A node starts at most a few hundred pods.
     pub node: usize,
-    /// Asks of one vSwitch: one per node and kind.
+    /// The capacity of a vSwitch's mailbox. Each node has at most one request per kind of address
+    /// pending.
     pub vswitch: usize,
 }
 
-/// Answers of calls and reports of jobs, of which a few hundred are under way; what is applied comes without a bound.
+/// The capacity of the cloud actor's mailbox. Only a few hundred results of calls and job reports
+/// are pending at a time. Ledger changes are delivered regardless of this limit.
 const CLOUD_MESSAGES_MAX: usize = 16_384;
 
 // === impl Mailboxes ===
@@ -58,13 +63,15 @@ impl Default for Mailboxes {
 // === impl TermActors ===
 
 impl TermActors {
+    /// Returns the address of the node's actor, and starts that actor if it is not running.
     pub fn node(&mut self, id: NodeId, spawner: &Spawner) -> &Address<EniManager> {
         let term = &self.term;
         let capacity = self.mailboxes.node;
         let start = || spawner.spawn(EniManager::new(id, Rc::clone(term)), capacity);
         let address = self.nodes.entry(id).or_insert_with(start);
         if !address.is_open() {
-            // It ended by itself: what it was promised is free, and a new one starts from the ledger.
+            // The actor has stopped by itself. Free the addresses that were reserved for it, and
+            // start a new actor from the ledger.
             for vswitch in self.vswitches.values() {
                 vswitch.deliver(NodeEnded(id));
             }
@@ -79,7 +86,8 @@ impl TermActors {
         address
     }
 
-    /// What a pod of its pool would be told: why nothing comes out of the vSwitches in the node's zone.
+    /// Returns the reason why a node in a pool cannot get more addresses: a cloud error for one of
+    /// the pool's vSwitches in its zone, or else its reduced capacity.
     pub fn trouble(&self, node: NodeId) -> Option<String> {
         let (view, troubles) = (self.term.view.borrow(), self.term.troubles.borrow());
         let node = view.node_by_id(node)?;
@@ -102,7 +110,8 @@ impl TermActors {
         self.vswitches.insert(id, address);
     }
 
-    /// Conducts all jobs from now on, and starts the nodes in pools: they keep addresses warm without being asked.
+    /// Starts the cloud actor, which runs all cloud jobs. It also starts the actors of all nodes in
+    /// pools, because they pre-allocate addresses without waiting for a request.
     pub(crate) fn start_cloud(
         &mut self,
         cluster: ClusterId,
@@ -128,7 +137,8 @@ impl TermActors {
         }
     }
 
-    /// Views first, then actors, so that an actor that looks something up finds it as new as what it was told.
+    /// Applies ledger changes to the shared view, and then forwards them to the actors. In this
+    /// order, the view is always at least as new as the changes that an actor has received.
     pub fn apply(&mut self, effects: Vec<Effect>, spawner: &Spawner) {
         let mut batches = Batches::default();
         for effect in &effects {
@@ -169,7 +179,7 @@ impl TermActors {
         changed.for_each(|claim| self.wake_watchers(claim));
     }
 
-    /// Whoever waits for this claim looks again.
+    /// Wakes the actors of the nodes that have an ADD waiting for this claim.
     pub(super) fn wake_watchers(&self, claim: &ClaimName) {
         let woken = self.term.watchers.borrow_mut().remove(claim);
         for node in woken.into_iter().flatten() {
@@ -179,7 +189,8 @@ impl TermActors {
         }
     }
 
-    /// Rare, and before the rest of its turn: what was free is not, or is again.
+    /// Sends the rare changes that affect all actors, because they change which addresses are
+    /// usable. They are sent before the other changes of the same batch.
     fn tell_everyone(&self, changes: &[Dated]) {
         if changes.is_empty() {
             return;
@@ -214,7 +225,8 @@ impl TermActors {
             } if row.pool.is_some() && self.term.makes_enis.get() => {
                 self.node(*id, spawner);
             }
-            // What is warm there may be too many now.
+            // Start the actor of a node whose settings have changed, because it may now have too
+            // many warm (pre-allocated) addresses.
             Change::Node {
                 id,
                 before: Some(_),
@@ -241,7 +253,8 @@ impl TermActors {
         }
     }
 
-    /// An agent is there: what its node keeps warm is lent to it, also before the first pod.
+    /// Starts and wakes a node's actor when its agent has a session. The actor can then lend warm
+    /// (pre-allocated) addresses to the agent, even before the first pod arrives.
     fn serve_agent(&mut self, id: NodeId, spawner: &Spawner) {
         let view = self.term.view.borrow();
         let row = view.node_by_id(id);
@@ -269,7 +282,7 @@ impl TermActors {
         }
     }
 
-    /// Everybody parked looks again.
+    /// Wakes all nodes' actors, so that they retry their waiting ADDs.
     pub(crate) fn wake_all(&self) {
         for address in self.nodes.values() {
             address.deliver(eni_manager::Wake);

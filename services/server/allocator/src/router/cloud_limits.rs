@@ -1,4 +1,5 @@
-//! Tells the scheduler the term's [`CloudLimits`].
+//! Provides the scheduler with the [`CloudLimits`]: what the cloud currently rejects, and which of
+//! its resources are unusable.
 
 use super::Router;
 use crate::term::{CloudLimits, Flaw, Scope};
@@ -7,10 +8,12 @@ use berth_domain::id::NodeId;
 use berth_domain::version::AUDIT;
 use std::collections::BTreeMap;
 
-/// A refusal counts for so long after its pause, which bridges the retry. It must end, because only a new pod would try again.
+/// How long a cloud error still restricts scheduling after its retry pause has ended, which covers
+/// the time of the retry. The restriction must end eventually, because only a new pod would trigger
+/// another attempt.
 const GRACE_MS: u64 = 30_000;
 
-/// Only a leader answers.
+/// Requests the current [`CloudLimits`]. A server that is not the leader drops the reply.
 #[derive(Debug)]
 pub struct GetCloudLimits(pub Reply<CloudLimits>);
 

@@ -1,4 +1,4 @@
-//! Messages that the router passes on to an actor of its term.
+//! The router's handlers for messages that it passes on to one of the current term's actors.
 
 use super::{
     Admin, FactsUsable, Located, NodeError, NodeGone, Observe, ObserveCloud, PutBack, Router,
@@ -135,7 +135,8 @@ impl Handler<LastAudit> for Router {
 
 impl Handler<LoadInstanceType> for Router {
     fn handle(&mut self, ask: LoadInstanceType, _: &mut Context<Self>) {
-        // Without an answer the caller says that another one may lead.
+        // If this server is not the leader, drop the reply. The caller then reports that the leader
+        // may have changed.
         let Some(leading) = self.leading() else {
             return;
         };

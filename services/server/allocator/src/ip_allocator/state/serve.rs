@@ -1,4 +1,5 @@
-//! Serves the waiting requests in order, and finds more addresses when none are free.
+//! Serves the requests that are waiting for a vSwitch's addresses, in order. If no address is free,
+//! it tries to free some.
 
 use super::{
     EXPIRE_ROWS, Effect, IpAllocatorState, Pool, RECLAIM_BATCH, RECLAIM_MAX, Requester, Tag,
@@ -15,7 +16,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Whether waiting makes sense.
+/// The outcome of trying to free addresses for a request: either it should wait, or it fails with
+/// this error.
 pub(super) enum Relief {
     Waits,
     None(Failure),
@@ -24,7 +26,9 @@ pub(super) enum Relief {
 // === impl IpAllocatorState ===
 
 impl IpAllocatorState {
-    /// From now on these addresses go only to waiting pods, and only if no other one can be had at once.
+    /// Sets the addresses that some node's NetworkPolicy rules still associate with a previous pod.
+    /// From now on, they go only to waiting pods, and only if no other address is available
+    /// quickly.
     pub fn set_stale_peers(&mut self, stale_peers: Option<Arc<HashSet<IpAddr>>>) {
         let pool = match &mut self.pool {
             Pool::Ready(pool, _) => Some(&mut **pool),
@@ -33,7 +37,8 @@ impl IpAllocatorState {
         self.deferred.set_stale_peers(stale_peers, pool);
     }
 
-    /// Serves whoever can be served, in order; asks for relief for those who cannot; refuses the hopeless.
+    /// Goes through the waiting requests in order, and grants free addresses to them. If there are
+    /// none, it starts freeing some, or fails the request if that cannot succeed in time.
     pub(super) fn serve(&mut self, now_ms: u64, out: &mut Vec<Effect>) {
         if matches!(self.pool, Pool::Loading(_)) {
             return;
@@ -52,7 +57,8 @@ impl IpAllocatorState {
         self.forget_surplus(now_ms, out);
     }
 
-    /// Who still waits. `pods`: its own and those of all behind it.
+    /// Tries to serve one request, and returns it if it must keep waiting. `pods` is the number of
+    /// pods waiting in this request and in all requests behind it.
     fn serve_one(
         &mut self,
         waiting: Waiting,
@@ -83,7 +89,9 @@ impl IpAllocatorState {
             None => self.relieve(&waiting, pods, now_ms, out),
             Some(ranges) => self.relieve_within(ranges, waiting.give_up_at_ms, now_ms, out),
         };
-        // Cooled and warm addresses are one log entry away. No pod waits longer than that to avoid a stale peer.
+        // Fall back to addresses that NetworkPolicy rules still associate with a previous pod,
+        // unless others are about to be freed. Freeing cooled or warm addresses takes just one log
+        // entry, and no pod should wait longer than that.
         let is_relief_near =
             matches!(relief, Relief::Waits) && (self.expiring || !self.reclaiming.is_empty());
         if !is_relief_near && let Pool::Ready(pool, _) = &mut self.pool {
@@ -111,7 +119,8 @@ impl IpAllocatorState {
             && let Some(preferred) = self.foreign.preferred_ranges(&self.row)
         {
             let sets = self.deferred.take_others(pool, waiting, Some(&preferred));
-            // A node would return a wanted address at once, unless a pod takes it.
+            // For pre-allocation, do not fall back to ranges that an administrator is freeing. The
+            // node would have to release such an address again right away.
             let is_for_later = matches!(
                 waiting.who,
                 Requester::Node {
@@ -145,9 +154,13 @@ impl IpAllocatorState {
         }
     }
 
-    /// What brings addresses, in this order: those that have cooled, idle ones of the node that has most, then the first of
-    /// these: promises that come back or become idle, the next to cool, a node that changes its mind. Nothing else does, so
-    /// whoever cannot wait that long is told at once.
+    /// Tries to free addresses for a request that found none. It uses these sources, in order:
+    /// 1. Addresses whose cooling period has ended.
+    /// 2. Warm (pre-allocated) addresses of the nodes that have the most.
+    /// 3. Whichever comes first: a reserved address is returned, another address finishes cooling,
+    ///    or a node that declined can be asked again.
+    ///
+    /// There are no other sources, so a request that cannot wait for these fails immediately.
     fn relieve(
         &mut self,
         waiting: &Waiting,
@@ -199,7 +212,8 @@ impl IpAllocatorState {
         Relief::Waits
     }
 
-    /// When a node is asked again that has kept what is warm there.
+    /// Returns the earliest time at which a node that declined to release its warm (pre-allocated)
+    /// addresses may be asked again.
     fn asked_again_at_ms(&self, families: Families) -> Option<u64> {
         let Pool::Ready(pool, _) = &self.pool else {
             return None;
@@ -209,8 +223,12 @@ impl IpAllocatorState {
         keeping.map(|(_, until_ms)| *until_ms).min()
     }
 
-    /// Warm addresses of the nodes that have most, a few more than are needed now: the next pod needs one too. For its sake alone no node is asked:
-    /// where each pod has an ENI of its own that costs whole ENIs.
+    /// Starts reclaiming warm (pre-allocated) addresses from the nodes that have the most, and
+    /// returns true if any are being reclaimed.
+    ///
+    /// It takes a few more than the waiting pods need, to serve the next pods too. But no
+    /// additional node is asked just for those, because that costs whole ENIs where each pod has
+    /// its own.
     fn reclaim(
         &mut self,
         families: Families,
@@ -219,7 +237,8 @@ impl IpAllocatorState {
         out: &mut Vec<Effect>,
     ) -> bool {
         self.keeping.retain(|_, until_ms| now_ms < *until_ms);
-        // A detached ENI needs its primary address, and returns its others by itself.
+        // Skip nodes that recently declined, and detached ENIs (`NO_NODE`). A detached ENI needs
+        // its primary address, and releases its other addresses by itself.
         let keeps = |node: NodeId| node == NO_NODE || self.keeping.contains_key(&node);
         let Pool::Ready(pool, _) = &mut self.pool else {
             return false;
@@ -254,7 +273,8 @@ impl IpAllocatorState {
         !self.reclaiming.is_empty()
     }
 
-    /// Whether the cloud takes some from their ENIs.
+    /// Returns true if any of the vSwitch's addresses are currently being unassigned from ENIs in
+    /// the cloud.
     fn is_releasing(&self) -> bool {
         let Pool::Ready(pool, _) = &self.pool else {
             return false;
@@ -263,7 +283,8 @@ impl IpAllocatorState {
         counts.families().any(|(_, family)| family.releasing > 0)
     }
 
-    /// One of those that were asked has answered. After the last one, what is not seen elsewhere was kept by its node.
+    /// Records that one node has answered a request to release addresses. After the last answer,
+    /// addresses that were not freed are counted as warm (pre-allocated) on their nodes again.
     pub(super) fn reclaimed(&mut self) {
         self.asked = self.asked.saturating_sub(1);
         if self.asked > 0 {
@@ -275,7 +296,7 @@ impl IpAllocatorState {
         }
     }
 
-    /// When the first cooling address is due, ledger time.
+    /// Returns the ledger time at which the next address finishes its cooling period.
     fn next_due_ms(&self) -> Option<u64> {
         let Pool::Ready(pool, _) = &self.pool else {
             return None;
@@ -293,7 +314,8 @@ impl IpAllocatorState {
         out.push(Effect::Propose { proposal, tag });
     }
 
-    /// Why there is nothing.
+    /// Returns the error for a request that got no address. It includes a retry delay if some
+    /// address is cooling after its release.
     fn dry(&self, now_ms: u64) -> Failure {
         let vswitch = self.row.name.clone();
         let counts = match &self.pool {
