@@ -1,5 +1,7 @@
-//! The agent's part in moving a static address whose pod may still run. It blocks its own node's sandboxes when the servers say so.
-//! It probes silent nodes, and for fencing `overlay` it confirms that it drops their old pods' packets.
+//! The agent's part in moving a static address whose old pod may still be running. The agent blocks
+//! sandboxes on its own node when the servers order it, and probes nodes that the leader cannot
+//! reach. For the fencing mode `overlay`, it also confirms that it drops the packets of old pods on
+//! those nodes.
 
 mod block;
 
@@ -20,6 +22,7 @@ use crate::mutex::Mutex;
 use crate::pods::Pods;
 use crate::session::Session;
 
+/// How often to probe unreachable nodes, and to check for fences to confirm.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Fencing {
@@ -31,13 +34,15 @@ pub struct Fencing {
 
 #[derive(Default)]
 struct State {
-    /// The nodes that the leader does not hear.
+    /// The nodes that the leader currently cannot reach.
     silent_nodes: Vec<String>,
-    /// The generations of the orders that are carried out.
+    /// The generations of the allocations that this node has blocked on the servers' orders.
     blocked: Vec<u64>,
-    /// The last round's findings about other nodes.
+    /// The latest results about other nodes: which of them answer probes, and which of their fenced
+    /// pods' packets this node drops.
     witnessed: FenceReport,
-    /// The networks that the last renewal has named.
+    /// The networks that the last session renewal reported as reachable only through the VXLAN
+    /// tunnel.
     tunnelled: Vec<TunnelledNetwork>,
 }
 
@@ -51,7 +56,8 @@ impl Fencing {
         }
     }
 
-    /// Looks every second and after each change of a link, and renews the session when there is news.
+    /// Checks other nodes' fences every second and after each change to a pod's interface. Triggers
+    /// a session renewal whenever there is something new to report.
     pub async fn run(&'static self, session: &'static Session) {
         let mut changed = self.kernel.links.changed();
         while self.cluster.is_needed() {
@@ -77,7 +83,8 @@ impl Fencing {
         self.state.lock().silent_nodes = names;
     }
 
-    /// Carries out the servers' orders, and returns whether there is a new one to confirm. Blocks.
+    /// Blocks the sandboxes that the servers have ordered to be blocked. Returns true if there is a
+    /// new block to confirm to the servers. Blocks the thread.
     pub fn block(&self, orders: &[BlockOrder]) -> bool {
         let before = self.state.lock().blocked.clone();
         let is_done = |order: &&BlockOrder| {
@@ -92,11 +99,13 @@ impl Fencing {
         has_news
     }
 
-    /// One round. Returns whether the servers should hear of it now.
+    /// Checks which fenced pods' packets this node drops, and probes unreachable nodes. Returns
+    /// true if the result should be reported to the servers now.
     fn look(&self) -> bool {
         let is_witness = is_vxlan_only(&self.cluster.settings);
         let can_drop = is_witness && self.cluster.mirror().is_current;
-        // The probes come last, so that a confirmation never travels with a probe from before its fence.
+        // Probe after checking the fences, so that a fence's confirmation is never sent with a
+        // probe result that is older than the fence.
         let dropped = if is_witness {
             routes::dropped(self.cluster)
         } else {
@@ -116,7 +125,9 @@ impl Fencing {
         has_news
     }
 
-    /// Whether each suspect's machine answers. The health check often suspects a node before the leader does.
+    /// Probes each node that seems to be down, and returns whether it answered. This includes the
+    /// nodes that our own health check cannot reach, because it often notices before the leader
+    /// does.
     fn probe(&self) -> HashMap<String, bool> {
         let mut suspects = BTreeSet::from_iter(self.state.lock().silent_nodes.clone());
         let problems = self.cluster.problems.borrow().clone();
@@ -127,7 +138,8 @@ impl Fencing {
         peers::answers(self.cluster, &suspects)
     }
 
-    /// The networks and subnets whose pods all show their addresses only inside VXLAN, by the settings that this node has.
+    /// Returns the networks and subnets whose pod addresses, according to this node's settings,
+    /// appear only inside the VXLAN tunnel.
     fn tunnelled(&self) -> Vec<TunnelledNetwork> {
         if !is_vxlan_only(&self.cluster.settings) {
             return Vec::new();
@@ -146,7 +158,8 @@ impl Fencing {
             };
             let is_overlay = match &record.link {
                 Some(link) => link.request.mode == Mode::Overlay,
-                // Another plugin has made the link, or its record is lost.
+                // This static address has no interface record, so another plugin created the
+                // interface or the record was lost. It may therefore be visible outside the tunnel.
                 None if !allocation.claim.is_empty()
                     && (allocation.was_set_up || allocation.sandbox.is_none()) =>
                 {
@@ -171,14 +184,17 @@ impl Fencing {
     }
 }
 
-/// Direct routes and another plugin's network carry pods' addresses past the tunnel's filter, so such a node vouches for no fence.
+/// Returns true if all pod traffic to other nodes goes through the VXLAN tunnel. Only then can this
+/// node confirm a fence, because direct routes and another plugin's network bypass the tunnel's
+/// filter.
 fn is_vxlan_only(settings: &Settings) -> bool {
     let overlay = settings.overlay.as_ref();
     settings.beside_cidrs.is_empty() && overlay.is_some_and(|overlay| !overlay.direct_routes)
 }
 
-/// A peer that only loses large packets is no suspect. ARP replies all look alike, so the health check would take the reply to a
-/// suspect's small probe for the reply to its own large one.
+/// Returns the node that a problem reports as unreachable. A node that only loses large packets is
+/// not included. ARP replies all look alike, so the health check would mistake the reply to our
+/// small probe for the reply to its large one.
 fn unreachable_peer(problem: Problem) -> Option<String> {
     problem
         .peer

@@ -1,34 +1,37 @@
-//! A small file of records that outlive a crash at any byte: appended, and synced where that matters, or replaced as a whole.
+//! A small append-only file of records that survives a crash at any point. Records can be appended
+//! with or without a sync, or all replaced atomically.
 //!
-//! A record is its length and its checksum, four bytes each, little endian, then its bytes. A crash leaves a torn record at the end, which
-//! nobody was promised: it is cut off at the next start. Knows nothing of what the records mean.
+//! Each record is stored as its length and its checksum (four bytes each, little-endian), followed
+//! by its bytes. A crash can leave a partial record at the end. That record was never acknowledged,
+//! and is cut off at the next start. The journal does not interpret the records.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+/// The size of a record's header, which holds its length and checksum.
 const HEADER_BYTES: usize = 8;
 const OWNER_ONLY: u32 = 0o600;
 
-/// An open file of records. One process has it.
+/// An open journal file. Only one process may use it at a time.
 #[derive(Debug)]
 pub struct Journal {
     path: PathBuf,
     file: File,
-    /// Up to here all records are whole.
+    /// The length in bytes of the file's complete records.
     length: u64,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Whole records, in order.
+    /// The complete records, in file order.
     pub records: Vec<Vec<u8>>,
-    /// Their bytes in the file.
+    /// The number of bytes that those records occupy in the file.
     pub length: usize,
 }
 
-/// Reads whole records up to the first that is torn.
+/// Parses records from a journal file's bytes, and stops at the first incomplete or corrupt one.
 pub fn read(bytes: &[u8]) -> Contents {
     let mut contents = Contents::default();
     while let Some(record) = record(&bytes[contents.length..]) {
@@ -42,12 +45,14 @@ fn record(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk::<4>()?;
     let (checksum, rest) = rest.split_first_chunk::<4>()?;
     let record = rest.get(..u32::from_le_bytes(*length) as usize)?;
-    // Zeros are what a file system shows of a block that was never written: they are no empty record.
+    // Reject an empty record. A block that was never written reads as zeros, which would otherwise
+    // look like a valid empty record.
     let whole = !record.is_empty() && crc32c::crc32c(record) == u32::from_le_bytes(*checksum);
     whole.then_some(record)
 }
 
-/// The record as it stands in the file. One beyond 4 GiB is an error of the caller.
+/// Encodes a record for the file, by prefixing its length and checksum. Fails if the record is
+/// larger than 4 GiB.
 pub fn frame(record: &[u8]) -> io::Result<Vec<u8>> {
     let length = u32::try_from(record.len()).map_err(io::Error::other)?;
     let mut bytes = Vec::with_capacity(HEADER_BYTES + record.len());
@@ -58,7 +63,8 @@ pub fn frame(record: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 impl Journal {
-    /// Opens the file, or makes it, and cuts off what a crash left torn.
+    /// Opens or creates a journal, and returns it with its records. Removes any partial record that
+    /// a crash left at the end.
     pub fn open(path: &Path) -> io::Result<(Self, Vec<Vec<u8>>)> {
         let file = OpenOptions::new()
             .read(true)
@@ -83,22 +89,23 @@ impl Journal {
         Ok((journal, records))
     }
 
-    /// The length of the file.
+    /// Returns the size of the file in bytes.
     pub fn bytes(&self) -> u64 {
         self.length
     }
 
-    /// False once somebody has deleted the file.
+    /// Returns false if the file has been deleted since it was opened.
     pub fn is_on_disk(&self) -> bool {
         self.path.exists()
     }
 
-    /// One record more, on the disk when this returns. After an error it is not there.
+    /// Appends a record and syncs it to disk. After an error, the record is not in the file.
     pub fn append(&mut self, record: &[u8]) -> io::Result<()> {
         self.add(record, File::sync_data)
     }
 
-    /// One record more, for which nobody waits until it is on the disk: it outlives this process, and perhaps not the machine's crash.
+    /// Appends a record without waiting for the disk. The record survives a crash of this process,
+    /// but possibly not a crash of the machine.
     pub fn append_unsynced(&mut self, record: &[u8]) -> io::Result<()> {
         self.add(record, |_| Ok(()))
     }
@@ -107,7 +114,7 @@ impl Journal {
         let bytes = frame(record)?;
         let written = self.file.write_all(&bytes).and_then(|()| sync(&self.file));
         if let Err(error) = written {
-            // What comes later must not stand behind half a record.
+            // Remove the partial record, because later records could not be read behind it.
             self.cut()?;
             return Err(error);
         }
@@ -115,10 +122,13 @@ impl Journal {
         Ok(())
     }
 
-    /// These records instead of all: a crash leaves the old ones or the new ones.
+    /// Atomically replaces all records. After a crash, the file has either the old records or the
+    /// new ones.
     pub fn replace(&mut self, records: impl IntoIterator<Item = Vec<u8>>) -> io::Result<()> {
         let fresh = self.path.with_extension("new");
-        // The cluster's state has the BGP passwords. A crash may have left the file with another mode.
+        // Make the file readable only by its owner, because the saved cluster state contains BGP
+        // passwords. Set the mode explicitly too, since a crash may have left a temporary file with
+        // another mode.
         let mut file = OpenOptions::new()
             .write(true)
             .create(true)
@@ -134,7 +144,8 @@ impl Journal {
         }
         file.sync_all()?;
         fs::rename(&fresh, &self.path)?;
-        // From here on the new file is the one that a restart finds.
+        // Switch to the new file even if the folder sync below fails, because the rename has
+        // already made it the current one.
         (self.file, self.length) = (file, length);
         sync_folder(&self.path)
     }
@@ -146,13 +157,13 @@ impl Journal {
     }
 }
 
-/// A file's name is on the disk when its folder is.
+/// Syncs the file's parent folder, which makes the file's directory entry durable.
 fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     File::open(folder)?.sync_all()
 }
 
-/// An I/O error with the path that it concerns.
+/// An I/O error, together with the path of the file that caused it.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {source}", .path.display())]
 pub struct FileError {

@@ -1,5 +1,8 @@
-//! Keeps the node's session: `state` decides, this calls. One renewal at a time, so that an answer always belongs to what was armed
-//! for it. A pod that has just come does not wait for the next renewal: one is sent for it.
+//! Opens the node's session with the servers, and keeps renewing it. `session::state` decides when,
+//! and this module makes the calls.
+//!
+//! Only one renewal runs at a time, so that each response matches the fence timers that were
+//! started for it. A new pod that needs a renewal gets an extra one immediately.
 
 mod long_lease;
 pub mod recovery;
@@ -32,15 +35,19 @@ use crate::session::warm_pool::List;
 use crate::session::{RenewalRequests, Session};
 use recovery::Recovery;
 
-/// For one renewal or opening: less than between two renewals, more than an election.
+/// The timeout for opening or renewing the session. It is longer than a leader election, and
+/// shorter than the interval between renewals.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// In one renewal; see sessions.proto.
+/// The maximum number of vanished sandboxes that one session renewal can report, as defined in
+/// sessions.proto.
 const ABSENT_MAX: usize = 250;
-/// The most living sandboxes that one renewal may report; see sessions.proto.
+/// The maximum number of running sandboxes that one session renewal can report, as defined in
+/// sessions.proto.
 const LIVING_MAX: usize = 1_000;
 
-/// The session, and the parts whose state each renewal carries.
+/// The task that keeps the node's session alive. It holds the components whose state is sent with
+/// each renewal.
 #[derive(Clone, Copy)]
 pub struct Keepalive {
     pub recovery: &'static Recovery,
@@ -49,11 +56,13 @@ pub struct Keepalive {
 }
 
 impl Keepalive {
-    /// Keeps the session until `stop`. Each of `asked` hears when a renewal is confirmed that began after it was asked.
+    /// Keeps the session open until `stop` fires. Each request from `asked` is answered once a
+    /// renewal that started after the request has been confirmed.
     pub async fn run(self, mut asked: RenewalRequests, mut stop: oneshot::Receiver<()>) {
         let mut waiting: Vec<oneshot::Sender<()>> = Vec::new();
         let mut warnings = Vec::new();
-        // A renewal that is under way ends first, so that it cannot open a fence that the long lease has armed.
+        // Check for `stop` only between renewals. A renewal that was still running could otherwise
+        // open a fence with the shutdown lease's longer timer before the servers have granted it.
         while stop.try_recv() == Err(TryRecvError::Empty) {
             waiting.retain(|one| !one.is_closed());
             let step = self
@@ -76,7 +85,7 @@ impl Keepalive {
                     let is_extra = self.parts.session.state.borrow().is_early(boot_time_ms());
                     if self.renew(grant, is_extra, &mut warnings).await {
                         for one in waiting.drain(..) {
-                            // Whoever asked may have given up.
+                            // Ignore an error, because the requester may have stopped waiting.
                             let _ = one.send(());
                         }
                     }
@@ -100,10 +109,14 @@ impl Keepalive {
                     fence_after_ms: response.fence_after_ms.into(),
                 };
                 let revision = response.revision;
-                // The servers end the last run's long lease when they hear that this list is fenced.
+                // If the previous run took a long lease at shutdown, the servers end it only when
+                // we confirm that the listed addresses are fenced. So that confirmation is needed
+                // even if there is nothing to fence.
                 let has_long_lease = response.long_lease_ms > 0;
                 let has_fenced = self.take_over(response).await || has_long_lease;
-                // A few bytes into the kernel's memory: from here on the next boot knows this one.
+                // Record this boot in the boot file, so that the next boot can prove that it is the
+                // same machine. The write only goes to the page cache, and is synced in the
+                // background.
                 self.parts.session.boot.note(sent_ms);
                 spawn_blocking(move || self.parts.session.boot.sync());
                 info!(epoch = grant.epoch, "the session is open");
@@ -116,7 +129,8 @@ impl Keepalive {
                 Box::new(move |session| session.unknown(now_ms))
             }
             Err(Error::Refused(refusal)) => {
-                // Somebody has to do something; until then it is asked again, and said once.
+                // A refusal usually needs an administrator's action. Keep retrying, but log each
+                // reason only once.
                 if self.parts.session.state.borrow().trouble() != Some(&refusal.message) {
                     warn!(
                         reason = refusal.message,
@@ -130,7 +144,9 @@ impl Keepalive {
                     self.parts.kernel.cut_off_all(self.parts.pods).await;
                 }
                 if is_restored || is_replaced || refusal.code() == RefusalCode::InUse {
-                    // What the cluster lent before it was restored is perhaps another node's by now; and if another machine is this node, it is that one's.
+                    // Give up all warm (pre-allocated) addresses. After a restore they may be
+                    // assigned to another node, and if another machine has taken this node's name,
+                    // they now belong to that machine.
                     let given_up = spawn_blocking(move || {
                         self.parts
                             .session
@@ -152,7 +168,9 @@ impl Keepalive {
         self.withdraw_lost().await;
     }
 
-    /// A node that was removed meanwhile gets no order to block. Its old pods lose their routes before a renewal makes it a peer again.
+    /// Withdraws the routes of static pods that no longer have an allocation, before the next
+    /// renewal makes other nodes accept this node's traffic again. This covers a node that was
+    /// removed from the cluster, which gets no order to block its pods.
     async fn withdraw_lost(self) {
         let mut lost = self.parts.kernel.links.summary().statics;
         for (key, _) in self.parts.pods.attachments().iter() {
@@ -163,7 +181,8 @@ impl Keepalive {
         }
     }
 
-    /// As the first identity that the servers have for this node.
+    /// Sends the request to open a session. Tries each of the node's possible identities until the
+    /// servers accept one.
     async fn ask(
         self,
         fenced_revision: u64,
@@ -193,7 +212,8 @@ impl Keepalive {
         }
     }
 
-    /// The servers' list, with what an earlier run of the agent wrote down, and the fences that it left. Whether there is something to fence.
+    /// Merges the servers' list of this node's allocations into the agent's records, and adopts the
+    /// fences that an earlier run left. Returns true if any allocation needs a fence.
     async fn take_over(self, response: OpenSessionResponse) -> bool {
         let taken = spawn_blocking(move || {
             self.parts
@@ -209,14 +229,16 @@ impl Keepalive {
                 .apply_list(&response.allocations, is_pending);
             self.fencing.block(&response.block);
             let mut held = self.parts.pods.attachments().statics();
-            // A blocked pod is listed until the servers have heard of the block. Its fence must stay closed.
+            // Leave out the pods that the servers have ordered to be blocked. They stay listed
+            // until the block is confirmed, but their fences must remain closed.
             held.retain(|(_, one)| {
                 response
                     .block
                     .iter()
                     .all(|order| order.generation != one.generation)
             });
-            // A renewal comes next, at once: it says what is returned.
+            // Any warm addresses that the servers want back are returned by the renewal that
+            // follows immediately.
             self.parts.session.update_warm_pool(
                 self.parts.pods,
                 List {
@@ -247,7 +269,8 @@ impl Keepalive {
         })
     }
 
-    /// Whether it was confirmed. `warnings`: the servers', as they were said last.
+    /// Tries to renew the node's session, and returns true if the servers confirmed it. `warnings`
+    /// holds the warnings from the last successful renewal, so that only new ones are logged.
     async fn renew(self, grant: Grant, is_extra: bool, warnings: &mut Vec<String>) -> bool {
         let (absent, living, sent_at_ms) = self.arm(grant, is_extra).await;
         let (returned, returned_revision) = self.parts.session.warm_pool.expect_list();
@@ -255,7 +278,8 @@ impl Keepalive {
         let (endpoint, network_problems) = self.parts.cluster.for_renewal();
         let (open, differences) = {
             let attachments = self.parts.pods.attachments();
-            // The node draws the packets of these, so it must hear of their end as with a fence.
+            // Also report the unfenced static addresses that this node routes. The node attracts
+            // their traffic, so the servers must notify it when their allocations end.
             let linked = attachments
                 .iter()
                 .filter(|(key, one)| !one.is_fenced() && announced.contains(&key.owner()));
@@ -295,7 +319,8 @@ impl Keepalive {
             fences: Some(self.fencing.for_renewal()),
         };
         request.scan = self.parts.scanner.for_renewal(request.encoded_len());
-        // Later than the arming: the kernel's time began first.
+        // Take the send time after arming the fences, so that the kernel's timers started earlier
+        // than the session's.
         let sent_ms = boot_time_ms();
         let outcome = self
             .parts
@@ -313,7 +338,7 @@ impl Keepalive {
                     warn!(%warning, "the servers report a problem with this node's configuration");
                 }
                 let news = spawn_blocking(move || self.confirm(response));
-                // A panic has left the fences closed; the next renewal opens them.
+                // If this panicked, the fences stay closed until the next renewal opens them.
                 let news = News {
                     is_extra,
                     ..news.await.unwrap_or_default()
@@ -342,7 +367,8 @@ impl Keepalive {
         false
     }
 
-    /// The servers know this node no more: somebody has said that it is dead, and its static addresses go to others.
+    /// Blocks all fenced static addresses on this node. Called when the servers no longer have the
+    /// node, which means that it was declared dead and its addresses are being reassigned.
     async fn silence_all(self) {
         let silenced = spawn_blocking(move || {
             let fences = self.parts.kernel.fences.iter();
@@ -354,7 +380,8 @@ impl Keepalive {
         }
     }
 
-    /// A renewal was confirmed: fenced addresses may speak, and what is lent is known anew.
+    /// Applies a confirmed renewal: blocks the pods whose allocations have ended, opens the other
+    /// fences, and updates the node's warm (pre-allocated) addresses.
     fn confirm(self, response: RenewSessionResponse) -> News {
         let ended = self
             .parts
@@ -368,7 +395,7 @@ impl Keepalive {
                  still running here, delete it"
             );
         }
-        // Before anything is opened.
+        // Close the fences of ended allocations first, so that the code below cannot open them.
         self.parts.kernel.end_blocking(self.parts.pods, &ended);
         let has_blocked = self.fencing.block(&response.block);
         self.fencing.set_silent_nodes(response.silent_nodes);
@@ -394,8 +421,9 @@ impl Keepalive {
         }
     }
 
-    /// Lets the fences' time run, and looks which sandboxes are gone without a DEL, and which are there. Then writes down that a renewal is sent, and
-    /// when.
+    /// Prepares a renewal by starting the fences' timers, and writing the send time to the boot
+    /// file. Returns the sandboxes that vanished without a DEL, the generations of those still
+    /// running, and the send time.
     async fn arm(self, grant: Grant, is_extra: bool) -> (Vec<AbsentSandbox>, Vec<u64>, u64) {
         let looked = spawn_blocking(move || {
             if let Some(fences) = &self.parts.kernel.fences {
@@ -421,7 +449,8 @@ impl Keepalive {
     }
 }
 
-/// Some of the servers are of a release without sessions: the one that was asked, or one for which the others wait.
+/// Returns true if the error shows that a server is too old to support sessions. That is either the
+/// server that was called, or another one that holds the cluster version back.
 fn are_older(error: &Error) -> bool {
     match error {
         Error::Protocol { code, .. } => *code == Code::Unimplemented,
@@ -430,7 +459,8 @@ fn are_older(error: &Error) -> bool {
     }
 }
 
-/// The cluster before the restore knew its DEL, and the backup does not.
+/// Queues a release for an allocation that a restored backup still lists. Its original DEL went to
+/// the cluster before the restore.
 fn end_again(session: &Session, ended: NodeAllocation) {
     let release = ReleaseRequest {
         attachment: ended.attachment,
@@ -451,7 +481,7 @@ fn end_again(session: &Session, ended: NodeAllocation) {
     }
 }
 
-/// As its network asks now.
+/// Installs or removes the fence of a static address, to match its vSwitch's current fencing mode.
 fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), String> {
     let done = match (&allocation.sandbox, allocation.is_fenced()) {
         (Some(sandbox), true) => fences.adopt(key, sandbox, &allocation.addresses),
@@ -464,7 +494,9 @@ fn fence(fences: &Fences, key: &Key, allocation: &Allocation) -> Result<(), Stri
 
 fn unanswered(session: &Session, error: &Error, now_ms: u64) {
     if berth_client::says_revoked(&error.to_string()) {
-        // This is an answer, not an outage: the node may have been removed, and its warm addresses be another node's.
+        // Treat a revoked certificate as a refusal rather than an outage, so that the agent does
+        // not assign addresses by itself. The node may have been removed, and its warm addresses
+        // given to another node.
         return session.state.send_modify(|session| {
             if !session.trouble().is_some_and(berth_client::says_revoked) {
                 warn!(%error, "this node's certificate is revoked; running pods keep running, but new pods get no address. Give the node \

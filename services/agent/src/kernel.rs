@@ -1,4 +1,5 @@
-//! What the agent does in the node's kernel: the pods' links, fences, and probes of the local link.
+//! The agent's access to the node's kernel: the pods' interfaces, the fences that block static
+//! addresses, and ARP and ND probes.
 
 pub mod dad;
 pub mod eni_config;
@@ -22,16 +23,18 @@ use eni_config::EniConfig;
 use fence::Fences;
 use links::Links;
 
-/// The agent's only way to change the node's network.
+/// The agent's handles for changing the pods' interfaces and fences, and for probing addresses.
 pub struct Kernel {
     pub links: Links,
-    /// None if this node cannot fence.
+    /// The fences that block static addresses when their lease expires. `None` if this node cannot
+    /// install them.
     pub fences: Option<Fences>,
     pub dad: Dad,
 }
 
 impl Kernel {
-    /// Takes over the links that an earlier run recorded, and its DataPath V2.
+    /// Takes over the pod interfaces that an earlier run recorded, and its eBPF programs (DataPath
+    /// V2).
     pub fn open(
         host: &'static Host,
         arguments: &Arguments,
@@ -62,7 +65,8 @@ impl Kernel {
         })
     }
 
-    /// The servers have ended these attachments, whether or not their DELs ever come. Returns when their fences are closed.
+    /// Removes allocations that the servers have ended, even if no DEL has arrived for them.
+    /// Returns once their fences are closed.
     pub async fn end(&'static self, pods: &'static Pods, ended: Ended) {
         if ended.is_empty() {
             return;
@@ -73,7 +77,8 @@ impl Kernel {
         }
     }
 
-    /// The same, on a thread that may block.
+    /// Removes allocations that the servers have ended, and closes their fences. This is the
+    /// blocking form of `end`.
     pub fn end_blocking(&self, pods: &Pods, ended: &Ended) {
         pods.update(|attachments| attachments.end(ended));
         for (key, _) in ended {
@@ -84,7 +89,9 @@ impl Kernel {
         }
     }
 
-    /// Another machine is this node now, and other pods may have these pods' addresses. What fails is left for the next call.
+    /// Disconnects all pods on this machine. Called when another machine has taken over this node's
+    /// name, so that other pods may have the same addresses. A pod that cannot be disconnected is
+    /// left for the next call.
     pub async fn cut_off_all(&'static self, pods: &'static Pods) {
         let all = pods.attachments().binds(|_, _| true);
         let mut detached = Ended::new();
@@ -99,7 +106,8 @@ impl Kernel {
         self.end(pods, detached).await;
     }
 
-    /// Closes the attachment's fence, if it has one. Blocks.
+    /// Closes the attachment's fence, if it has one, so that its static address can no longer send.
+    /// Blocks the thread.
     pub fn close_fence(&self, key: &Key) {
         if let Some(fences) = &self.fences {
             fences.forget(key);

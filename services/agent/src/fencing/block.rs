@@ -1,4 +1,5 @@
-//! Cuts one sandbox off for good: it loses Berth's link, or gets a closed fence where another plugin has made the link.
+//! Permanently cuts one sandbox off from the network. If Berth created its interface, the interface
+//! is removed. Otherwise the sandbox gets a closed fence, which drops its packets.
 
 use std::io;
 
@@ -11,7 +12,9 @@ use crate::kernel::Kernel;
 use crate::pods::Pods;
 use crate::pods::record::{self, Key};
 
-/// Succeeds only if the sandbox can no longer send from the order's addresses, or these are released and the node does not find them. Blocks.
+/// Blocks the sandbox that the servers' order names. Succeeds only if the sandbox can no longer
+/// send from the order's addresses, or if the addresses are already released and cannot be found on
+/// this node. Blocks the thread.
 pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result<()> {
     let key = Key::from(&order.attachment.clone().unwrap_or_default());
     let began_ms = boot_time_ms();
@@ -41,7 +44,8 @@ pub fn carry_out(order: &BlockOrder, pods: &Pods, kernel: &Kernel) -> io::Result
     let addresses = record::addresses(&order.addresses);
     if let Some(sandbox) = record.sandbox() {
         if sandbox.has_lost(&addresses)? {
-            // A guest, or a program with its own network stack, uses addresses that its namespace does not show.
+            // The namespace does not show the addresses, but a VM or a userspace network stack may
+            // still use them. So this counts as cut off only if the sandbox is gone.
             is_cut_off |= sandbox.is_gone(&addresses)?;
         } else {
             let fences = kernel

@@ -1,4 +1,5 @@
-//! Keeps fenced addresses open while the agent is replaced, which may take an image pull.
+//! Requests a long lease when the agent shuts down, so that fenced static addresses keep working
+//! until the next agent runs. That may take as long as an image pull.
 
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -9,7 +10,8 @@ use crate::kernel::fence::Fences;
 use crate::session::state::{Grant, Right};
 
 impl Keepalive {
-    /// The last renewal of this run. The ledger has the long lease before the kernel's time for it begins.
+    /// Obtains a long lease, and starts the fences' timers for it with a last renewal. The lease is
+    /// recorded in the ledger before the kernel's timers start.
     pub(super) async fn take_long_lease(self, warnings: &mut Vec<String>) {
         if self
             .parts
@@ -25,7 +27,8 @@ impl Keepalive {
             return;
         };
         let answer = self.ask(0, true).await.ok();
-        // Another session would come with another list of what is this node's.
+        // Accept the lease only within the current session. A new session could have a different
+        // list of allocations for this node.
         let granted = answer.filter(|answer| answer.epoch == epoch && answer.long_lease_ms > 0);
         if let Some(answer) = granted {
             let grant = Grant {
@@ -34,7 +37,8 @@ impl Keepalive {
                 fence_after_ms: answer.long_lease_ms.into(),
             };
             if self.renew(grant, false, warnings).await {
-                // The next boot proves a reboot by this renewal's note, and then need not wait for the lease.
+                // Sync the boot file. After a reboot, its record of this renewal proves that the
+                // machine restarted, so the servers need not wait for the lease to expire.
                 let _ = spawn_blocking(move || self.parts.session.boot.sync()).await;
                 info!(
                     lease_ms = answer.long_lease_ms,

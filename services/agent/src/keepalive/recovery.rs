@@ -1,4 +1,5 @@
-//! After a restore: the servers give nothing out before this node has said what lives on it.
+//! Reports the node's running pods to a cluster that was restored from a backup. The servers assign
+//! no addresses until the node has done so.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,27 +17,31 @@ use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 
-/// One report is one commit.
+/// The timeout for sending the node's report, which the servers write in a single Raft commit.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// The report since the last session.
+/// The report of running pods that was sent to a restored cluster, if any. It is kept until the
+/// next session opens.
 #[derive(Debug, Default)]
 pub struct LastReport(Mutex<Option<Sent>>);
 
 #[derive(Debug)]
 struct Sent {
     live: Vec<LiveSandbox>,
-    /// On the boot-time clock.
+    /// The time at which the report was started, in ms since boot.
     at_ms: u64,
 }
 
 impl LastReport {
-    /// False once it has reported, so that the servers do not ask again.
+    /// Returns false if the node has already sent its report, so that the servers do not request it
+    /// again.
     pub fn can_report(&self) -> bool {
         self.0.lock().is_none()
     }
 
-    /// Of the first list after a report: what the backup has, but had ended before the report. Its DEL went to the old cluster.
+    /// Returns the allocations in `list` that had already ended when the node sent its report. The
+    /// backup still has them, because their DELs went to the old cluster. Only the first call after
+    /// a report returns anything.
     pub fn ended_since_backup(&self, list: &[NodeAllocation]) -> Vec<NodeAllocation> {
         let Some(Sent { live, at_ms }) = self.0.lock().take() else {
             return Vec::new();
@@ -61,16 +66,18 @@ fn may_be(live: &LiveSandbox, listed: &NodeAllocation) -> bool {
     }
 }
 
-/// Reports the node's pods to a restored cluster.
+/// Reports the node's running pods to a cluster that was restored from a backup.
 pub struct Recovery {
     pub parts: &'static Parts,
     pub last: LastReport,
 }
 
 impl Recovery {
-    /// Reports the node's pods, and returns whether no other report is missing. It may be repeated.
+    /// Reports the node's running pods to the servers, and returns true if they are not waiting for
+    /// any other node's report. It is safe to repeat.
     pub async fn report(&'static self) -> bool {
-        // A new agent learns the node's endpoint from its first check of the network.
+        // The report includes the node's endpoint. An agent that has just started has it only after
+        // its first network check, so wait for that.
         drop(
             timeout(
                 PATIENCE,
@@ -88,11 +95,12 @@ impl Recovery {
             let attachments = self.parts.pods.attachments().clone();
             self.survey(&attachments).report(&attachments)
         });
-        // After a panic the servers ask again.
+        // After a panic, just return. The servers will request the report again.
         let Ok(live) = looked.await else { return false };
         let outcome = self.send_to_any_release(&live).await;
         let sandboxes = live.iter().filter(|one| one.attachment.is_some()).count();
-        // A report that can never be taken must not cost the node its session.
+        // If the servers reject the report's content, count it as sent anyway. Otherwise the node
+        // would repeat it forever, and never get a session.
         let is_final = outcome.is_ok()
             || matches!(&outcome, Err(Error::Refused(refusal)) if refusal.field.starts_with("live"));
         if is_final {
@@ -114,7 +122,8 @@ impl Recovery {
         outcome.is_ok_and(|said| said.waiting == 0)
     }
 
-    /// Servers before 0.4.0 take only recorded sandboxes, and end all others.
+    /// Sends the report, with a fallback for servers older than 0.4.0. Those accept only sandboxes
+    /// that the agent has a record of, and release all others.
     async fn send_to_any_release(
         &self,
         live: &[LiveSandbox],
@@ -139,7 +148,7 @@ impl Recovery {
             .await
     }
 
-    /// As the first identity that the servers have for this node.
+    /// Sends the report. Tries each of the node's possible identities until the servers accept one.
     async fn send(&self, live: Vec<LiveSandbox>) -> Result<ConfirmNodeResponse, Error> {
         let client = self.parts.session.client.within(PATIENCE);
         let mut identities = self.parts.session.identity.identities.iter().peekable();
@@ -160,10 +169,11 @@ impl Recovery {
         }
     }
 
-    /// Blocks while it looks into namespaces.
+    /// Inspects the node's interfaces and network namespaces for running pods. Blocks the thread.
     fn survey(&self, attachments: &Attachments) -> Survey {
         let mut survey = Survey {
-            // Without them the pods' addresses are still reported, from their namespaces.
+            // If the veths cannot be listed, the pods' addresses are still reported from the scan
+            // of their namespaces.
             links: berth_datapath::pod_links().unwrap_or_default(),
             addresses: self.parts.scanner.unrecorded(),
             ..Survey::default()

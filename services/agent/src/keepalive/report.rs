@@ -1,4 +1,5 @@
-//! What a node tells a restored cluster about its pods. Pure.
+//! Builds the list of running pods that a node reports to a restored cluster. This module does no
+//! I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,25 +10,31 @@ use berth_proto::v1::{AttachmentKey, LiveSandbox, PodIdentity};
 use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key};
 
-/// In place of a generation; see recovery.proto.
+/// The generation that is reported for a sandbox that should lose to any other allocation of its
+/// address. See recovery.proto.
 const OLDEST: u64 = 1;
+/// The generation that is reported for a sandbox that should win over any other allocation of its
+/// address.
 const NEWEST: u64 = u64::MAX;
 
-/// What the agent has found on the node, beside its records.
+/// What the agent found by inspecting the node, in addition to its own records.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// The recorded attachments whose sandboxes are gone.
+    /// The recorded attachments whose sandboxes no longer exist.
     pub gone: BTreeSet<Key>,
-    /// The targets of live migrations that the guest has not reached.
+    /// The attachments that are the target of a live migration whose VM has not moved here yet.
     pub standbys: BTreeSet<Key>,
-    /// Berth's veths.
+    /// The pod veths that Berth created, as found in the kernel.
     pub links: Vec<PodLink>,
-    /// The addresses in all network namespaces. None = the agent cannot look.
+    /// The addresses in the node's containers that have no recorded allocation. `None` if the agent
+    /// cannot see the namespaces.
     pub addresses: Option<BTreeSet<IpAddr>>,
 }
 
 impl Survey {
-    /// All that is known. Only the servers can tell which addresses without a record are Berth's, so they get them all.
+    /// Builds the list of running sandboxes from the agent's records and from this survey.
+    /// Addresses without a record are all included, because only the servers can tell which of them
+    /// belong to Berth.
     pub fn report(&self, attachments: &Attachments) -> Vec<LiveSandbox> {
         let mut live = self.recorded(attachments);
         let is_lost = |link: &&PodLink| {
@@ -50,7 +57,8 @@ impl Survey {
             .collect();
         #[cfg(feature = "planted")]
         if crate::planted::SILENT_BESIDE_FOREIGN.get() && !addresses.is_empty() {
-            // The same to the ledger as an administrator's confirmation.
+            // The deliberate defect: report one empty entry. The ledger treats that like an
+            // administrator's confirmation of the node.
             return vec![LiveSandbox::default()];
         }
         if !addresses.is_empty() || self.addresses.is_none() && !attachments.is_exhaustive() {
@@ -105,7 +113,8 @@ fn of_allocation(allocation: &Allocation, link: LiveSandbox) -> LiveSandbox {
     }
 }
 
-/// Servers that ran without data before the restore have emptied the agent's list, but the links are still there.
+/// Describes a sandbox from its interface record. The interface may be the only record left, if the
+/// servers ran without data before the restore and so emptied the agent's list of allocations.
 fn of_link(link: &Request) -> LiveSandbox {
     LiveSandbox {
         pod: pod(&link.pod, &link.pod_uid),

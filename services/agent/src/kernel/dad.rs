@@ -1,4 +1,5 @@
-//! Duplicate address detection for warm addresses. The link is probed ahead of need, so that an ADD need not wait for it.
+//! Duplicate address detection for warm (pre-allocated) addresses. They are probed in advance, so
+//! that an ADD does not have to wait for a probe.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,23 +13,25 @@ use crate::kernel::neighbour::{self, Probe};
 use crate::mutex::Mutex;
 use crate::session::Session;
 
-/// What is older is asked again, with the next renewal.
+/// The age at which a warm address's probe result is refreshed, at the next session renewal.
 const ASK_AGAIN_MS: u64 = 30_000;
-/// An older answer is none: the ADD asks itself.
+/// The maximum age of a usable probe result. If the result is older, the ADD probes the address
+/// itself.
 const GOOD_FOR_MS: u64 = 60_000;
 
 #[derive(Debug)]
 pub struct Dad {
-    /// How long a probe waits for an answer; none = the node does not probe.
+    /// How long a probe waits for an answer. `None` if probing is disabled.
     pub wait: Option<Duration>,
     pub cache: Cache,
 }
 
-/// When the link was last asked about each, boot-time clock, and nobody had it.
+/// Maps each warm address to the time (in ms since boot) of the last probe that found it unused.
 #[derive(Debug, Default)]
 pub struct Cache(Mutex<BTreeMap<IpAddr, u64>>);
 
-/// Keeps it as new as it has to be, for ever.
+/// Keeps probing the node's warm (pre-allocated) addresses in the background, so that the cached
+/// results stay fresh.
 pub async fn run(dad: &Dad, session: &Session) {
     let Some(wait) = dad.wait else {
         return;
@@ -38,7 +41,8 @@ pub async fn run(dad: &Dad, session: &Session) {
         ..Probe::default()
     };
     let mut state = session.state.subscribe();
-    // With each renewal comes a list of what is lent.
+    // Run after each change of the session's state, because every renewal brings a new list of warm
+    // addresses.
     while state.changed().await.is_ok() {
         let asked_at_ms = boot_time_ms();
         let due = dad.cache.due(&session.warm_pool.on_links(), asked_at_ms);
@@ -50,7 +54,8 @@ pub async fn run(dad: &Dad, session: &Session) {
         match asked.await {
             Ok(Ok((mut free, found))) => {
                 free.retain(|address| found.iter().all(|(taken, _)| taken != address));
-                // What a pod has got meanwhile is asked anew when it comes back.
+                // Do not cache the result for an address that a pod got during the probe. It must
+                // be probed again if it becomes warm again.
                 let lent = session.warm_pool.on_links();
                 free.retain(|address| lent.contains(address));
                 dad.cache.note(&free, asked_at_ms);
@@ -69,7 +74,8 @@ pub async fn run(dad: &Dad, session: &Session) {
 }
 
 impl Cache {
-    /// Whether nobody had any of these a moment ago. They are somebody's from now on.
+    /// Returns true if a recent probe found all of these addresses unused. Removes them from the
+    /// cache, because a pod is about to use them.
     pub fn take(&self, addresses: &[IpAddr], now_ms: u64) -> bool {
         let mut asked = self.0.lock();
         let is_new = |at_ms: u64| now_ms.saturating_sub(at_ms) < GOOD_FOR_MS;
@@ -78,7 +84,8 @@ impl Cache {
         !known.is_empty() && known.into_iter().all(|at_ms| at_ms.is_some_and(is_new))
     }
 
-    /// Of what is lent now, what has to be asked about. The rest is forgotten.
+    /// Returns the addresses in `lent` that need a new probe. Also drops cached results that have
+    /// expired, or whose address is no longer in `lent`.
     fn due(&self, lent: &[IpAddr], now_ms: u64) -> Vec<IpAddr> {
         let mut asked = self.0.lock();
         asked.retain(|at, at_ms| lent.contains(at) && now_ms.saturating_sub(*at_ms) < GOOD_FOR_MS);

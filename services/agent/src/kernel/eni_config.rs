@@ -1,7 +1,7 @@
-//! Terway's ConfigMap `eni-config`: what each key becomes in Berth.
+//! Translates Terway's ConfigMap `eni-config` into Berth's settings.
 //!
-//! The agent applies what concerns the node's links. The rest belongs to the cluster, which no node may change: for those keys the
-//! report names the command.
+//! The agent applies the keys that affect the node's pod interfaces. The other keys configure the
+//! cluster, which a node may not change. For those, the report gives the command to run.
 
 mod keys;
 
@@ -12,21 +12,23 @@ use berth_proto::v1::LinkOptions;
 use serde_json::{Map, Value};
 
 const DAEMON: &str = "eni_conf";
-/// The ConfigMap's keys whose values are JSON.
+/// The keys of Terway's ConfigMap whose values are JSON documents.
 const DOCUMENTS: [&str; 3] = [DAEMON, "10-terway.conf", "10-terway.conflist"];
 const POOL_OWNER_NOTE: &str = "note: if a NodePool object defines the pool, change that object instead; berth-operator reverts \
     changes made with `berthctl pool set`";
 
 #[derive(Debug, Default)]
 pub struct EniConfig {
-    /// For what a conflist leaves out.
+    /// Default interface options, used for anything that the CNI configuration does not set.
     pub defaults: LinkOptions,
-    /// A line for each key, and a note if any of them changes a pool. It never has a secret.
+    /// One line per key that explains how it is handled, plus a note if any key changes a node
+    /// pool. It never contains a secret.
     pub report: Vec<String>,
 }
 
 impl EniConfig {
-    /// Reads the mounted ConfigMap's folder, the ConfigMap as JSON, or `eni_conf` alone.
+    /// Reads Terway's configuration. `path` can be the folder where the ConfigMap is mounted, a
+    /// file with the ConfigMap as JSON, or a file with only `eni_conf`.
     pub fn read(path: &Path) -> Result<Self, String> {
         let data = if path.is_dir() {
             folder(path)
@@ -75,7 +77,7 @@ impl EniConfig {
                 .filter_map(Value::as_object)
                 .try_for_each(|keys| self.take_all(keys))?;
         }
-        // Go's JSON reader, and so Terway, ignores the case of keys.
+        // Compare keys in lower case, because Terway's Go JSON parser ignores their case.
         let became = keys::translate(&key.trim().to_lowercase(), value, &mut self.defaults);
         self.report.push(format!(
             "{key}: {}",

@@ -1,7 +1,9 @@
-//! Decides when fences are armed, opened and closed. With fencing "lease", the kernel silences a static address when the node's session
-//! is not renewed; `berth_datapath::Fence` has the rules.
+//! Manages fences, the nftables rules that block a pod's static address unless the node's session
+//! keeps being renewed. This module decides when a fence's timer is started (armed), and when the
+//! fence is opened or closed. `berth_datapath::Fence` has the rules themselves.
 //!
-//! Running pods on other networks are not in here, and no rule is ever made for them. What a DEL leaves standing is silenced on every network.
+//! Only running pods with the fencing mode "lease" get a fence. In any mode, however, a static
+//! address that is still on its interface after a DEL is blocked.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,12 +17,14 @@ use crate::mutex::Mutex;
 use crate::pods::record::Key;
 use crate::pods::sandbox::{Sandbox, inside};
 
-/// All that this agent has to keep open. Every method blocks, for some milliseconds for each sandbox.
+/// All fences that this agent must keep open, so that their static addresses can send. Every method
+/// blocks the thread for a few milliseconds per sandbox.
 #[derive(Debug)]
 pub struct Fences {
     proxy: Mutex<ProxyFence>,
     all: Mutex<BTreeMap<Key, Fence>>,
-    /// Sandboxes whose addresses were given back and left standing, each with the interface: closed, and no renewal opens them.
+    /// The sandboxes and interfaces whose released addresses were never removed. Their fences are
+    /// closed, and no renewal opens them.
     silenced: Mutex<Vec<(Sandbox, String)>>,
 }
 
@@ -28,11 +32,11 @@ pub struct Fences {
 struct Fence {
     sandbox: Sandbox,
     rules: Rules,
-    /// The side that the rules name.
+    /// Which of the fence's two timed sets the rules currently use.
     open: Side,
-    /// This run of the agent has opened it.
+    /// True if this run of the agent has opened the fence at least once.
     was_opened: bool,
-    /// The other side's time runs, for the renewal that is under way.
+    /// True if the timer of the other set has been started for the renewal that is in progress.
     is_armed: bool,
 }
 
@@ -41,7 +45,8 @@ fn is_there(interface: &str) -> bool {
 }
 
 impl Fences {
-    /// Fails if this kernel cannot fence.
+    /// Creates an empty set of fences. Fails if the kernel lacks the nftables features that fences
+    /// need.
     pub fn new() -> io::Result<Self> {
         Rules::check_support()?;
         Ok(Self {
@@ -51,7 +56,8 @@ impl Fences {
         })
     }
 
-    /// From now on nothing is sent from these addresses, until a renewal is confirmed that begins after this.
+    /// Installs a closed fence in the sandbox. Its addresses cannot send until a session renewal
+    /// that starts after this call is confirmed.
     pub fn install(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
         self.forgive(key, sandbox);
         let is_same =
@@ -64,7 +70,8 @@ impl Fences {
         Ok(())
     }
 
-    /// Goes on with what an earlier run of the agent installed; where nothing is left of it, as [`Fences::install`].
+    /// Takes over the fence that an earlier run of the agent installed. If there is none, installs
+    /// a new one like [`Fences::install`].
     pub fn adopt(&self, key: &Key, sandbox: &Sandbox, addresses: &[IpAddr]) -> io::Result<()> {
         if self.all.lock().contains_key(key) {
             return Ok(());
@@ -77,8 +84,9 @@ impl Fences {
         Ok(())
     }
 
-    /// Lets the kernel's time run for a renewal that is not sent yet. An extra renewal is only for the fences that were never opened, so a
-    /// new pod does not cost two transactions for every other pod.
+    /// Starts the fences' kernel timers, just before a session renewal is sent. An extra renewal
+    /// arms only fences that were never opened, so that a new pod does not cost two nftables
+    /// transactions for every other pod.
     pub fn arm(&self, timeout_ms: u64, is_extra: bool) {
         self.all.lock().retain(|key, fence| {
             if !fence.sandbox.is_at_its_path() {
@@ -103,7 +111,8 @@ impl Fences {
         self.change_proxy(|proxy| proxy.arm(&addresses, timeout_ms));
     }
 
-    /// The renewal for which the time runs is confirmed.
+    /// Switches the armed fences to their new timers, which extends their leases. Call this when
+    /// the renewal has been confirmed.
     pub fn open(&self) {
         self.change_proxy(ProxyFence::confirm);
         for (key, fence) in self
@@ -123,19 +132,20 @@ impl Fences {
         self.all.lock().is_empty()
     }
 
-    /// Whether a renewal has opened all of these: then each has its rules.
+    /// Returns true if each of these attachments has a fence that a renewal has opened.
     pub fn are_open<'a>(&self, mut keys: impl Iterator<Item = &'a Key>) -> bool {
         let all = self.all.lock();
         let is_open = |key| all.get(key).is_some_and(|fence: &Fence| fence.was_opened);
         keys.all(is_open)
     }
 
-    /// The fenced addresses, and whether the lease of each still runs. It includes those of an earlier run.
+    /// Maps each fenced address to whether its lease is still valid. This includes addresses that
+    /// an earlier run fenced.
     pub fn leases(&self) -> io::Result<BTreeMap<IpAddr, bool>> {
         self.proxy.lock().leases()
     }
 
-    /// Keeps no others open. They fall silent now.
+    /// Immediately closes every fence for which `is_held` returns false.
     pub fn retain(&self, is_held: impl Fn(&Key) -> bool) {
         let others: Vec<Key> = {
             let all = self.all.lock();
@@ -150,7 +160,8 @@ impl Fences {
         }
     }
 
-    /// Its network is not one whose addresses are fenced, or not any more: nothing of a fence is left on it.
+    /// Removes all fence rules from the sandbox's interface, because its address does not need
+    /// fencing, or no longer does.
     pub fn lift(&self, key: &Key, sandbox: &Sandbox) -> io::Result<()> {
         self.forgive(key, sandbox);
         self.all.lock().remove(key);
@@ -158,19 +169,21 @@ impl Fences {
         inside(&sandbox.path, || rules.lift())?
     }
 
-    /// Its sandbox is being taken down: it falls silent now.
+    /// Closes the attachment's fence immediately and stops renewing it, because its allocation has
+    /// ended.
     pub fn forget(&self, key: &Key) {
         let Some(fence) = self.all.lock().remove(key) else {
             return;
         };
         if let Err(reason) = inside(&fence.sandbox.path, || fence.rules.close()).flatten() {
-            // Mostly because the sandbox, or its interface, is gone already.
+            // This usually fails because the sandbox or its interface is already gone.
             debug!(container = key.container_id, %reason, "cannot block the pod's static address before its lease expires");
         }
     }
 
-    /// A DEL has ended this, and its addresses still stand on the interface: nothing is sent from them any more, whatever their network's
-    /// fencing. Unless it `is_back`: then nothing is done. Whether it is silent.
+    /// Blocks addresses that are still on a sandbox's interface after their DEL, whatever the
+    /// fencing mode. Does nothing if `is_back` reports that the interface was added again. Returns
+    /// true if the addresses are now blocked.
     pub fn silence(
         &self,
         key: &Key,
@@ -178,7 +191,8 @@ impl Fences {
         addresses: &[IpAddr],
         is_back: impl FnOnce() -> bool,
     ) -> io::Result<bool> {
-        // Whoever adds it again says so first, and then asks for this lock: one of both sees the other.
+        // Take the lock before calling `is_back`. A new ADD records its allocation first and takes
+        // this lock afterwards, so either we see its record or it sees our block.
         let mut silenced = self.silenced.lock();
         if is_back() {
             return Ok(false);
@@ -205,7 +219,7 @@ impl Fences {
         Ok(true)
     }
 
-    /// Whether what is sent from this interface may be silenced since a DEL.
+    /// Returns true if this run of the agent blocked the interface's addresses after a DEL.
     pub fn has_silenced(&self, key: &Key, sandbox: &Sandbox) -> bool {
         let silenced = self.silenced.lock();
         let mut silenced = silenced.iter();
@@ -261,7 +275,8 @@ impl Fence {
         let rules = &mut self.rules;
         inside(&self.sandbox.path, || {
             rules.sees_frames = is_there(&rules.interface);
-            // Kernels before 5.16 do not see frames that leave. IP, ARP and neighbour discovery are stopped all the same.
+            // Kernels before 5.16 cannot filter outgoing raw frames, so retry without that rule.
+            // IP, ARP and neighbour discovery are still blocked.
             rules.install().or_else(|_| {
                 rules.sees_frames = false;
                 rules.install()
@@ -274,7 +289,8 @@ impl Fence {
 
     fn arm(&mut self, timeout_ms: u64) -> io::Result<()> {
         if self.try_arm(timeout_ms).is_err() {
-            // A program in the pod has cleared the rules. They come back closed, and open with the others.
+            // A program in the pod has probably flushed the rules. Reinstall them closed, and let
+            // this renewal open them with all the others.
             self.install_again()?;
             self.try_arm(timeout_ms)?;
         }

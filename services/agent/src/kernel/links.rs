@@ -1,4 +1,5 @@
-//! The pods' links, where `berth-cni` is the main plugin. One change runs at a time, in the order of the calls, beside the serving thread.
+//! Manages the pods' network interfaces when `berth-cni` is the main plugin. Changes run one at a
+//! time, in the order in which they were requested, and off the thread that serves CNI calls.
 
 pub mod migration;
 pub mod options;
@@ -19,45 +20,52 @@ use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 use crate::pods::record::Key;
 
-/// By then the servers have compared with the cloud, and given the ENI up.
+/// How long to keep reporting a missing ENI after a pod last needed it. By then the servers have
+/// checked with the cloud and stopped using the ENI.
 const MISSING_FOR_MS: u64 = 900_000;
-/// See sessions.proto.
+/// The maximum number of missing ENIs in one session renewal, as defined in sessions.proto.
 const MISSING_MAX: usize = 20;
 
 pub struct Links {
-    /// Fair, and taken before the work leaves the serving thread: a DEL cannot overtake the ADD that it ends.
+    /// The data path's state. The lock is fair, and is taken before the work moves to a blocking
+    /// thread, so a DEL cannot overtake the ADD before it.
     node: Arc<tokio::sync::Mutex<Node>>,
-    /// For what a conflist leaves out.
+    /// Default interface options, used for anything that the CNI configuration does not set.
     pub defaults: LinkOptions,
-    /// As of the last change, for those who must not wait for the node's lock.
+    /// A summary of the interfaces after the last change, for callers that must not wait for the
+    /// `node` lock.
     summary: watch::Sender<Summary>,
-    /// Starts the next round of the upkeep early.
+    /// Signals the periodic repair of the pods' interfaces to run now.
     pub upkeep_requests: watch::Sender<()>,
     pub arrivals: migration::Arrivals,
-    /// As of the last upkeep: the addresses whose packets miss their pods, with the pods' names.
+    /// The local pod addresses that had no working route at the last periodic repair, each with its
+    /// pod's name.
     pub unrouted: watch::Sender<Vec<(IpAddr, String)>>,
-    /// The node's ENIs, as of the last renewal. None = it is in no pool, or the servers have not said it.
+    /// The MACs of the node's ENIs, from the last session renewal. `None` if the node is in no ENI
+    /// pool, or the servers have not sent the list.
     pub enis: watch::Sender<Option<BTreeSet<Mac>>>,
     pub shaping: shaping::Observed,
-    /// By the ENI's id.
+    /// The ENIs that a pod needs but that have no interface in the kernel, by ENI ID.
     missing: Mutex<BTreeMap<String, Missing>>,
 }
 
-/// What the other parts of the agent need to know about the links.
+/// A summary of the pods' interfaces, which other parts of the agent can read without taking the
+/// node's lock.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     pub statics: BTreeSet<Owner>,
     pub static_addresses: BTreeSet<IpAddr>,
-    /// Of the pods whose packets the node forwards.
+    /// The subnets of the pods whose packets pass through the node's routing.
     pub subnets: BTreeSet<IpNet>,
-    /// The subnets of its pods that the node masquerades.
+    /// The subnets of local pods whose outgoing traffic the node masquerades.
     pub masqueraded: BTreeSet<IpNet>,
     pub own_sources: Arc<OwnSources>,
     pub has_overlay_pods: bool,
-    /// The largest of the routed and overlay pods.
+    /// The largest MTU of any routed or overlay pod, or `None` if there is no such pod.
     pub mtu: Option<u32>,
     pub has_fast_path: bool,
-    /// Pods stay on the ordinary path until the firewall's rules have been read for them.
+    /// True if some pods cannot use the eBPF fast path yet, because the firewall rules have not
+    /// been checked for them.
     pub needs_proof: bool,
     pub fast_path_problem: Option<Problem>,
 }
@@ -96,7 +104,8 @@ struct Missing {
     needed_at_ms: u64,
 }
 
-/// What was attached after the DEL was invoked stays.
+/// Removes the interfaces that a DEL refers to. An interface whose ADD started after the DEL is
+/// kept.
 fn detach(node: &mut Node, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
     node.detach_unrecorded(&key.owner())?;
     node.detach(|link| {
@@ -122,6 +131,8 @@ impl Links {
         }
     }
 
+    /// Runs `work` on a blocking thread while holding the node's lock, and then publishes a new
+    /// summary.
     pub async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Node) -> Result<T, Error> + Send + 'static,
@@ -142,7 +153,8 @@ impl Links {
         })
     }
 
-    /// Changes the node as [`Self::with`] does, from a thread that may block.
+    /// Runs `work` while holding the node's lock, and then publishes a new summary. This is the
+    /// blocking form of [`Self::with`].
     pub fn change<T>(&self, work: impl FnOnce(&mut Node) -> T) -> T {
         let mut node = self.node.blocking_lock();
         let done = work(&mut node);
@@ -150,7 +162,7 @@ impl Links {
         done
     }
 
-    /// Reads the node, on a thread that may block.
+    /// Runs `read` while holding the node's lock. Blocks the thread.
     pub fn read<T>(&self, read: impl FnOnce(&Node) -> T) -> T {
         read(&self.node.blocking_lock())
     }
@@ -159,7 +171,8 @@ impl Links {
         self.summary.borrow().clone()
     }
 
-    /// Signals each ADD, DEL and upkeep, after it has reached the kernel.
+    /// Returns a receiver that is notified after each ADD, DEL or periodic repair has been applied
+    /// to the kernel.
     pub fn changed(&self) -> watch::Receiver<Summary> {
         self.summary.subscribe()
     }
@@ -173,13 +186,14 @@ impl Links {
         self.upkeep_requests.send_replace(());
     }
 
-    /// None = another plugin has made the link.
+    /// Returns the settings with which Berth created the attachment's interface, or `None` if Berth
+    /// did not create one.
     pub async fn find(&self, key: &Key) -> Option<Request> {
         let (node, owner) = (self.node.lock().await, key.owner());
         node.requests().find(|one| one.owner == owner).cloned()
     }
 
-    /// DEL
+    /// Removes the interfaces that a DEL refers to, unless their ADD started after `invoked_at_ms`.
     pub async fn detach(&self, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
         if !self.node.lock().await.is_used() {
             return Ok(());
@@ -189,12 +203,12 @@ impl Links {
             .await
     }
 
-    /// The same on a thread that may block.
+    /// Removes the interfaces that a DEL refers to. This is the blocking form of `detach`.
     pub fn detach_here(&self, key: &Key, invoked_at_ms: u64) -> Result<(), Error> {
         detach(&mut self.node.blocking_lock(), key, invoked_at_ms)
     }
 
-    /// The addresses that each link was given, on a thread that may block.
+    /// Returns the addresses that each pod interface was configured with. Blocks the thread.
     pub fn addresses(&self) -> BTreeMap<Owner, Vec<IpAddr>> {
         self.node
             .blocking_lock()
@@ -210,7 +224,8 @@ impl Links {
         }
     }
 
-    /// The kernel does not show the ENI that this pod needs.
+    /// Records that the ENI that this pod needs has no interface in the kernel, so that the next
+    /// renewal reports it.
     pub fn miss(&self, request: &Request, mac: Mac) {
         let missing = Missing {
             mac,
@@ -228,7 +243,8 @@ impl Links {
         }
     }
 
-    /// For the next renewal.
+    /// Returns the ENIs that pods need but the kernel does not show, to be sent with the next
+    /// session renewal.
     pub fn missing_enis(&self) -> Vec<MissingEni> {
         let told = |(eni, missing): (&String, &Missing)| MissingEni {
             eni: eni.clone(),

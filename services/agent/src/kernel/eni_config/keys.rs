@@ -1,4 +1,4 @@
-//! Terway's keys, one by one.
+//! Translates each of Terway's configuration keys into a Berth setting or command.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,8 @@ use berth_conventions::terway::{pool_flag, why_ignored};
 use berth_proto::v1::{LinkOptions, PodRoute};
 use serde_json::{Map, Value};
 
-/// The values of all keys that share this key's flag. A second `pool set` would replace the list of the first.
+/// Returns the combined values of all keys that map to the same `berthctl pool set` flag as `key`.
+/// They must be combined, because a second command would replace the list that the first one set.
 pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
     let flag = |key: &str| pool_flag(&key.trim().to_ascii_lowercase());
     let own = flag(key)?;
@@ -16,7 +17,8 @@ pub fn merged(key: &str, keys: &Map<String, Value>) -> Option<Value> {
     Some(Value::from_iter(all))
 }
 
-/// What the key became.
+/// Translates one of Terway's keys, and returns the report's text for it: applied to `defaults`,
+/// ignored, or a command to run.
 pub fn translate(key: &str, value: &Value, defaults: &mut LinkOptions) -> Result<String, String> {
     if let Some(why) = why_ignored(key) {
         return Ok(format!("ignored: {why}"));
@@ -83,7 +85,8 @@ fn command(key: &str, value: &Value) -> Option<String> {
     let flags = match key {
         "region_id" => return Some(format!("berthd --cloud alibaba {}", each("--region"))),
         "vswitches" => return Some(vswitches(value)),
-        // Terway's nodes take the vSwitch with most free addresses when they are told "ordered".
+        // Despite its name, Terway's policy "ordered" picks the vSwitch with the most free
+        // addresses.
         "vswitch_selection_policy" => format!(
             "--choice {}",
             if is("ordered") { "most-free" } else { "random" }
@@ -94,7 +97,9 @@ fn command(key: &str, value: &Value) -> Option<String> {
     Some(format!("berthctl pool set POOL {flags}"))
 }
 
-/// Terway's one key chooses both the pods' links and eBPF. In Berth the pool chooses the first, and the chart the second.
+/// Translates Terway's `eniip_virtual_type`, which selects both the type of pod interface and the
+/// use of eBPF. Berth needs two commands, because the node pool sets the former and the Helm chart
+/// the latter.
 fn virtual_type(value: &str) -> String {
     let (is_ipvlan, data_path) = match value.to_lowercase().as_str() {
         "veth" => (false, "v1"),
@@ -139,7 +144,8 @@ fn cidrs(text: &str) -> Result<Vec<String>, String> {
         .collect()
 }
 
-/// A list's items, an object's `key=value` pairs, or the value alone.
+/// Flattens a JSON value into strings: the items of a list, the `key=value` pairs of an object, or
+/// the value itself.
 fn words(value: &Value) -> Vec<String> {
     match value {
         Value::Null => Vec::new(),
@@ -156,7 +162,7 @@ fn words(value: &Value) -> Vec<String> {
     }
 }
 
-/// People paste the commands into a shell.
+/// Quotes a word for the shell if necessary, because users paste the suggested commands into one.
 fn quoted(word: &str) -> String {
     match word
         .chars()

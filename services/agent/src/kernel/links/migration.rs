@@ -1,4 +1,5 @@
-//! The links of a live migration. The target gets its link at once, and its routes when the servers' stream has the address here.
+//! Handles the pod interfaces of a VM's live migration. The target pod gets its interface
+//! immediately, but its routes only once the servers place the address on this node.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,7 +14,8 @@ use crate::kernel::neighbour;
 use crate::mutex::Mutex;
 use crate::refusal::refusal;
 
-/// Whether each static link could send in the last round of the upkeep.
+/// Remembers which interfaces with a static address were allowed to send at the last periodic
+/// repair, to detect when one becomes active.
 #[derive(Default)]
 pub struct Arrivals {
     rounds: Mutex<Rounds>,
@@ -25,7 +27,8 @@ struct Rounds {
     silent: BTreeSet<Owner>,
 }
 
-/// Why this node's routes could not follow the guest. On a secondary network of another plugin they need not: the guest announces itself.
+/// Refuses the target of a live migration if this node's routes could not follow the VM. Another
+/// plugin's secondary network is accepted, because there the VM announces its new location itself.
 pub fn obstacle(
     follows_routes: bool,
     asked: &Asked,
@@ -49,7 +52,8 @@ pub fn obstacle(
 }
 
 impl Arrivals {
-    /// Announces the links that have just got their routes: a target, or a source to which a failed migration returns.
+    /// Announces the addresses of interfaces that have just become active. That is either a
+    /// migration's target, or its source after a failed migration.
     pub fn announce(&self, node: &Node, held: Option<&Held>) {
         let Some(held) = held else { return };
         let mut rounds = self.rounds.lock();
@@ -62,7 +66,8 @@ impl Arrivals {
             }
             if last.silent.contains(&owner) || request.is_standby && !last.sending.contains(&owner)
             {
-                // The guest remembers the MAC that its gateway had on the other node.
+                // Announce the gateway's new MAC to the VM, which has cached the one from the other
+                // node.
                 if let Some((veth, _)) = request.node_link() {
                     send(veth, request.ips().map(node_hop).collect());
                 }
@@ -75,7 +80,8 @@ impl Arrivals {
     }
 }
 
-/// On a thread of its own: the repeats take a while, and the caller holds the node's lock.
+/// Sends gratuitous ARP or neighbour advertisements on a separate thread, because the repeats take
+/// a while and the caller holds the node's lock.
 fn send(link: String, addresses: Vec<IpAddr>) {
     thread::spawn(move || {
         if let Err(reason) = neighbour::announce_now(&link, &addresses) {

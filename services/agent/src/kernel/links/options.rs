@@ -1,4 +1,5 @@
-//! Joins what a conflist says and what the servers gave into a request to the data path. Pure.
+//! Combines the CNI configuration and the servers' allocation into a request to create a pod's
+//! interface. This module does no I/O.
 
 use berth_address::parse;
 use berth_datapath::{
@@ -14,10 +15,11 @@ use crate::pods::record::{CLOUD, Key};
 const ROUTED: &str = "routed";
 const OVERLAY: &str = "overlay";
 
-/// What is known of an ADD before the servers answer.
+/// The details of an ADD that come from the CNI call itself, rather than from the servers'
+/// response.
 pub struct Asked {
     pub key: Key,
-    /// "shop/web-0"
+    /// The pod's namespace and name, such as "shop/web-0", or the container ID if there is no pod.
     pub pod: String,
     pub pod_uid: String,
     pub netns: String,
@@ -32,7 +34,8 @@ impl Asked {
         given: &AllocateResponse,
     ) -> Result<Request, Error> {
         let options = &self.options;
-        // The main plugin sets up every address that it gets, and has routes and an MTU of its own.
+        // Ignore the node's defaults if Berth only creates the VLAN. The main plugin then
+        // configures all the addresses, and has its own routes and MTU.
         let none = LinkOptions::default();
         let defaults = if options.vlan_only { &none } else { defaults };
         let stack = if options.ip_stack.is_empty() {
@@ -117,7 +120,8 @@ impl Asked {
                 via_node: true,
             });
         }
-        // All other pods reach it by their default route.
+        // A pod that is attached directly to an ENI needs a route through the node to reach the
+        // node-local DNS cache. Other pods reach it through their default route.
         if is_first && mode.direct().is_some() && !self.options.vlan_only {
             routes.push(Route {
                 to: NODE_LOCAL_DNS.into(),
@@ -201,7 +205,8 @@ fn mode(options: &LinkOptions, given: &AllocateResponse) -> Result<Mode, Error> 
         return Err(Error::Config("the pod's address is in a VPC, but the servers returned no ENI for it; register the node with --pool, and \
             upgrade the servers if they are older than the agent".into()));
     }
-    // One node has pods of all these: a pod's rule decides between shared and trunk.
+    // The modes shared, ipvlan and trunk can coexist on one node, because each pod's PodNetworking
+    // rule chooses between shared and trunk. So the configured mode need not match exactly.
     let shares = |mode: &str| ["shared", "ipvlan", "trunk"].contains(&mode);
     let fits = match options.mode.as_str() {
         "" => true,
@@ -248,7 +253,8 @@ fn on_eni(carrier: &berth_proto::v1::Carrier, vlan_id: u32) -> Option<Mode> {
         "shared" => Some(Mode::Shared(mac)),
         "ipvlan" => Some(Mode::Ipvlan(mac)),
         "exclusive" => Some(Mode::Exclusive(mac)),
-        // VLAN 0 is the trunk itself, with its security groups.
+        // Refuse VLAN 0, because that would put the pod on the trunk ENI itself, with the trunk's
+        // security groups.
         "trunk" if vlan_id != 0 => Some(Mode::Trunk {
             trunk: Mac::parse(&carrier.trunk_mac)?,
             member: mac,
@@ -258,7 +264,7 @@ fn on_eni(carrier: &berth_proto::v1::Carrier, vlan_id: u32) -> Option<Mode> {
     }
 }
 
-/// For the plugin's result.
+/// Describes the created interface for the CNI plugin's result.
 pub fn made(attachment: &Attachment) -> PodLink {
     let request = &attachment.request;
     let (node_link, node_mac) = request
