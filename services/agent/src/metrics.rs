@@ -1,4 +1,5 @@
-//! What a scrape of /metrics shows, and who may ask: on loopback everybody, elsewhere whoever shows a certificate of the authority that signed the node's.
+//! Serves the agent's Prometheus metrics at /metrics. On a loopback address, any client may read
+//! them. On other addresses, the client needs a certificate from the CA that signed the node's.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -27,16 +28,16 @@ use crate::mutex::Mutex;
 use crate::session::state::Right;
 use crate::watch::Resource;
 
-/// Between two tries to listen.
+/// The pause between attempts to listen on the metrics port.
 const PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug)]
 pub enum Outcome {
-    /// The servers know of it.
+    /// The servers handled the call.
     Ok,
-    /// The agent did it by itself, and tells the servers later.
+    /// The agent handled the call by itself, and reports it to the servers later.
     Alone,
-    /// The plugin was told why not.
+    /// The call failed, and the plugin received an error.
     Refused,
 }
 
@@ -60,14 +61,15 @@ pub struct Metrics {
     fast_path: CounterFamily,
     bgp_up: GaugeFamily,
     bgp_prefixes: GaugeFamily,
-    /// The kernel's counts at the last scrape.
+    /// The fast path's packet counters as of the last scrape, from which the increase is computed.
     verdicts: Mutex<BTreeMap<&'static str, u64>>,
 }
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 impl Outcome {
-    /// `is_alone`: of an answer that the servers have not given.
+    /// Classifies the result of a CNI call. `is_alone` must return true for a response that the
+    /// agent produced without the servers.
     pub fn of<T, E>(answer: &Result<T, E>, is_alone: impl Fn(&T) -> bool) -> Self {
         match answer {
             Ok(answer) if is_alone(answer) => Self::Alone,
@@ -171,7 +173,7 @@ impl Metrics {
         self.failing.with(&[task]).set(f64::from(is_failing));
     }
 
-    /// Adds what the kernel has counted.
+    /// Adds the packets that NetworkPolicies denied to the counters.
     pub fn denied(&self, denials: &Denials) {
         self.denied.with(&["ingress"]).add(denials.ingress.total);
         self.denied.with(&["egress"]).add(denials.egress.total);
@@ -242,7 +244,8 @@ impl Metrics {
     }
 }
 
-/// Answers on this address, for ever; over TLS if there are `certificates`. A port that somebody else has is no reason to leave pods without addresses.
+/// Serves /metrics on this address forever, over TLS if `certificates` are given. If the port is
+/// taken, it keeps retrying instead of stopping the agent, which pods depend on.
 pub async fn serve(
     metrics: &'static Metrics,
     parts: &'static Parts,
@@ -262,7 +265,7 @@ pub async fn serve(
     }
 }
 
-/// Returns only if it cannot begin.
+/// Binds the metrics port and serves it. Returns only if the server cannot be started.
 async fn serve_once(
     metrics: &'static Metrics,
     parts: &'static Parts,

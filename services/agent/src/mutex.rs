@@ -1,9 +1,10 @@
-//! A mutex without poisoning.
+//! A mutex that ignores poisoning.
 
 use std::sync::{self, MutexGuard, PoisonError};
 
-/// A release build aborts at a panic. Other builds go on, because what the agent locks is replaced whole, is read again from the
-/// kernel or a file, or fails safe: a fence that is left half changed closes.
+/// A mutex that ignores poisoning. Release builds abort on a panic, so only other builds are
+/// affected. They can safely continue, because locked data is replaced as a whole, is reread from
+/// the kernel or a file, or fails safe: a half-updated fence closes.
 #[derive(Debug, Default)]
 pub struct Mutex<T>(sync::Mutex<T>);
 

@@ -1,8 +1,10 @@
-//! A deliberate defect, which proves that the simulation finds such ones. No shipped program has it.
+//! A deliberate bug that can be switched on to prove that the simulation detects such bugs. It is
+//! not compiled into any released binary.
 
 use std::cell::Cell;
 
 thread_local! {
-    /// This thread's agents name no pod to a restored cluster if their node has a container that is not Berth's.
+    /// If set, agents on this thread report no pods to a restored cluster when their node also has
+    /// a container that Berth does not manage.
     pub static SILENT_BESIDE_FOREIGN: Cell<bool> = const { Cell::new(false) };
 }

@@ -1,4 +1,5 @@
-//! The node's pods: the store of their attachments, their sandboxes, and the audits that compare the two.
+//! Tracks the node's pods: the stored records of their attachments, their sandboxes, and the checks
+//! that compare the two.
 
 pub mod attachments;
 pub mod drift;
@@ -25,7 +26,7 @@ use orphans::Orphans;
 use record::Key;
 use store::{LinkRecords, Store};
 
-/// Shared by the CNI calls and the audits.
+/// The agent's records of the node's pods, shared by the CNI handlers and the background checks.
 pub struct Pods {
     store: Arc<Store>,
     pub in_flight: InFlight,
@@ -33,7 +34,8 @@ pub struct Pods {
 }
 
 impl Pods {
-    /// With what an earlier run stored. `is_copy`: the folder comes from another machine.
+    /// Loads the records that an earlier run stored. `is_copy` is true if the state folder was
+    /// copied from another machine.
     pub fn open(state_dir: &Path, boot_id: &str, is_copy: bool) -> io::Result<Self> {
         Ok(Self {
             store: Arc::new(Store::open(state_dir, boot_id, is_copy)?),
@@ -42,12 +44,13 @@ impl Pods {
         })
     }
 
-    /// Locks the attachments for reading.
+    /// Locks the table of attachments for reading.
     pub fn attachments(&self) -> impl Deref<Target = Attachments> + '_ {
         self.store.attachments()
     }
 
-    /// Changes the attachments. The file follows in the background; see [`Self::flush`].
+    /// Changes the table of attachments. The change is written to disk in the background; call
+    /// [`Self::flush`] to wait for that.
     pub fn update<T>(&self, change: impl FnOnce(&mut Attachments) -> T) -> T {
         let mut attachments = self.store.attachments();
         let outcome = change(&mut attachments);
@@ -58,7 +61,8 @@ impl Pods {
         outcome
     }
 
-    /// Takes the servers' list; see [`Attachments::apply_list`]. Blocks on the disk.
+    /// Merges the servers' list of this node's allocations into the records, and writes them to
+    /// disk. See [`Attachments::apply_list`]. Blocks the thread.
     pub fn apply_list(&self, list: &[NodeAllocation], is_pending: impl Fn(&Key, u64) -> bool) {
         self.store.attachments().apply_list(list, is_pending);
         self.find_fenced_sandboxes();
@@ -66,7 +70,9 @@ impl Pods {
         self.store.flush_or_warn();
     }
 
-    /// After a lost state folder, their veths lead to them. A fence that the agent cannot find would close.
+    /// Finds the network namespaces of fenced pods through their veths, if the records were lost
+    /// with the state folder. The agent cannot renew a fence whose namespace it cannot find, so the
+    /// fence would close.
     fn find_fenced_sandboxes(&self) {
         let mut lost = self.attachments().statics();
         lost.retain(|(_, one)| one.is_fenced() && one.sandbox.is_none());
@@ -81,12 +87,13 @@ impl Pods {
         }
     }
 
-    /// Blocks until the next run of the agent would find every change so far.
+    /// Writes all changes so far to the state file, so that they survive a restart of the agent.
+    /// Blocks the thread.
     pub fn flush(&self) -> io::Result<()> {
         self.store.flush()
     }
 
-    /// The same, where the caller can do nothing about a failure.
+    /// Writes all changes to the state file like `flush`, but only logs a failure.
     pub fn flush_or_warn(&self) {
         self.store.flush_or_warn();
     }
@@ -95,7 +102,8 @@ impl Pods {
         Box::new(LinkRecords(Arc::clone(&self.store)))
     }
 
-    /// Whether this agent has ever made a link, in any boot.
+    /// Returns true if the agent has ever created a pod interface on this node, even in an earlier
+    /// boot.
     pub fn has_made_links(&self) -> bool {
         self.store.has_made_links()
     }

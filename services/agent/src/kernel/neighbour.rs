@@ -1,6 +1,8 @@
-//! What hosts on the same link know of an address: asked before its first use, told when it has come from another node.
+//! Sends and receives ARP and neighbour discovery packets. An address is probed before its first
+//! use, and announced when it has moved here from another node.
 //!
-//! A second witness beside the servers, never the only protection: a host that is silent proves nothing.
+//! A probe is only an additional check on top of the servers' records. A host that does not answer
+//! may still be using the address.
 
 mod listener;
 mod packet;
@@ -24,45 +26,58 @@ use crate::pods::sandbox::ip;
 pub use listener::Listener;
 pub use packet::{Heard, Mac};
 
-/// Main plugins configure the interface some milliseconds after they got its address.
+/// How long to wait for the main plugin to put an address on the pod's interface, which normally
+/// takes a few milliseconds.
 const CONFIGURED_WITHIN: Duration = Duration::from_secs(10);
-/// Between two looks at an interface.
+/// How often to check whether an address has appeared on the interface.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// One announcement may be lost, or come while a switch still learns (RFC 5227 §2.3 sends two).
+/// How many times an address is announced. A single announcement can be lost, or arrive while a
+/// switch is still learning. RFC 5227 §2.3 sends two.
 const ANNOUNCEMENTS: u32 = 3;
+/// The pause between repeated announcements of an address.
 const BETWEEN_ANNOUNCEMENTS: Duration = Duration::from_millis(200);
+/// The timeout for sending one announcement, so that a stalled link does not block the caller.
 const SENT_WITHIN_MS: i64 = 100;
+/// How many ARP requests a host gets before it counts as not answering.
 const PING_TRIES: u32 = 2;
+/// How long to wait for the replies to each round of ARP requests.
 const PING_ANSWERED_WITHIN: Duration = Duration::from_millis(300);
 const ETHERNET_HEADER_BYTES: usize = 14;
-/// Longer than any frame that is waited for; the rest of a longer one is cut off.
+/// The size of the receive buffer for a frame. It fits every ARP or ND frame that we expect, and
+/// longer frames are truncated.
 const FRAME_BYTES: usize = 128;
-/// About what a socket's buffer holds. Without a limit, a busy link would keep the reader for ever.
+/// The maximum number of frames to read after a deadline has passed, which is about what a socket's
+/// buffer holds. Without a limit, a busy link would keep the reader going forever.
 const LATE_READS_MAX: u32 = 256;
 
-/// One Ethernet interface of the calling thread's namespace, for whole frames.
+/// A packet socket for sending and receiving raw Ethernet frames on one interface in the calling
+/// thread's network namespace.
 struct Link {
-    /// Hears all interfaces: to bind it to one takes the kernel some ten milliseconds.
+    /// The packet socket. It receives from all interfaces, because binding it to one takes the
+    /// kernel about ten milliseconds.
     socket: OwnedFd,
     interface: LinkAddr,
     own: Mac,
-    /// Since the last deadline has passed.
+    /// The number of reads since the current deadline passed.
     late_reads: Cell<u32>,
 }
 
-/// How [`who_has`] asks.
+/// The options for probing addresses with [`who_has`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Probe<'a> {
     pub wait: Duration,
-    /// None = the Ethernet interface in the address' network. Without one, nobody is asked.
+    /// The interface to probe on. If `None`, the Ethernet interface in the address's network is
+    /// used, and an address without such an interface is not probed.
     pub interface: Option<&'a str>,
-    /// For a static address, whose former node may still have a proxy entry.
+    /// Whether to ignore answers from ND proxies. Set for a static address, because its previous
+    /// node may still have a proxy entry for it.
     pub ignores_proxies: bool,
-    /// MACs that a switch may still have for the address.
+    /// MACs whose answers are ignored, because a switch may still have them cached for the address.
     pub stale: &'a [Mac],
 }
 
-/// Asks the links on which these addresses would be who has them.
+/// Probes the addresses by ARP or ND, and returns each address that another host claims, with that
+/// host's MAC.
 pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr, Mac)>> {
     let mut towards: BTreeMap<_, Vec<IpAddr>> = BTreeMap::new();
     for &address in addresses {
@@ -77,7 +92,8 @@ pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr
         let link = Link::open(&interface, protocol(is_ipv4))?;
         let mut hosts = link.claimants(&addresses, probe)?;
         if !hosts.is_empty() {
-            // A router that answers for the node's own address too answers for everybody (proxy ARP), and has none of them.
+            // Ignore a host that also answers for the node's own address. It is a router with proxy
+            // ARP, which answers for every address without owning it.
             let routers = link.claimants(own.as_slice(), probe)?;
             hosts.retain(|(_, host)| routers.iter().all(|(_, router)| router != host));
         }
@@ -87,7 +103,8 @@ pub fn who_has(addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr
     Ok(found)
 }
 
-/// Whether the host is a card of this node, or answers for this node's address or one of `nodes`. It is then a node or a proxy.
+/// Returns true if the frame's sender is a cluster node or an ARP proxy. That is the case if its
+/// MAC belongs to this node, or if it answers for this node's address or for one of `nodes`.
 pub fn speaks_for_node(
     interface: Option<&str>,
     heard: Heard,
@@ -110,7 +127,7 @@ pub fn speaks_for_node(
         }
         let link = Link::open(interface, protocol(is_ipv4))?;
         if let Some(own) = own.filter(|own| asked.contains(own)) {
-            // A proxy may heed only broadcasts.
+            // Also send a broadcast probe, because a proxy may ignore unicast ones.
             link.send(&packet::probe(link.own, own))?;
         }
         let answers = link.answers_for_any(heard.host, &asked, wait)?;
@@ -122,8 +139,8 @@ pub fn speaks_for_node(
     Ok(false)
 }
 
-/// Asks hosts by ARP, in packets of at least `bytes`. Each target is an address and, if it is known, its host's MAC. Returns the MAC that
-/// answered for each.
+/// Sends ARP requests, padded to at least `bytes`, and returns the MAC that answered for each
+/// target. A target is an address and, if known, its host's MAC.
 pub fn ping(
     interface: &str,
     source: Ipv4Addr,
@@ -140,7 +157,7 @@ pub fn ping(
         {
             let mut frame = packet::request(link.own, source, *address, *mac);
             frame.resize(frame.len().max(ETHERNET_HEADER_BYTES + bytes), 0);
-            // A frame that the node itself drops counts as lost.
+            // Ignore a send error. A frame that the node itself drops simply counts as lost.
             drop(link.send(&frame));
         }
         let until = Instant::now() + PING_ANSWERED_WITHIN;
@@ -156,8 +173,9 @@ pub fn ping(
     Ok(answers)
 }
 
-/// Waits until these addresses stand on the interface, then tells everybody on its link. In the calling thread's namespace. False if
-/// they did not come.
+/// Waits until the addresses are configured on the interface, and then announces them on its link.
+/// Works in the calling thread's network namespace. Returns false if the addresses did not appear
+/// in time.
 pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
     let until = Instant::now() + CONFIGURED_WITHIN;
     while !is_configured(interface, addresses)? {
@@ -169,7 +187,8 @@ pub fn announce(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
     announce_now(interface, addresses).map(|()| true)
 }
 
-/// Tells everybody on the interface's link to send it the packets for these addresses.
+/// Sends several gratuitous ARPs or neighbour advertisements, so that hosts on the link send these
+/// addresses' packets to this interface.
 pub fn announce_now(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     let link = Link::open(interface, eth::ARP)?; // nobody listens
     for count in 0..ANNOUNCEMENTS {
@@ -183,10 +202,10 @@ pub fn announce_now(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     Ok(())
 }
 
-/// The same without repeats, so it returns at once.
+/// Announces each address once, without the pauses and repeats of `announce_now`.
 pub fn announce_once(interface: &str, addresses: &[IpAddr]) -> io::Result<()> {
     let link = Link::open(interface, eth::ARP)?;
-    // A stalled link must not hold up the caller.
+    // Set a send timeout, so that a stalled link cannot block the caller.
     setsockopt(
         &link.socket,
         sockopt::SendTimeout,
@@ -219,7 +238,8 @@ fn is_configured(interface: &str, addresses: &[IpAddr]) -> io::Result<bool> {
     Ok(addresses.iter().all(|address| found.contains(address)))
 }
 
-/// The interface that has an address in the same network, and that address.
+/// Returns the interface whose network contains `address`, together with that interface's own
+/// address.
 fn interface_towards(address: IpAddr) -> io::Result<Option<(String, IpAddr)>> {
     let is_near = |found: &InterfaceAddress| {
         let own = found.address.and_then(ip);
@@ -245,7 +265,7 @@ fn is_same_network(own: IpAddr, mask: IpAddr, other: IpAddr) -> bool {
 }
 
 impl Link {
-    /// For frames of this kind.
+    /// Opens a packet socket for frames of the given protocol on the interface.
     fn open(interface: &str, kind: Protocol) -> io::Result<Self> {
         let of_it = |found: InterfaceAddress| {
             let link: LinkAddr = *found.address?.as_link_addr()?;
@@ -267,7 +287,8 @@ impl Link {
         })
     }
 
-    /// Who else says within that time that it has which of the addresses. Sooner if all of them are somebody's.
+    /// Probes the addresses, and returns those that another host claims within `probe.wait`, each
+    /// with the host's MAC. Returns early once all are claimed.
     fn claimants(&self, addresses: &[IpAddr], probe: Probe<'_>) -> io::Result<Vec<(IpAddr, Mac)>> {
         for address in addresses {
             self.send(&packet::probe(self.own, *address))?;
@@ -281,7 +302,8 @@ impl Link {
             if probe.ignores_proxies && packet::is_from_proxy(&frame) {
                 continue;
             }
-            // A proxy's answer is no trace: its node still has a pod with the address.
+            // Never treat a proxy's answer as a stale cache entry, because it means that the
+            // proxy's node still has a pod with this address.
             let is_stale = |mac| probe.stale.contains(&mac) && !packet::is_from_proxy(&frame);
             open.retain(|address| match packet::claimant(&frame, *address) {
                 Some(mac) if mac != self.own && !is_stale(mac) => {
@@ -294,7 +316,7 @@ impl Link {
         Ok(found)
     }
 
-    /// Asks only that host.
+    /// Sends unicast probes to one host, and returns true if it answers for any of the addresses.
     fn answers_for_any(&self, host: Mac, addresses: &[IpAddr], wait: Duration) -> io::Result<bool> {
         for address in addresses {
             let mut frame = packet::probe(self.own, *address);
@@ -313,9 +335,10 @@ impl Link {
         Ok(false)
     }
 
-    /// The kernel takes some ten milliseconds to close such a socket, for which no pod need wait.
+    /// Closes the socket on a background thread. The kernel takes about ten milliseconds to close a
+    /// packet socket, and an ADD should not wait for that.
     fn close(self) {
-        // Where no thread is to be had, it is closed here.
+        // If no thread can be started, the socket is dropped and closed right here.
         let _ = thread::Builder::new().spawn(move || drop(self));
     }
 
@@ -325,12 +348,14 @@ impl Link {
         Ok(())
     }
 
-    /// The next frame; none if time is up first. Frames that are waiting by then still count, because the thread may have been stalled.
+    /// Returns the next frame, or `None` once the deadline has passed. Frames that are already
+    /// queued are returned even after the deadline, because this thread may have been stalled.
     fn receive(&self, until: Instant) -> io::Result<Option<Vec<u8>>> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let microseconds = i64::try_from(left.as_micros()).unwrap_or(i64::MAX);
-            // To the socket, a timeout of 0 means "for ever".
+            // Handle an expired deadline separately, because a socket timeout of 0 means no
+            // timeout.
             let is_late = microseconds == 0;
             self.late_reads.set(if is_late {
                 self.late_reads.get() + 1

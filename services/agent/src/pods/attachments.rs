@@ -1,4 +1,6 @@
-//! The node's attachments, one record each: the servers' list when the session opened, and the ADDs and DELs since. Pure.
+//! The in-memory table of the node's attachments, with one record for each. It consists of the list
+//! that the servers sent when the session opened, plus the ADDs and DELs since. This module does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -9,25 +11,27 @@ use berth_proto::v1::{AllocateResponse, CollectRequest, NodeAllocation};
 use super::record::{Allocation, Key, Record};
 use super::sandbox::Sandbox;
 
-/// Attachments that are over, each with the generation of the bind that is meant.
+/// A list of attachments whose allocations have ended. Each has the generation of the ended
+/// allocation, so that a newer one is not affected.
 pub type Ended = Vec<(Key, u64)>;
 
-/// Lets CHECK and DEL be answered without a server.
+/// The table of the node's attachments. It lets the agent handle CHECK and DEL without a server.
 #[derive(Clone, Debug, Default)]
 pub struct Attachments {
     records: BTreeMap<Key, Record>,
-    /// Changed since the store last wrote them.
+    /// The attachments that have changed since they were last written to disk.
     unsaved: BTreeSet<Key>,
-    /// Changed while a list is under way, and so newer than that list. None = no list is under way.
+    /// The attachments that changed while a request for the servers' list was in flight, and so are
+    /// newer than that list. `None` if no such request is in flight.
     changed: Option<BTreeSet<Key>>,
     is_synced: bool,
     is_exhaustive: bool,
-    /// The sandboxes that an earlier run of the agent knew.
+    /// The sandboxes that an earlier run of the agent had recorded.
     inherited: Vec<Sandbox>,
 }
 
 impl Attachments {
-    /// With the records of an earlier run.
+    /// Creates the table from the records that an earlier run saved.
     pub fn restored(records: BTreeMap<Key, Record>, is_exhaustive: bool) -> Self {
         Self {
             inherited: records
@@ -41,17 +45,21 @@ impl Attachments {
         }
     }
 
-    /// Whether the servers' list has come in this run. Until then the ledger may have allocations that are not here.
+    /// Returns true if the servers have sent this node's allocations since the agent started. Until
+    /// then, the ledger may have allocations that this table lacks.
     pub fn is_synced(&self) -> bool {
         self.is_synced
     }
 
-    /// Whether a list has ever come. Only then can the agent tell a restored cluster that nothing else lives here.
+    /// Returns true if the servers have ever sent this node's allocations, in this run or an
+    /// earlier one. Only then can the agent assure a restored cluster that the node has no other
+    /// pods.
     pub fn is_exhaustive(&self) -> bool {
         self.is_exhaustive
     }
 
-    /// Whether an earlier run knew this sandbox, and so may have left a closed fence in it.
+    /// Returns true if an earlier run of the agent recorded this sandbox, and so may have left a
+    /// closed fence in it.
     pub fn is_inherited(&self, sandbox: &Sandbox) -> bool {
         self.inherited.contains(sandbox)
     }
@@ -60,25 +68,27 @@ impl Attachments {
         self.records.get(key)?.allocation.as_ref()
     }
 
-    /// The attachments that have addresses.
+    /// Iterates over the attachments that currently have an allocation.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Allocation)> {
         let records = self.records.iter();
         records.filter_map(|(key, record)| Some((key, record.allocation.as_ref()?)))
     }
 
-    /// An ADD was answered.
+    /// Records the allocation of a successful ADD.
     pub fn insert(&mut self, key: Key, allocation: Allocation) {
         self.mark_changed(&key);
         self.edit(&key, |record| record.allocate(allocation));
     }
 
-    /// The attachment has no addresses any more. Its link and its sandbox may still exist.
+    /// Removes the attachment's allocation. The records of its interface and its sandbox are kept,
+    /// because those may still exist.
     pub fn remove(&mut self, key: &Key) {
         self.mark_changed(key);
         self.edit(key, Record::release);
     }
 
-    /// Applies a DEL that was invoked then, and returns the addresses that it freed. None if a later ADD stands.
+    /// Applies a DEL that started at `invoked_at_ms`, and returns the freed addresses. Returns
+    /// `None` and changes nothing if the allocation comes from a later ADD.
     pub fn release(&mut self, key: &Key, invoked_at_ms: u64) -> Option<Vec<IpAddr>> {
         let freed = match self.get(key) {
             Some(known) if known.invoked_at_ms > invoked_at_ms => return None,
@@ -89,7 +99,8 @@ impl Attachments {
         Some(freed)
     }
 
-    /// Removes these, unless they were bound again meanwhile.
+    /// Removes the listed allocations, except for attachments that have received a new allocation
+    /// since.
     pub fn end(&mut self, ended: &Ended) {
         for (key, generation) in ended {
             if self
@@ -101,18 +112,21 @@ impl Attachments {
         }
     }
 
-    /// The answer to an ADD that the agent served by itself, until the servers have heard of it.
+    /// Returns the response to an ADD that the agent served by itself, as long as that ADD has not
+    /// been reported to the servers.
     pub fn offline_response(&self, key: &Key) -> Option<AllocateResponse> {
         self.get(key)?.offline_response.clone()
     }
 
-    /// The servers have heard of such an ADD, and have bound it with this generation. None = they refused it.
+    /// Records that an ADD that the agent served by itself has been reported to the servers.
+    /// `generation` is the one that they assigned, or `None` if they refused the allocation.
     pub fn delivered(&mut self, key: &Key, invoked_at_ms: u64, generation: Option<u64>) {
         self.edit(key, |record| {
             let allocation = record.allocation.as_mut();
             if let Some(allocation) = allocation {
                 allocation.generation = generation.unwrap_or(allocation.generation);
-                // A later ADD of the same attachment may still be in the outbox.
+                // Keep the response if it belongs to a later ADD for the same attachment, which may
+                // still be queued.
                 allocation
                     .offline_response
                     .take_if(|_| allocation.invoked_at_ms <= invoked_at_ms);
@@ -120,8 +134,9 @@ impl Attachments {
         });
     }
 
-    /// What a DEL means: the attachment with this key, or else those of its sandbox, because the network may have been renamed
-    /// since the ADD. The servers match in the same way.
+    /// Returns the attachments that a DEL with this key applies to. If no key matches exactly, it
+    /// matches by container and interface, because the network may have been renamed since the ADD.
+    /// The servers match in the same way.
     pub fn matching(&self, key: &Key) -> Vec<Key> {
         let keys = self.iter().map(|(known, _)| known);
         let keys: Vec<Key> = keys.filter(|known| key.may_be(known)).cloned().collect();
@@ -131,7 +146,8 @@ impl Attachments {
         }
     }
 
-    /// What a GC ends: everything in its network that it does not list, and that was not invoked after it.
+    /// Returns the allocations that a GC releases: those in its network that it does not list as
+    /// valid, and whose ADD did not start after the GC.
     pub fn stale(&self, collect: &CollectRequest) -> Ended {
         let valid: BTreeSet<(&str, &str)> = collect
             .valid
@@ -150,18 +166,21 @@ impl Attachments {
         self.binds(|_, one| generations.contains(&one.generation))
     }
 
-    /// The binds whose fences the agent keeps open.
+    /// Returns the generations of the allocations that have a fence.
     pub fn fenced_generations(&self) -> Vec<u64> {
         let fenced = self.iter().filter(|(_, one)| one.is_fenced());
         fenced.map(|(_, one)| one.generation).collect()
     }
 
-    /// Older binds of these addresses, which the servers have ended. Only static addresses pass on without a DEL.
+    /// Returns this node's allocations of these addresses that are older than `generation`, which
+    /// the servers must therefore have ended. This happens only to static addresses, which can move
+    /// without a DEL.
     pub fn superseded_by(&self, addresses: &[IpAddr], generation: u64) -> Ended {
         self.binds(|_, one| one.generation < generation && one.has_one_of(addresses))
     }
 
-    /// Whether one of these addresses has a newer bind.
+    /// Returns true if this node has an allocation of any of these addresses that is newer than
+    /// `generation`.
     pub fn is_superseded(&self, addresses: &[IpAddr], generation: u64) -> bool {
         self.iter()
             .any(|(_, one)| one.generation > generation && one.has_one_of(addresses))
@@ -175,18 +194,20 @@ impl Attachments {
         self.copies(|one| !one.claim.is_empty())
     }
 
-    /// Those whose network namespace is known.
+    /// Returns copies of the allocations whose network namespace is known.
     pub fn with_sandbox(&self) -> Vec<(Key, Allocation)> {
         self.copies(|one| one.sandbox.is_some())
     }
 
-    /// Call this before the servers are asked for their list.
+    /// Starts tracking changes, so that they are not overwritten by an older list from the servers.
+    /// Call this before requesting that list.
     pub fn expect_list(&mut self) {
         self.changed = Some(BTreeSet::new());
     }
 
-    /// Replaces the allocations by the servers' list, except where the agent knows better: what changed since it asked, and
-    /// what `is_pending` in the outbox for an ADD that was invoked at the given time.
+    /// Replaces the allocations with the servers' list, except where the agent's own record is
+    /// newer. That is the case if the attachment changed since the list was requested, or if
+    /// `is_pending` reports a queued request that affects the ADD with the given start time.
     pub fn apply_list(&mut self, list: &[NodeAllocation], is_pending: impl Fn(&Key, u64) -> bool) {
         let changed = self.changed.take().unwrap_or_default();
         let is_newer = |key: &Key, at_ms| changed.contains(key) || is_pending(key, at_ms);
@@ -208,7 +229,8 @@ impl Attachments {
         (self.is_synced, self.is_exhaustive) = (true, true);
     }
 
-    /// The servers do not know where a sandbox is, so that is kept.
+    /// Stores an allocation from the servers' list. Details that the list lacks, such as the
+    /// network namespace, are kept from the existing record.
     fn take_listed(&mut self, key: &Key, mut listed: Allocation) {
         if let Some(known) = self.get(key) {
             listed.sandbox.clone_from(&known.sandbox);
@@ -223,7 +245,7 @@ impl Attachments {
         self.edit(key, |record| record.allocate(listed));
     }
 
-    /// The sandbox of an allocation whose record was lost has been found.
+    /// Sets the network namespace of an allocation whose record had lost it.
     pub fn place(&mut self, key: &Key, sandbox: Sandbox) {
         self.edit(key, |record| {
             if let Some(allocation) = &mut record.allocation {
@@ -232,7 +254,7 @@ impl Attachments {
         });
     }
 
-    /// A scan has found the addresses of this bind in its sandbox.
+    /// Records that a scan has found this allocation's addresses configured in its sandbox.
     pub fn note_set_up(&mut self, key: &Key, generation: u64) {
         self.edit(key, |record| {
             if let Some(allocation) = &mut record.allocation {
@@ -241,12 +263,12 @@ impl Attachments {
         });
     }
 
-    /// The data path's records.
+    /// Iterates over the records of the pod interfaces that Berth created.
     pub fn links(&self) -> impl Iterator<Item = &Link> {
         self.records.values().filter_map(|one| one.link.as_ref())
     }
 
-    /// Replaces or removes the owner's link, and returns the one before.
+    /// Sets or removes the interface record of an attachment, and returns the previous record.
     pub fn set_link(&mut self, owner: &Owner, link: Option<Link>) -> Option<Link> {
         let mut records = self.records.iter();
         let holder = records.find(|(key, record)| key.is_of(owner) && record.link.is_some());
@@ -259,12 +281,13 @@ impl Attachments {
         before
     }
 
-    /// Forgets the sandboxes of ended attachments that no longer exist.
+    /// Drops the records of sandboxes that have no allocation and no longer exist.
     pub fn prune(&mut self, exists: impl Fn(&Sandbox) -> bool) {
         if self.is_synced {
             self.inherited.retain(&exists);
         }
-        // Until the list has come, it may name an attachment of which only the sandbox is known.
+        // Keep the sandboxes of an earlier run until the servers' list has arrived, because it may
+        // contain an allocation for one of them.
         let inherited = &self.inherited;
         self.records.retain(|_, record| {
             record
@@ -282,7 +305,7 @@ impl Attachments {
         !self.unsaved.is_empty()
     }
 
-    /// The keys whose records the store has to write.
+    /// Returns the keys of the records that must be written to disk, and marks them as saved.
     pub fn take_unsaved(&mut self) -> BTreeSet<Key> {
         std::mem::take(&mut self.unsaved)
     }

@@ -1,5 +1,6 @@
-//! Drift: pods whose namespaces have other addresses than they were given. Each renewal reports it, and `berthctl check`
-//! shows it. The agent repairs nothing.
+//! Detects drift: pods whose network namespace has different addresses from those allocated to
+//! them. Drift is reported with each session renewal, and shown by `berthctl check`. The agent does
+//! not repair it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +18,17 @@ use crate::pods::inventory::Inventory;
 use crate::pods::record::{Allocation, Key};
 use crate::pods::sandbox::Standing;
 
-/// What a plugin has just taken away before its DEL is no difference. Each namespace is read again within this time.
+/// How long a difference must last before it is reported. This ignores an address that a plugin
+/// removes just before its DEL. Every namespace is read again within this time.
 const LASTS_MS: u64 = 17_000;
-/// Another main plugin may take so long to set up the address that it was given.
+/// How long another main plugin may take to configure an allocated address, before the address is
+/// reported as missing.
 const SET_UP_WITHIN_MS: u64 = 300_000;
-/// Of a renewal. Only the servers know which pods' runtimes take their addresses over, so a full node's differences have to fit.
+/// The maximum size of the address differences in one session renewal. It must fit a difference for
+/// every pod on a full node, because only the servers can filter out pods whose runtime takes over
+/// their addresses.
 const REPORT_BYTES_MAX: usize = 20 * 1024;
-/// Of one interface.
+/// The maximum number of unexpected addresses that are reported for one interface.
 const OTHERS_MAX: usize = 4;
 
 #[derive(Debug, Default)]
@@ -32,24 +37,25 @@ pub struct Drift(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     lasting: Vec<Difference>,
-    /// When each present difference has lasted long enough.
+    /// Maps each current difference to the time (in ms since boot) from which it is reported.
     due_ms: BTreeMap<Key, u64>,
 }
 
-/// A sandbox in which other addresses stand than it was given.
+/// A mismatch between the addresses allocated to a sandbox and those configured in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Difference {
     key: Key,
-    /// Of the bind that is meant.
+    /// The generation of the allocation that was compared.
     generation: u64,
-    /// Given, and nowhere in its namespace.
+    /// The allocated addresses that are not on any interface in the pod's namespace.
     missing: Vec<IpAddr>,
-    /// On its interface, and not given to it.
+    /// The addresses on the pod's interface that were not allocated to it.
     others: Vec<IpAddr>,
 }
 
 impl Difference {
-    /// None = all is as it was given. `given`: to any sandbox of the node.
+    /// Compares an allocation with the addresses found in its namespace, and returns `None` if they
+    /// match. `given` has the addresses allocated to all sandboxes on the node.
     fn of(
         key: &Key,
         allocation: &Allocation,
@@ -59,7 +65,8 @@ impl Difference {
         let own = &allocation.addresses;
         let stands = |address: &IpAddr| standing.iter().any(|(_, found)| found == address);
         let missing = own.iter().filter(|address| !stands(address));
-        // Hosts make IPv6 addresses for themselves.
+        // Ignore an extra IPv6 address unless it is allocated to another sandbox, because hosts
+        // generate IPv6 addresses for themselves.
         let is_other = |address: &IpAddr| {
             !own.contains(address) && (address.is_ipv4() || given.contains(address))
         };
@@ -77,7 +84,8 @@ impl Difference {
         is_one.then_some(difference)
     }
 
-    /// How long it must last to be reported; none = it is healthy. A device that a program drives itself, as with DPDK, is no link.
+    /// Returns how long this difference must last before it is reported. Returns `None` if it is
+    /// expected, because the pod has no such kernel interface, as with a device that DPDK drives.
     fn patience_ms(&self, was_set_up: bool, links: &[String]) -> Option<u64> {
         if was_set_up || !self.others.is_empty() {
             return Some(LASTS_MS);
@@ -107,7 +115,8 @@ impl From<&Difference> for AddressDifference {
 }
 
 impl State {
-    /// Takes the present differences, each with its patience. Whether the lasting ones have changed.
+    /// Replaces the current differences with `found`, which pairs each with its reporting delay.
+    /// Returns true if the set of differences to report has changed.
     fn replace(&mut self, found: Vec<(Difference, u64)>, now_ms: u64) -> bool {
         let before = std::mem::take(&mut self.due_ms);
         let mut lasting = Vec::new();
@@ -119,14 +128,17 @@ impl State {
                 lasting.push(one);
             }
         }
-        // If not all fit, the latest loss comes first.
+        // Put missing addresses first, and the most recent first among them, in case the report
+        // cannot hold all differences.
         lasting.sort_by_key(|one| (one.missing.is_empty(), Reverse(self.due_ms.get(&one.key))));
         std::mem::replace(&mut self.lasting, lasting) != self.lasting
     }
 }
 
 impl Drift {
-    /// Compares after a scan; `links` has the addresses of the links that Berth has made. Whether the result has changed.
+    /// Compares the allocations with the latest scan of the namespaces, and returns true if the
+    /// differences to report have changed. `links` has the addresses of the interfaces that Berth
+    /// created.
     pub fn update(
         &self,
         pods: &Pods,
@@ -134,7 +146,8 @@ impl Drift {
         inventory: &Inventory,
     ) -> bool {
         let mut held = pods.attachments().with_sandbox();
-        // Its plugin waits for the answer still.
+        // Skip attachments whose ADD is still running, because their addresses cannot be configured
+        // yet.
         held.retain(|(key, _)| !pods.in_flight.has(key));
         let given = BTreeSet::from_iter(held.iter().flat_map(|(_, one)| &one.addresses).copied());
         let mut found = Vec::new();
@@ -143,7 +156,8 @@ impl Drift {
                 continue;
             };
             if let Some(addresses) = links.get(&key.owner()) {
-                // A link may have only one family of them.
+                // Compare with the interface's addresses, because it may use only one of the
+                // allocated IP families.
                 one.addresses.clone_from(addresses);
                 one.was_set_up = true;
             }
@@ -161,7 +175,8 @@ impl Drift {
         self.0.lock().replace(found, boot_time_ms())
     }
 
-    /// Those of what the node still holds, for the servers.
+    /// Returns the differences to report to the servers, for allocations that still exist, up to
+    /// the size limit.
     pub fn of_held(&self, attachments: &Attachments) -> Vec<AddressDifference> {
         let seen = self.0.lock();
         let held = seen

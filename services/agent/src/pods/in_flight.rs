@@ -1,5 +1,5 @@
-//! ADDs that are not answered yet. A DEL of the same attachment ends them and comes after them: a runtime that sends one has given the
-//! sandbox up.
+//! Tracks the ADDs that are still running. A DEL for the same attachment cancels them, because a
+//! runtime that sends a DEL has given up on the sandbox.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 use crate::mutex::Mutex;
 use crate::pods::record::Key;
 
-/// By number, in the order of their coming.
+/// The ADDs that are still running, numbered in order of arrival.
 #[derive(Clone, Debug, Default)]
 pub struct InFlight(Arc<Mutex<Inner>>);
 
@@ -21,7 +21,8 @@ struct Inner {
 }
 
 impl InFlight {
-    /// Runs `work` to its end, also when the caller goes away: what it gets is remembered. None if a DEL ended it.
+    /// Runs `work` as a separate task, so that it finishes and records its result even if the
+    /// caller disconnects. Returns `None` if a DEL cancelled it.
     pub async fn run<T: Send + 'static>(
         &self,
         key: Key,
@@ -34,7 +35,8 @@ impl InFlight {
         };
         let all = self.clone();
         let task = {
-            // Locked until it stands in the list: it cannot end, and be taken off it, before.
+            // Hold the lock until the task is registered, so that it cannot finish and unregister
+            // itself before that.
             let mut inner = self.0.lock();
             let task = tokio::spawn(async move {
                 let outcome = work.await;
@@ -53,7 +55,7 @@ impl InFlight {
         running.any(|(running, _)| running == key)
     }
 
-    /// Ends those of this attachment, whatever its network was called when they began.
+    /// Cancels the running ADDs for this container and interface, whatever network name they used.
     pub fn end(&self, key: &Key) {
         self.0.lock().running.retain(|_, (running, task)| {
             let ends = key.may_be(running);

@@ -1,4 +1,5 @@
-//! The addresses in the node's network namespaces, beside the agent's records of them. A refresh reads only the namespaces that are due.
+//! Keeps a list of the addresses in each of the node's network namespaces, together with the
+//! agent's records for that namespace. A refresh rereads only the namespaces that are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -12,28 +13,35 @@ use super::namespaces::{self, Contents};
 use super::record::{Allocation, Key};
 use super::sandbox::Sandbox;
 
-/// Every namespace is read so often, and the machine searched for those that no runtime has mounted.
+/// How often every namespace is reread, and how often the machine is searched for namespaces that
+/// no runtime has mounted.
 const READ_EVERY_MS: u64 = 15_000;
-/// Plugins are still at work in a namespace that is new, or whose records have changed, so each refresh reads it.
+/// How long a new namespace, or one whose records have changed, is reread on every refresh. Plugins
+/// may still be configuring it during this time.
 const SETTLES_MS: u64 = 4_000;
-/// Each refresh also reads so many of the namespaces that are not Berth's, in turn.
+/// The number of container namespaces without a Berth attachment that each refresh rereads, in
+/// rotation.
 const FOREIGN_PER_REFRESH: usize = 4;
-/// Of one namespace. A pod with NET_ADMIN can give itself any number.
+/// The maximum number of unallocated addresses reported for one namespace. A pod with NET_ADMIN can
+/// add any number of them.
 const FOREIGN_ADDRESSES_MAX: usize = 32;
-/// A node may have many virtual addresses.
+/// The maximum number of the host's own addresses to report. It is high because a node may have
+/// many virtual IPs.
 const HOST_ADDRESSES_MAX: usize = 256;
-/// These lead nowhere: KubeVirt's and Docker's bridges, and kube-proxy's list of Services.
+/// The name prefixes of interfaces whose addresses are not visible to other hosts: the bridges of
+/// KubeVirt and Docker, and kube-proxy's IPVS interface.
 const INTERNAL_PREFIXES: [&str; 3] = ["k6t-", "docker0", "kube-ipvs"];
 
-/// The attachments of each sandbox, by its inode; none = the allocation has ended.
+/// Maps the inode of each network namespace to its attachments. The allocation is `None` if it has
+/// ended.
 pub type Records = BTreeMap<u64, Vec<(Key, Sandbox, Option<Allocation>)>>;
 
 #[derive(Debug, Default)]
 pub struct Inventory {
-    /// By inode.
+    /// The known network namespaces, by inode number.
     entries: BTreeMap<u64, Entry>,
     own_inode: u64,
-    /// The result of the last search.
+    /// The namespaces that the last search of all mounts and processes found.
     others: Vec<Sandbox>,
     search_at_ms: u64,
 }
@@ -41,7 +49,7 @@ pub struct Inventory {
 #[derive(Debug, Default)]
 struct Entry {
     sandbox: Sandbox,
-    /// A runtime has mounted it.
+    /// True if a runtime has mounted this namespace, or the agent has a record of it.
     is_container: bool,
     attachments: Vec<(Key, Option<Allocation>)>,
     contents: Contents,
@@ -64,7 +72,8 @@ pub fn records(attachments: &Attachments) -> Records {
 }
 
 impl Inventory {
-    /// An error means that something could not be seen; the rest is current all the same. Blocks.
+    /// Updates the list of namespaces, and rereads those that are due. An error means that some
+    /// could not be read, but the others are still updated. Blocks the thread.
     pub fn refresh(&mut self, records: Records, reads_all: bool, now_ms: u64) -> io::Result<()> {
         let node = Namespace::current()?;
         self.own_inode = node.inode;
@@ -99,20 +108,23 @@ impl Inventory {
     }
 
     fn list(&mut self, mut records: Records, now_ms: u64) -> io::Result<()> {
-        // A namespace outlives the process by which it was found, if it has others.
+        // Search again if a namespace's path has disappeared. The process through which we found it
+        // may have exited while others still use the namespace.
         let is_lost = |one: &Entry| !one.is_container && !one.sandbox.is_at_its_path();
         if now_ms >= self.search_at_ms || self.entries.values().any(is_lost) {
             (self.others, self.search_at_ms) = (namespaces::all()?, now_ms + READ_EVERY_MS);
         }
         let (mounted, hidden): (Vec<_>, Vec<_>) =
             namespaces::of_runtimes().partition(Result::is_ok);
-        // A runtime that crashes leaves a plain file too, so only nothing but plain files is a sign.
+        // Report that the mounts are hidden from the agent only if no namespace is mounted at all.
+        // A single plain file may just be left over from a crashed runtime.
         let outcome = hidden
             .into_iter()
             .next()
             .filter(|_| mounted.is_empty())
             .transpose();
-        // The kernel reuses inode numbers, so a record counts only while its path leads there.
+        // Use a record only while its path still leads to the same namespace, because the kernel
+        // reuses inode numbers.
         records
             .values_mut()
             .for_each(|all| all.retain(|(_, sandbox, _)| sandbox.is_at_its_path()));
@@ -153,7 +165,8 @@ impl Inventory {
         outcome.map(drop)
     }
 
-    /// None = the sandbox is gone or cannot be read, or is the node's own namespace.
+    /// Returns what was last read from the sandbox's namespace. Returns `None` if the sandbox is
+    /// gone or unreadable, or is the host's own namespace.
     pub fn contents(&self, sandbox: &Sandbox) -> Option<&Contents> {
         let entry = self
             .entries
@@ -162,7 +175,8 @@ impl Inventory {
         (sandbox.inode != self.own_inode).then_some(&entry.contents)
     }
 
-    /// For the servers; those that the agent did not assign come first.
+    /// Returns the addresses found on the node, for the report to the servers. Addresses that Berth
+    /// did not allocate come first.
     pub fn addresses(&self) -> Vec<SeenAddress> {
         let mut all = Vec::new();
         for (inode, entry) in &self.entries {
@@ -184,7 +198,8 @@ impl Inventory {
 }
 
 impl Entry {
-    /// It belongs to another node or runtime in the same kernel.
+    /// Returns true if the namespace belongs to another node or runtime that shares this kernel.
+    /// Its links lead to some other namespace, and not to this node's.
     fn is_nested(&self) -> bool {
         let wiring = &self.contents.wiring;
         self.attachments.is_empty() && wiring.leads_elsewhere && !wiring.leads_to_node
@@ -216,7 +231,8 @@ impl Entry {
             .filter_map(|(_, allocation)| allocation.as_ref())
     }
 
-    /// Whether an address on this interface of a container, or on an alias of it, stays inside the container.
+    /// Returns true if addresses on this interface, or on this interface alias, cannot be seen
+    /// outside the container.
     fn is_inner(&self, interface: &str) -> bool {
         let link = interface
             .split_once(':')
@@ -225,7 +241,8 @@ impl Entry {
         link == "lo" || bridges.iter().any(|bridge| bridge == link)
     }
 
-    /// On the interfaces that `counts` accepts.
+    /// Returns the addresses in this namespace that Berth did not allocate, on the interfaces that
+    /// `counts` accepts.
     fn unassigned(&self, counts: impl Fn(&str) -> bool) -> impl Iterator<Item = &(String, IpAddr)> {
         let mut known: BTreeSet<IpAddr> = self
             .allocations()
@@ -288,7 +305,7 @@ impl Entry {
     }
 }
 
-/// Whether other hosts could confuse it with a pod's.
+/// Returns true if other hosts can see this address, so that it could conflict with a pod's.
 fn is_reachable(interface: &str, address: IpAddr) -> bool {
     let is_link_local = match address {
         IpAddr::V4(address) => address.is_link_local(),

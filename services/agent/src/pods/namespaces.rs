@@ -1,4 +1,5 @@
-//! Finds the machine's network namespaces, and reads their addresses. Everything here blocks.
+//! Finds the machine's network namespaces, and reads their addresses. All functions here block the
+//! thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,25 +12,28 @@ use berth_datapath::{Fence, Namespace, Wiring};
 
 use super::sandbox::{Sandbox, Standing, standing};
 
-/// Where runtimes keep the network namespaces of their sandboxes.
+/// The folders in which container runtimes mount their sandboxes' network namespaces.
 const FOLDERS: [&str; 2] = ["/run/netns", "/run/docker/netns"];
 
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
-    /// Other machines have the same inode numbers, so the links' MACs are part of it.
+    /// Identifies the namespace across machines. It is a hash of the inode number and the
+    /// interfaces' MACs, because other machines use the same inode numbers.
     pub id: u64,
     pub standing: Standing,
     pub wiring: Wiring,
-    /// Of the interfaces that were asked about, those with a fence.
+    /// The interfaces that have a fence, out of those that the caller asked to check.
     pub fenced: Vec<String>,
 }
 
-/// Whether the agent sees a folder in which runtimes mount their namespaces.
+/// Returns true if the agent can read one of the folders in which runtimes mount network
+/// namespaces.
 pub fn has_runtime() -> bool {
     FOLDERS.iter().any(|folder| fs::read_dir(folder).is_ok())
 }
 
-/// The runtimes' sandboxes. An error stands for one that is hidden: where mounts do not reach the agent, their places are plain files.
+/// Lists the network namespaces that runtimes have mounted. Yields an error for each entry that is
+/// only a plain file, which happens if the host's mounts are not propagated to the agent.
 pub fn of_runtimes() -> impl Iterator<Item = io::Result<Sandbox>> {
     let entries = FOLDERS.iter().flat_map(fs::read_dir).flatten().flatten();
     entries.filter_map(|entry| {
@@ -38,7 +42,7 @@ pub fn of_runtimes() -> impl Iterator<Item = io::Result<Sandbox>> {
     })
 }
 
-/// Those that are mounted anywhere, and those that processes live in.
+/// Lists every network namespace that is mounted anywhere or used by a process.
 pub fn all() -> io::Result<Vec<Sandbox>> {
     let processes = fs::read_dir("/proc")?
         .flatten()
@@ -50,7 +54,7 @@ pub fn all() -> io::Result<Vec<Sandbox>> {
         .filter_map(mounted_namespace)
         .chain(processes)
     {
-        // Processes end while they are looked at: those are in none.
+        // Skip a process that has exited since it was listed.
         if let Ok(found) = fs::metadata(&path) {
             paths.entry(found.ino()).or_insert(path);
         }
@@ -62,7 +66,8 @@ pub fn all() -> io::Result<Vec<Sandbox>> {
     Ok(paths.into_iter().map(sandbox).collect())
 }
 
-/// None = it is no longer at its path.
+/// Reads the addresses and interfaces of a sandbox's namespace. Returns `None` if the namespace is
+/// no longer at its path.
 pub fn read(
     sandbox: &Sandbox,
     node: &Namespace,
@@ -87,7 +92,7 @@ pub fn read(
     sandbox.is_at_its_path().then_some(contents).transpose()
 }
 
-/// The runtimes' sandboxes, by the indexes of the node's links that lead into them.
+/// Maps the index of each host interface that leads into a sandbox to that sandbox.
 pub fn by_node_link() -> io::Result<BTreeMap<u32, Sandbox>> {
     let (node, mut found) = (Namespace::current()?, BTreeMap::new());
     for sandbox in of_runtimes().flatten() {
@@ -99,7 +104,8 @@ pub fn by_node_link() -> io::Result<BTreeMap<u32, Sandbox>> {
     Ok(found)
 }
 
-/// The addresses in all namespaces, read now. An error unless the agent is sure to see them all: their absence frees addresses.
+/// Reads the addresses in all network namespaces. Fails unless the agent can certainly see every
+/// namespace, because an address that is missing here may be freed.
 pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
     if !has_runtime() {
         return Err(io::Error::other(format!(
@@ -116,11 +122,12 @@ pub fn all_addresses() -> io::Result<BTreeSet<IpAddr>> {
     Ok(addresses)
 }
 
-/// Where a line of mountinfo (proc(5)) has a network namespace: "… 0:4 net:[4026532412] /run/netns/a rw … - nsfs nsfs rw".
+/// Returns the mount point if this line of mountinfo (see proc(5)) is for a network namespace, as
+/// in "… 0:4 net:[4026532412] /run/netns/a rw … - nsfs nsfs rw".
 fn mounted_namespace(line: &str) -> Option<PathBuf> {
     let mut fields = line.split(' ').skip(3);
     let (root, path) = (fields.next()?, fields.next()?);
-    // A space in a path is written so.
+    // mountinfo escapes a space in a path as its octal code.
     root.starts_with("net:[")
         .then(|| PathBuf::from(path.replace("\\040", " ")))
 }

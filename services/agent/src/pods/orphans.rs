@@ -1,5 +1,6 @@
-//! Suspected orphans: allocations whose pods Kubernetes no longer has, and whose sandbox the agent does not know, because
-//! `berth-cni` bound them without it. Such a sandbox is gone if no namespace on the node has its addresses.
+//! Checks suspected orphans: allocations whose pod no longer exists in Kubernetes. The agent has no
+//! namespace path for one that `berth-cni` made without it, so it counts such a sandbox as gone if
+//! no namespace on the node has its addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,10 +12,12 @@ use crate::mutex::Mutex;
 use crate::pods::namespaces;
 use crate::pods::record::Key;
 
-/// Runtimes' ids have 64 digits. A short one may be a part of anything.
+/// The shortest container ID that is searched for in cgroup paths. Real IDs have 64 digits, and a
+/// short one could match by accident.
 const CONTAINER_ID_LEAST: usize = 32;
 
-/// The suspects that the servers named in the last renewal.
+/// The allocations that the servers listed in the last session renewal as suspected orphans,
+/// because their pods no longer exist.
 #[derive(Debug, Default)]
 pub struct Orphans(Mutex<BTreeMap<Key, Suspect>>);
 
@@ -25,7 +28,7 @@ struct Suspect {
 }
 
 impl Orphans {
-    /// All of them. Whether there is one that was not there before.
+    /// Replaces the list of suspected orphans. Returns true if it has a new entry.
     pub fn listed(&self, list: &[NodeAllocation]) -> bool {
         let one = |listed: &NodeAllocation| {
             let addresses = listed.addresses.iter().filter_map(|text| text.parse().ok());
@@ -44,7 +47,9 @@ impl Orphans {
         is_news
     }
 
-    /// Those that are gone, but for those whose sandbox is known, which is looked at itself. Blocks.
+    /// Returns the suspected orphans whose sandbox is certainly gone. Skips those for which
+    /// `is_placed` is true, because their namespace is known and checked directly. Blocks the
+    /// thread.
     pub fn gone(&self, is_placed: impl Fn(&Key) -> bool) -> Vec<AbsentSandbox> {
         let mut orphans = self.0.lock().clone();
         orphans.retain(|key, suspect| !is_placed(key) && !suspect.addresses.is_empty());
@@ -74,7 +79,8 @@ impl Orphans {
     }
 }
 
-/// Those in which a process runs, by its control group, as runtimes name it.
+/// Returns the containers that still have a running process. Runtimes put the container's ID into
+/// the process's cgroup path.
 fn alive(containers: &BTreeSet<&str>) -> BTreeSet<String> {
     let long = containers
         .iter()

@@ -1,4 +1,5 @@
-//! One attachment: its key, and all that the agent knows of it.
+//! The agent's record of one attachment, which is one interface of one sandbox, and the key that
+//! identifies it.
 
 use std::net::IpAddr;
 
@@ -10,59 +11,68 @@ use berth_proto::v1::{
 
 use super::sandbox::Sandbox;
 
-/// `fencing` on the wire, where the node silences static addresses.
+/// The fencing mode in which the node blocks a static address when its session is not renewed.
 pub const LEASE: &str = "lease";
-/// `fencing` on the wire, where the cloud says who holds an address.
+/// The fencing mode in which the cloud ensures that only one node can use an address.
 pub const CLOUD: &str = "cloud";
 
-/// Names an attachment: one interface of one sandbox in one network.
+/// Identifies an attachment: one interface of one sandbox in one CNI network.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    /// The Kubernetes cluster.
+    /// The name of the Kubernetes cluster.
     pub cluster: String,
-    /// The CNI network.
+    /// The name of the CNI network.
     pub network: String,
     pub container_id: String,
     pub interface: String,
 }
 
-/// The parts of an attachment. Each can outlive the others.
+/// The agent's record of one attachment. Its allocation, sandbox and interface can each outlive the
+/// others.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Record {
     pub allocation: Option<Allocation>,
-    /// The sandbox after the allocation has ended. It may have a closed fence, which another ADD must lift.
+    /// The sandbox, kept after its allocation has ended. It may still contain a closed fence, which
+    /// a later ADD in the same sandbox must remove.
     pub former_sandbox: Option<Sandbox>,
-    /// The data path's record. That of an exclusive ENI stays until the ENI is back on the node.
+    /// The record of the interface that Berth created. For an exclusive ENI, it is kept until the
+    /// ENI is back in the host's namespace.
     pub link: Option<Link>,
 }
 
-/// The addresses that the ledger has bound to an attachment.
+/// The addresses that the ledger has allocated to an attachment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Allocation {
-    /// Of the bind; 0 = the servers have not said it yet.
+    /// The number that the servers gave this allocation, which is higher for a later one. It is 0
+    /// until they have assigned one.
     pub generation: u64,
-    /// IPv4 first.
+    /// The allocated addresses, IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// The claim's name; empty = the addresses are not static.
+    /// The name of the claim that owns the addresses. Empty if they are not static.
     pub claim: String,
-    /// From the ADD's answer, for the time until the stream has it. It is not stored.
+    /// The address's handover number from the ADD's response, which grows each time a static
+    /// address moves. It is used until the route stream has the same number, and is not saved to
+    /// disk.
     pub handover: u32,
-    /// Whether the network has fencing "lease".
+    /// True if the vSwitch uses the fencing mode "lease".
     pub lease: bool,
     pub pod: Option<PodIdentity>,
-    /// The ENI that has the addresses; empty = none, or not known.
+    /// The ID of the ENI that carries the addresses. Empty if there is none, or if it is unknown.
     pub eni: String,
-    /// The network namespace, if `berth-cni` has named it.
+    /// The pod's network namespace, if `berth-cni` passed its path.
     pub sandbox: Option<Sandbox>,
-    /// A scan has found the addresses in the sandbox. Not set for a link of Berth's, which always gets them.
+    /// True once a scan has found the addresses configured in the sandbox. Not set for interfaces
+    /// that Berth creates, because those always get their addresses.
     pub was_set_up: bool,
-    /// When the ADD was invoked, boot-time clock.
+    /// The time at which the ADD started, in ms since boot.
     pub invoked_at_ms: u64,
-    /// The agent's own answer, while the ADD is in the outbox. The outbox stores it.
+    /// The response that the agent produced without the servers, kept until the ADD has been
+    /// reported to them. It is saved in the outbox, not with this record.
     pub offline_response: Option<AllocateResponse>,
 }
 
-/// Whether hosts on the node's link may have such an address. On a cloud's network the cloud prevents it.
+/// Returns true if, with this fencing mode, another host on the node's link could be using the same
+/// address. A cloud network prevents that.
 pub fn is_on_link(fencing: &str) -> bool {
     !fencing.is_empty() && fencing != CLOUD
 }
@@ -71,21 +81,23 @@ pub fn assigned(response: &AllocateResponse) -> Vec<IpAddr> {
     addresses(response.addresses.iter().map(|one| &one.address))
 }
 
-/// Parses what the servers or the agent's files say, and skips what is no address.
+/// Parses addresses from a server's response or a state file, and skips any that are invalid.
 pub fn addresses<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<IpAddr> {
     let read = texts.into_iter().map(|text| parse::address(text));
     read.filter_map(Result::ok).collect()
 }
 
 impl Key {
-    /// Whether a DEL with this key may mean the other, whatever the network was called at the ADD. Without an interface it
-    /// means all that the sandbox has.
+    /// Returns true if a DEL with this key may refer to the attachment `other`. The network's name
+    /// is ignored, because it may have changed since the ADD. An empty interface name matches all
+    /// of the sandbox's interfaces.
     pub fn may_be(&self, other: &Self) -> bool {
         self.container_id == other.container_id
             && (self.interface.is_empty() || self.interface == other.interface)
     }
 
-    /// The data path's name for the attachment.
+    /// Returns the data path's identifier for this attachment, which has only the container ID and
+    /// the interface name.
     pub fn owner(&self) -> Owner {
         Owner {
             container_id: self.container_id.clone(),
@@ -97,7 +109,8 @@ impl Key {
         self.container_id == owner.container_id && self.interface == owner.interface
     }
 
-    /// The data path does not know a link's cluster, so that comes from the known key that fits.
+    /// Returns the key for an interface record. The record lacks the cluster's name, so that is
+    /// taken from a matching key in `known`, or else left empty.
     pub fn of_link<'a>(link: &Link, mut known: impl Iterator<Item = &'a Self>) -> Self {
         let (owner, network) = (&link.request.owner, &link.request.network);
         let fitting = known.find(|key| key.is_of(owner) && key.network == *network);
@@ -143,7 +156,7 @@ impl From<&Key> for AttachmentKey {
 }
 
 impl Record {
-    /// The allocation's sandbox, or else the former one.
+    /// Returns the attachment's sandbox, even if its allocation has ended.
     pub fn sandbox(&self) -> Option<&Sandbox> {
         match &self.allocation {
             Some(allocation) => allocation.sandbox.as_ref(),
@@ -183,7 +196,7 @@ impl Allocation {
         }
     }
 
-    /// The same for an ADD that the agent answered by itself.
+    /// Creates the allocation for an ADD that the agent served without the servers.
     pub fn offline(request: &AllocateRequest, response: &AllocateResponse) -> Self {
         Self {
             offline_response: Some(response.clone()),
@@ -191,7 +204,8 @@ impl Allocation {
         }
     }
 
-    /// Whether the node must silence it when its session ends.
+    /// Returns true if the address is static and uses a lease, so that the node must block it when
+    /// its session ends.
     pub fn is_fenced(&self) -> bool {
         self.lease && !self.claim.is_empty()
     }
@@ -200,7 +214,7 @@ impl Allocation {
         self.addresses.iter().any(|own| addresses.contains(own))
     }
 
-    /// Whether its sandbox is certainly gone. Blocks.
+    /// Returns true if the allocation's sandbox is certainly gone. Blocks the thread.
     pub fn is_gone(&self) -> bool {
         let sandbox = self.sandbox.as_ref();
         sandbox.is_some_and(|sandbox| sandbox.is_gone(&self.addresses).unwrap_or(false))

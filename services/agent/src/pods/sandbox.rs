@@ -1,4 +1,5 @@
-//! Pods' network namespaces: entering one, seeing which addresses stand in it, and whether it is there at all.
+//! Helpers for a pod's network namespace: entering it, listing its addresses, and checking whether
+//! it still exists.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,29 +12,31 @@ use berth_datapath::Namespace;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::sys::socket::SockaddrStorage;
 
-/// The file system of which every namespace is a file (linux/magic.h).
+/// The magic number of nsfs, the file system of namespace files (linux/magic.h).
 const NSFS_MAGIC: rustix::fs::FsWord = 0x6e73_6673;
 
-/// What stands in a network namespace: the names of interfaces, each with one of its addresses.
+/// The addresses configured in a network namespace, each paired with its interface's name.
 pub type Standing = BTreeSet<(String, IpAddr)>;
 
-/// One network namespace: where it was, and which one it was, since paths are used again. Its bytes are on the disk.
+/// Identifies a pod's network namespace by its path and its inode, because paths are reused. This
+/// message is stored on disk.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Sandbox {
-    /// `CNI_NETNS`
+    /// The namespace's path, from `CNI_NETNS`.
     #[prost(string, tag = "1")]
     pub path: String,
-    /// The kernel's number of the namespace.
+    /// The namespace's inode number.
     #[prost(uint64, tag = "2")]
     pub inode: u64,
 }
 
-/// Runs `work` on a thread of its own inside a network namespace, and waits for it.
+/// Runs `work` on a separate thread inside the network namespace at `path`, and waits for the
+/// result.
 pub fn inside<T: Send>(path: &str, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     Namespace::at(path)?.run(work)
 }
 
-/// In the calling thread's namespace.
+/// Returns the addresses configured in the calling thread's network namespace.
 pub fn standing() -> io::Result<Standing> {
     let one = |found: InterfaceAddress| Some((found.interface_name, ip(found.address?)?));
     Ok(getifaddrs()?.filter_map(one).collect())
@@ -45,8 +48,9 @@ pub fn ip(storage: SockaddrStorage) -> Option<IpAddr> {
 }
 
 impl Sandbox {
-    /// The namespace at this path. An error if there is something else, as where the agent does not see what runtimes mount: a plain
-    /// file that goes would pass for a sandbox that is gone.
+    /// Identifies the network namespace at this path. Fails if the path is anything else, as
+    /// happens when the runtime's mounts are not visible to the agent. Otherwise the removal of a
+    /// plain file would be mistaken for the end of a sandbox.
     pub fn at(path: &str) -> io::Result<Self> {
         if rustix::fs::statfs(path)?.f_type != NSFS_MAGIC {
             return Err(io::Error::other(format!(
@@ -62,8 +66,11 @@ impl Sandbox {
         fs::metadata(&self.path).is_ok_and(|found| found.ino() == self.inode)
     }
 
-    /// Whether it is gone: not at its path, and no process lives in it. A runtime that lost the path has not ended the pod. The kernel
-    /// gives the next namespace the number of one that has ended, so who lives under it now is known by the pod's addresses.
+    /// Returns true if the namespace is gone: it is not at its path, and no process uses it. A
+    /// missing path alone does not prove that the pod has ended.
+    ///
+    /// The kernel reuses inode numbers, so a namespace with the same number counts as this one only
+    /// if it has one of the pod's addresses.
     pub fn is_gone(&self, addresses: &[IpAddr]) -> io::Result<bool> {
         if self.is_at_its_path() {
             return Ok(false);
@@ -74,7 +81,7 @@ impl Sandbox {
         }
     }
 
-    /// Whether none of these addresses stands in it any more.
+    /// Returns true if none of these addresses is configured in the namespace any more.
     pub fn has_lost(&self, addresses: &[IpAddr]) -> io::Result<bool> {
         match self.is_at_its_path() {
             true => Ok(!stands(&self.path, addresses)?),
@@ -83,18 +90,20 @@ impl Sandbox {
     }
 }
 
-/// Whether one of these addresses is in the namespace at this path. Without one to look for, it may be anybody's.
+/// Returns true if the namespace at `path` has any of these addresses. With an empty list, nothing
+/// can be ruled out, so it also returns true.
 fn stands(path: &str, addresses: &[IpAddr]) -> io::Result<bool> {
     let found = inside(path, standing)??;
     let is_there = |address: &IpAddr| found.iter().any(|(_, found)| found == address);
     Ok(addresses.is_empty() || addresses.iter().any(is_there))
 }
 
-/// Where a namespace with this number can be entered, if a process lives in it.
+/// Returns a /proc path to the network namespace with this inode number, or `None` if no process
+/// uses that namespace.
 fn inhabited(inode: u64) -> io::Result<Option<String>> {
     let name = format!("net:[{inode}]");
     for process in fs::read_dir("/proc")? {
-        // Processes end while they are looked at: those are not in it.
+        // Skip a process that has exited since it was listed.
         let Ok(process) = process else { continue };
         let path = process.path().join("ns/net");
         if fs::read_link(&path).is_ok_and(|link| link == Path::new(&name)) {

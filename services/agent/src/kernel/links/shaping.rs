@@ -1,4 +1,5 @@
-//! Tells the servers whose bandwidth is not limited. Only they know for certain which pods ask for a limit.
+//! Reports to the servers which pods have no bandwidth limit in effect. The servers decide whether
+//! that is a problem, because only they know for certain which pods request a limit.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +10,21 @@ use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 use crate::pods::attachments::Attachments;
 
-/// The plugin `bandwidth` runs after Berth's ADD, so a first look says nothing.
+/// How long after a pod's interface is first seen to ignore its bandwidth settings. The `bandwidth`
+/// plugin runs after Berth's ADD, so the limit may not be set yet.
 const SETTLES_MS: u64 = 2_000;
-/// See sessions.proto.
+/// The maximum number of pods whose bandwidth state is sent in one session renewal, as defined in
+/// sessions.proto.
 const PODS_MAX: usize = 1_000;
 
-/// As of the last upkeep.
+/// The bandwidth limits that the last periodic repair found on each pod's interface.
 #[derive(Default)]
 pub struct Observed(Mutex<BTreeMap<Owner, Look>>);
 
 struct Look {
     first_ms: u64,
-    /// None while the pod is new.
+    /// The limits found on the interface. `None` while the pod is too new for them to be
+    /// meaningful.
     shaping: Option<Shaping>,
 }
 

@@ -1,4 +1,5 @@
-//! Hears what other hosts say about some addresses of one family, on one link. A filter in the kernel drops all other frames.
+//! Listens on one link for other hosts that claim or probe a set of addresses of one IP family. A
+//! BPF filter in the kernel drops all other frames.
 
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
@@ -13,11 +14,14 @@ use socket2::{SockFilter, SockRef};
 
 use super::{FRAME_BYTES, Heard, Link, packet, protocol};
 
+/// The maximum number of frames that one call of `receive` reads.
 const BATCH_FRAMES: usize = 32;
-/// The kernel limits a filter's size. With more addresses, all ARP or all advertisements pass.
+/// The maximum number of addresses in the socket's BPF filter, whose size the kernel limits. With
+/// more addresses, the filter passes all ARP frames or all neighbour advertisements.
 const FILTERED_MAX: usize = 256;
 
-/// Only opening and closing it block.
+/// A non-blocking packet socket that watches a set of addresses. Only opening and closing it can
+/// block.
 pub struct Listener {
     link: Link,
     addresses: Vec<IpAddr>,
@@ -45,7 +49,7 @@ impl Listener {
         })
     }
 
-    /// The same socket, for other addresses of its family.
+    /// Reuses the socket to watch a different set of addresses of the same IP family.
     pub fn watching(self, addresses: Vec<IpAddr>) -> io::Result<Self> {
         if addresses != self.addresses {
             SockRef::from(&self.link.socket).attach_filter(&filter(&addresses))?;
@@ -53,7 +57,8 @@ impl Listener {
         Ok(Self { addresses, ..self })
     }
 
-    /// One batch of what has arrived, without repeats.
+    /// Reads one batch of the frames that have arrived, and returns their claims and probes without
+    /// duplicates.
     pub fn receive(&self) -> Vec<Heard> {
         let mut all = Vec::new();
         let mut frame = [0; FRAME_BYTES];
@@ -63,7 +68,8 @@ impl Listener {
             else {
                 break;
             };
-            // The socket also gets the frames of the link's VLANs, which are other networks.
+            // Skip frames of the interface's VLANs, which the socket also receives but which belong
+            // to other networks. Also skip our own frames and duplicates.
             if from.ifindex() == self.link.interface.ifindex()
                 && from.pkttype() != PACKET_OTHERHOST
                 && let Some(heard) = packet::hear(&frame[..length])
@@ -76,10 +82,11 @@ impl Listener {
         all
     }
 
-    /// Asks who else has the address.
+    /// Sends a probe to find out whether another host uses the address.
     pub fn probe(&self, address: IpAddr) -> io::Result<()> {
         self.link.send(&match (address, self.link_local) {
-            // The answer to a solicitation without a source goes to all hosts, and would overwrite their caches.
+            // Send the solicitation from our link-local address. The reply to one without a source
+            // would go to all hosts, and overwrite their neighbour caches.
             (IpAddr::V6(address), Some(source)) => {
                 packet::solicitation(self.link.own, source, address)
             }
@@ -92,7 +99,8 @@ impl Listener {
             .send(&packet::announcement(self.link.own, address))
     }
 
-    /// Tells the sender of a probe that the address is taken. In IPv6 the kernel's proxy does that.
+    /// Replies to an ARP probe, to show that the address is in use. Does nothing for IPv6, where
+    /// the kernel's ND proxy replies.
     pub fn answer(&self, probe: Heard) -> io::Result<()> {
         let IpAddr::V4(address) = probe.address else {
             return Ok(());
@@ -108,7 +116,8 @@ impl AsFd for Listener {
     }
 }
 
-/// Classic BPF. It compares the last four bytes of the address that a frame claims or probes.
+/// Builds a classic BPF filter that passes only frames that claim or probe one of the addresses. It
+/// compares only the last four bytes of each address.
 fn filter(addresses: &[IpAddr]) -> Vec<SockFilter> {
     let load = |size: u32, place: usize| {
         SockFilter::new((BPF_LD | BPF_ABS | size) as u16, 0, 0, place as u32)

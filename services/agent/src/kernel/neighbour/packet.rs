@@ -1,7 +1,7 @@
-//! The frames with which hosts on one link ask and say who has an address. Pure.
+//! Builds and parses ARP and neighbour discovery frames. This module does no I/O.
 //!
-//! ARP: RFC 826, its probes and announcements RFC 5227 §2.1.1 and §2.3. Neighbour discovery: RFC 4861 §4.3 and §4.4, its probes RFC 4862
-//! §5.4.2.
+//! ARP is defined in RFC 826, and its probes and announcements in RFC 5227 §2.1.1 and §2.3.
+//! Neighbour discovery is defined in RFC 4861 §4.3 and §4.4, and its probes in RFC 4862 §5.4.2.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::Range;
@@ -12,9 +12,11 @@ const EVERYBODY: Mac = [0xff; 6];
 const NOBODY: Mac = [0; 6];
 const ARP: [u8; 2] = [0x08, 0x06];
 const IPV6: [u8; 2] = [0x86, 0xdd];
-/// Ethernet, IPv4, and the lengths of their addresses.
+/// The fixed start of an ARP packet: hardware type Ethernet, protocol IPv4, and the lengths of
+/// their addresses.
 const ARP_KIND: [u8; 6] = [0, 1, 0x08, 0, 6, 4];
-/// Places in a frame.
+/// The byte offsets of an ARP packet's operation within an Ethernet frame. The following constants
+/// locate other fields in the same way.
 const ARP_OPERATION: Range<usize> = 20..22;
 const ARP_TARGET_MAC: Range<usize> = 32..38;
 const ADVERTISEMENT_FLAGS: usize = 58;
@@ -25,26 +27,30 @@ const HOP_LIMIT: usize = 21;
 pub const ICMPV6_TYPE: usize = 54;
 pub const ND_TARGET: usize = 62;
 const ND_OPTIONS: usize = 78;
-/// The type and length of the options with a link-layer address.
+/// The type and length of the ND option that carries the sender's MAC. `TARGET_MAC` is the same for
+/// the target's.
 const SOURCE_MAC: [u8; 2] = [1, 1];
 const TARGET_MAC: [u8; 2] = [2, 1];
 pub const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 pub const ADVERTISEMENT: u8 = 136;
-/// "Override": whoever remembers another host replaces it.
+/// The Override flag of a neighbour advertisement, which makes receivers replace the MAC that they
+/// have cached.
 const OVERRIDE: u8 = 0x20;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// What a host has said about an address.
+/// A received ARP or ND message in which a host claims or probes an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heard {
     pub address: IpAddr,
     pub host: Mac,
-    /// It asks whether the address is free. Otherwise it claims to have it.
+    /// True if the host is asking whether the address is free, and false if it claims to have the
+    /// address.
     pub is_probe: bool,
 }
 
-/// "Who has this address?", without saying that the asker wants it: nobody's memory is changed.
+/// Builds a probe that asks which host has the address. The probe has no source IP address, so it
+/// changes no host's neighbour cache.
 pub fn probe(own: Mac, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp(own, Ipv4Addr::UNSPECIFIED, address),
@@ -52,7 +58,7 @@ pub fn probe(own: Mac, address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// To the address' solicited-node group.
+/// Builds a neighbour solicitation, sent to the address's solicited-node multicast group.
 pub fn solicitation(own: Mac, source: Ipv6Addr, address: Ipv6Addr) -> Vec<u8> {
     let [.., x, y, z] = address.octets();
     let group = Ipv6Addr::new(
@@ -74,7 +80,7 @@ pub fn solicitation(own: Mac, source: Ipv6Addr, address: Ipv6Addr) -> Vec<u8> {
     )
 }
 
-/// "I have this address", only to the host that has probed for it.
+/// Builds the unicast ARP reply that tells a probing host that we have the address.
 pub fn probe_reply(own: Mac, address: Ipv4Addr, host: Mac) -> Vec<u8> {
     let mut frame = request(own, address, Ipv4Addr::UNSPECIFIED, Some(host));
     frame[ARP_OPERATION].copy_from_slice(&[0, 2]);
@@ -82,14 +88,15 @@ pub fn probe_reply(own: Mac, address: Ipv4Addr, host: Mac) -> Vec<u8> {
     frame
 }
 
-/// An ordinary ARP request, to one host or to everybody.
+/// Builds an ordinary ARP request. It is sent to `host`, or broadcast if `host` is `None`.
 pub fn request(own: Mac, source: Ipv4Addr, address: Ipv4Addr, host: Option<Mac>) -> Vec<u8> {
     let mut frame = arp(own, source, address);
     frame[..6].copy_from_slice(&host.unwrap_or(EVERYBODY));
     frame
 }
 
-/// "I have this address", to everybody, unasked.
+/// Builds a gratuitous ARP request or an unsolicited neighbour advertisement, which tells all hosts
+/// that we have the address.
 pub fn announcement(own: Mac, address: IpAddr) -> Vec<u8> {
     match address {
         IpAddr::V4(address) => arp(own, address, address),
@@ -100,7 +107,7 @@ pub fn announcement(own: Mac, address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// The same as an ARP reply, because some hosts heed only that.
+/// Builds a gratuitous ARP in the form of a reply, because some hosts ignore the request form.
 pub fn gratuitous_reply(own: Mac, address: Ipv4Addr) -> Vec<u8> {
     let mut frame = arp(own, address, address);
     frame[ARP_OPERATION].copy_from_slice(&[0, 2]);
@@ -108,13 +115,16 @@ pub fn gratuitous_reply(own: Mac, address: Ipv4Addr) -> Vec<u8> {
     frame
 }
 
-/// Whether an advertisement is sent for another host: a proxy does not override (RFC 4861 §7.2.8). Linux's proxies ignore ARP probes.
+/// Returns true if the frame is a neighbour advertisement from a proxy, which leaves the Override
+/// flag clear (RFC 4861 §7.2.8). IPv4 needs no such test, because Linux's proxies ignore ARP
+/// probes.
 pub fn is_from_proxy(frame: &[u8]) -> bool {
     let flags = frame.get(ADVERTISEMENT_FLAGS);
     frame.get(12..14) == Some(&IPV6[..]) && flags.is_some_and(|flags| flags & OVERRIDE == 0)
 }
 
-/// Who says in this frame that it has the address, by its Ethernet address; none if it says nothing of the kind.
+/// Returns the MAC of the host that claims `address` in this frame, or `None` if the frame makes no
+/// such claim.
 pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
     let (kind, body) = (frame.get(12..14)?, frame.get(14..)?);
     match address {
@@ -129,7 +139,8 @@ pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
                 && body.get(6) == Some(&ICMPV6)
                 && message.first() == Some(&ADVERTISEMENT);
             let target = message.get(8..24)?;
-            // A switch that answers from its table may send under its own MAC.
+            // Prefer the MAC in the advertisement's option to the frame's source. A switch that
+            // answers from its own table may send the frame with its own MAC.
             let is_named = bytes_at(frame, ND_OPTIONS) == Some(TARGET_MAC);
             let sender = bytes_at(frame, if is_named { ND_OPTIONS + 2 } else { 6 })?;
             (is_advertisement && target == address.octets()).then_some(sender)
@@ -137,13 +148,15 @@ pub fn claimant(frame: &[u8], address: IpAddr) -> Option<Mac> {
     }
 }
 
-/// Who replies in this frame for the address. A host's own request names its address too, but does not show that it has heard one.
+/// Returns the sender's MAC if the frame is an ARP reply for `address`. The host's own ARP requests
+/// also contain its address, but do not prove that it received ours.
 pub fn replier(frame: &[u8], address: Ipv4Addr) -> Option<Mac> {
     let is_reply = frame.get(ARP_OPERATION)? == [0, 2];
     claimant(frame, address.into()).filter(|_| is_reply)
 }
 
-/// A claim or an ARP probe. A proxy's advertisement is neither, nor is one that has passed a router (RFC 4861 §7.1.2).
+/// Parses a frame as an address claim or an ARP probe. Returns `None` for anything else, including
+/// a proxy's advertisement and one that has passed through a router (RFC 4861 §7.1.2).
 pub fn hear(frame: &[u8]) -> Option<Heard> {
     let claimed = if bytes_at(frame, 12)? == ARP {
         IpAddr::from(bytes_at::<4>(frame, ARP_SENDER)?)
@@ -186,7 +199,8 @@ fn arp(own: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
     .concat()
 }
 
-/// The ICMPv6 message without its checksum.
+/// Builds the ICMPv6 part of a neighbour solicitation or advertisement, with the checksum left at
+/// zero.
 fn neighbour(kind: u8, flags: u8, target: Ipv6Addr, link: Option<Mac>) -> Vec<u8> {
     let mut message = vec![kind, 0, 0, 0, flags, 0, 0, 0];
     message.extend(target.octets());
@@ -225,7 +239,7 @@ fn ipv6(own: Mac, source: Ipv6Addr, group: Ipv6Addr, message: &[u8]) -> Vec<u8> 
     .concat()
 }
 
-/// The Internet checksum (RFC 1071) of an even number of bytes.
+/// Computes the Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes
         .chunks_exact(2)
