@@ -1,11 +1,12 @@
-//! What the agent answers when it cannot do what was asked: the servers' own words where there are some, else its own.
+//! Builds the errors that the agent returns to the CNI plugin. A refusal from the servers is passed
+//! on unchanged, and other failures are converted into refusals.
 
 use berth_client::Error;
 use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;
 use tonic::{Code, Status};
 
-/// One of the agent's own.
+/// Creates a refusal that originates in the agent.
 pub fn refusal(code: RefusalCode, message: impl Into<String>) -> Box<Refusal> {
     Box::new(Refusal {
         code: code.into(),
@@ -14,7 +15,8 @@ pub fn refusal(code: RefusalCode, message: impl Into<String>) -> Box<Refusal> {
     })
 }
 
-/// What a call to the servers ended with. The shim asks again until its own deadline if that can help.
+/// Converts a failed call to the servers into a refusal for the plugin. Failures without a usable
+/// refusal become `Unavailable`, which the plugin retries until its own deadline.
 pub fn of_error(error: Error) -> Box<Refusal> {
     match error {
         Error::Refused(refusal)
@@ -32,7 +34,8 @@ pub fn of_error(error: Error) -> Box<Refusal> {
     }
 }
 
-/// What the data path said. The field tells the plugin whether its environment or its configuration is at fault.
+/// Converts a data path error into a refusal. Its `field` tells the plugin whether the CNI
+/// environment or the configuration is at fault.
 pub fn of_link(error: berth_datapath::Error) -> Box<Refusal> {
     use berth_datapath::Error as E;
     let (code, field) = match error {
@@ -47,7 +50,8 @@ pub fn of_link(error: berth_datapath::Error) -> Box<Refusal> {
     })
 }
 
-/// As it goes over the wire: the details say all, the code only whether to ask again.
+/// Converts a refusal into a gRPC status. The details hold the whole refusal, and the status code
+/// only shows whether the call can be retried.
 pub fn status(refusal: &Refusal) -> Status {
     let code = match refusal.code() {
         RefusalCode::Busy

@@ -1,6 +1,7 @@
-//! The one runner of all reconcilers: it starts their rounds, paces and retries them, and reports their findings.
+//! Runs all reconcilers. It starts their rounds, spaces them out, retries failures, and reports the
+//! problems that they find.
 //!
-//! Each round has a blocking thread to itself, so a slow one delays no other reconciler.
+//! Each round runs on its own blocking thread, so a slow reconciler does not delay the others.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +18,18 @@ use tracing::warn;
 
 use crate::mutex::Mutex;
 
+/// The default time between a reconciler's periodic rounds. A failed round without an interval is
+/// also retried after this time.
 pub const USUAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The host's changes are taken together for at least this long after a round.
+/// The minimum pause between a round and one that is triggered by a change on the host. Changes
+/// during the pause are handled together.
 const REST_MIN: Duration = Duration::from_millis(20);
-/// A task that has only failed for this long is a problem, with the reason [`Reason::AgentTaskFailing`].
+/// How long a reconciler must fail continuously before that is reported as
+/// [`Reason::AgentTaskFailing`].
 const FAILING_AFTER: Duration = Duration::from_secs(60);
 
-/// Brings one part of the kernel to what it should be, or looks for one kind of fault.
+/// A recurring task that brings one part of the kernel's state in line with the desired state, or
+/// checks for one kind of fault.
 pub struct Reconciler {
     start: BoxFuture<'static, ()>,
     topic: Option<Topic>,
@@ -33,43 +39,46 @@ pub struct Reconciler {
 
 type Reconcile = Box<dyn FnMut(&mut Round) -> Result<(), Error> + Send>;
 
-/// What goes to the blocking thread.
+/// The part of a reconciler that is moved to a blocking thread for each round.
 struct Work {
     task: &'static str,
     reconcile: Reconcile,
     round: Round,
-    /// The regular rounds set the pace, because a triggered one may have nothing to do.
+    /// Lengthens the pause after expensive rounds. Only periodic rounds are measured, because a
+    /// triggered one may have nothing to do.
     pace: Pace,
     pause_max: Duration,
-    /// The last round's error, so that the log has it once.
+    /// The last round's error, kept so that a repeated error is logged only once.
     error: Option<String>,
     failing_since: Option<Instant>,
 }
 
-/// What a round gets, and what it may change. Its interval and its problems stand until it does.
+/// The input and output of one round of a reconciler. `interval` and `problems` keep their values
+/// until a round changes them.
 pub struct Round {
     pub cause: Cause,
-    /// The time between regular rounds, which dear ones stretch. None = only a trigger starts one.
+    /// The time between periodic rounds, which is lengthened after expensive ones. If `None`,
+    /// rounds run only when triggered.
     pub interval: Option<Duration>,
-    /// What an administrator should know.
+    /// The problems to report to the administrator.
     pub problems: Vec<Problem>,
 }
 
-/// Why a round begins.
+/// The event that triggered a round of a reconciler.
 #[derive(Clone, Debug)]
 pub enum Cause {
-    /// The round is the first, or the interval has passed.
+    /// This is the first round, or the interval has passed.
     Timer,
     Host(HostChanges),
-    /// An update from the servers.
+    /// The servers sent an update of the cluster's state.
     Cluster,
-    /// An ADD, a DEL, or another change of the pods' links.
+    /// A pod's interface was added, removed or changed.
     Pods,
-    /// Any other signal inside the agent.
+    /// Another component of the agent signalled a change.
     Signal,
 }
 
-/// The host's changes that a reconciler has yet to see.
+/// Collects the changes to the host's network that a reconciler has not handled yet.
 #[derive(Default)]
 struct Inbox {
     changes: Mutex<Option<HostChanges>>,
@@ -77,7 +86,8 @@ struct Inbox {
 }
 
 impl Reconciler {
-    /// `task` ends the sentence "The agent cannot". `reconcile` is one round, and may block.
+    /// Creates a reconciler. `task` describes it in error messages, and must complete the sentence
+    /// "The agent cannot …". `reconcile` runs one round, and may block.
     pub fn new(
         task: &'static str,
         reconcile: impl FnMut(&mut Round) -> Result<(), Error> + Send + 'static,
@@ -112,25 +122,27 @@ impl Reconciler {
         self
     }
 
-    /// Limits the pause between regular rounds, however dear they are.
+    /// Sets the maximum pause between periodic rounds, which applies even if the rounds are
+    /// expensive.
     pub fn at_least_every(mut self, pause_max: Duration) -> Self {
         self.work.pause_max = pause_max;
         self
     }
 
-    /// Holds the first round back.
+    /// Delays the first round until `start` completes.
     pub fn after(mut self, start: impl Future<Output = ()> + Send + 'static) -> Self {
         self.start = start.boxed();
         self
     }
 
-    /// Starts a round when the host changes, once the reconciler has rested.
+    /// Triggers a round when the host's network changes in the given topic. The round waits until
+    /// the pause after the previous one is over.
     pub fn on_host(mut self, topic: Topic) -> Self {
         self.topic = Some(topic);
         self
     }
 
-    /// Starts a round at once when the value changes.
+    /// Triggers a round immediately whenever the watched value changes.
     pub fn on<T: Send + Sync + 'static>(mut self, cause: Cause, value: watch::Receiver<T>) -> Self {
         let changes = unfold(value, |mut value| async {
             Some((value.changed().await.ok()?, value))
@@ -140,7 +152,7 @@ impl Reconciler {
         self
     }
 
-    /// Runs for ever, and hands each round's problems to `report`.
+    /// Runs the reconciler forever, and passes each round's problems to `report`.
     pub async fn run(mut self, host: &Host, report: impl Fn(&[Problem])) {
         self.start.await;
         let inbox = Arc::new(Inbox::default());
@@ -151,12 +163,13 @@ impl Reconciler {
         }
         let mut work = self.work;
         let mut due_at = None;
-        // Only a panic or the agent's end takes the work away, and a release build stops at a panic.
+        // The loop ends only if a round panics or the agent shuts down. A release build aborts on a
+        // panic anyway.
         while let Ok(done) = spawn_blocking(|| work.run()).await {
             work = done;
             report(&work.problems());
             let rested_at = Instant::now() + work.pace.rest().max(REST_MIN);
-            // Triggered rounds do not put the regular one off.
+            // Keep the earlier deadline, so that triggered rounds do not postpone the periodic one.
             let next = work.pause().map(|pause| Instant::now() + pause);
             due_at = next.map(|next| next.min(due_at.unwrap_or(next)));
             work.round.cause = tokio::select! {
@@ -187,7 +200,8 @@ impl Work {
         self
     }
 
-    /// Returns the round's problems, and the task's own failure if that has lasted.
+    /// Returns the last round's problems, plus one for the reconciler itself if it has been failing
+    /// for too long.
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.round.problems.clone();
         if let Some(error) = &self.error

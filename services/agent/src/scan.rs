@@ -1,4 +1,5 @@
-//! Scans the node for addresses, and tells the leader with the renewals: the agent's part of the audit.
+//! Scans the node's network namespaces for addresses, and sends the result with session renewals.
+//! The leader compares it with the ledger to find conflicts and leaks.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,24 +19,30 @@ use crate::pods::inventory::{self, Inventory};
 use crate::pods::{namespaces, record};
 use crate::session::Session;
 
+/// The pause between scans of the node's network namespaces.
 const SCAN_EVERY: Duration = Duration::from_secs(1);
-/// A burst of ADDs brings many renewals, and few of them need a scan.
+/// The minimum interval between sending scan results. A burst of ADDs causes many renewals, and
+/// only a few of them need to carry a scan.
 const SEND_EVERY_MS: u64 = 2_000;
-/// The leader takes a scan for the present, so one that is older stays here.
+/// The maximum age of a scan that is sent. An older one is withheld, because the leader treats
+/// every scan as current.
 const AGE_MAX_MS: u64 = 2_500;
-/// Older servers refuse a renewal of more than 64 KiB, and the session would end.
+/// The maximum size of a session renewal. Older servers refuse one larger than 64 KiB, which would
+/// end the session.
 const RENEWAL_BYTES_MAX: usize = 63 * 1024;
-/// After that, a network's first ADD goes on without the comparison.
+/// How long a network's first ADD waits for the leader to receive a scan of the node. After that,
+/// the ADD continues anyway.
 const COMPARED_WITHIN: Duration = Duration::from_secs(5);
 
-/// Renewals and ordinary ADDs never wait for a scan.
+/// Scans the node's network namespaces for addresses in the background. Only a network's first ADD
+/// ever waits for a scan.
 pub struct Scanner {
     pods: &'static Pods,
     session: &'static Session,
     pub drift: Drift,
     inventory: Mutex<Inventory>,
     latest: Mutex<Latest>,
-    /// Those that have had an ADD in this run.
+    /// The CNI networks whose first ADD since the agent started has already triggered a scan.
     networks: Mutex<BTreeSet<String>>,
     first_add: tokio::sync::Mutex<()>,
 }
@@ -45,7 +52,7 @@ struct Latest {
     scan: AddressScan,
     ended_ms: u64,
     send_at_ms: u64,
-    /// A renewal went without it, because it was too old.
+    /// True if a renewal was sent without the scan, because the scan was too old.
     is_missed: bool,
 }
 
@@ -62,7 +69,8 @@ impl Scanner {
         }
     }
 
-    /// For a renewal that has so many bytes without it.
+    /// Returns the latest scan for a session renewal, or `None` if no scan is due. The scan is
+    /// shortened to fit next to the renewal's `other_bytes`.
     pub fn for_renewal(&self, other_bytes: usize) -> Option<AddressScan> {
         let (mut latest, now_ms) = (self.latest.lock(), boot_time_ms());
         latest.is_missed = now_ms > latest.ended_ms + AGE_MAX_MS;
@@ -77,10 +85,12 @@ impl Scanner {
         ))
     }
 
-    /// Scans for ever, and renews the session early when a foreign address comes or goes.
+    /// Scans the node forever. Triggers an early session renewal when an address that Berth did not
+    /// allocate appears or disappears.
     pub async fn run(&'static self, links: &'static Links) {
         loop {
-            // After a panic the scan gets old, and the leader says that it cannot compare this node.
+            // If the scan panics, its result becomes too old to send, and the leader reports that
+            // it cannot check this node.
             let has_news = spawn_blocking(move || {
                 let has_news = self.scan(false);
                 let links = links.addresses();
@@ -93,12 +103,15 @@ impl Scanner {
         }
     }
 
-    /// Before a network's first ADD: another IPAM may have served it until just now, so the leader must know what is here.
+    /// Before a network's first ADD, scans the node and reports any unknown addresses to the
+    /// leader. Another IPAM plugin may have served the network until now, and the leader must not
+    /// assign addresses that its pods still use.
     pub async fn before_add(&'static self, network: &str, deadline: Instant) {
         if self.networks.lock().contains(network) {
             return;
         }
-        // On an overloaded node the scan itself can take longer than the ADD has. It then ends in the background.
+        // Limit the wait, because on an overloaded node the scan can take longer than the ADD's
+        // deadline. The scan then finishes in the background.
         let patience = COMPARED_WITHIN.min(deadline.duration_since(Instant::now()) / 3);
         let compared = tokio::spawn(self.compare_now(network.to_owned()));
         drop(timeout(patience, compared).await);
@@ -122,7 +135,9 @@ impl Scanner {
         self.networks.lock().insert(network);
     }
 
-    /// The addresses in the node's containers that the agent has no allocation for, read now; none = it cannot tell. Blocks.
+    /// Scans now, and returns the addresses in the node's containers that have no recorded
+    /// allocation. Returns `None` if it found none but could not see all namespaces. Blocks the
+    /// thread.
     pub fn unrecorded(&self) -> Option<BTreeSet<IpAddr>> {
         self.scan(true);
         let latest = self.latest.lock();
@@ -136,7 +151,8 @@ impl Scanner {
         (is_sure || !found.is_empty()).then_some(found)
     }
 
-    /// Finds out, for the next calls, whether any of Berth's sandboxes lives here. In doubt one does. Blocks.
+    /// Determines whether the node has no running Berth sandboxes, which is then sent with each
+    /// call to the servers. If in doubt, the node counts as not empty. Blocks the thread.
     pub fn update_emptiness(&self) {
         let attachments = self.pods.attachments();
         let held = Vec::from_iter(attachments.iter().map(|(_, one)| one.clone()));
@@ -147,14 +163,15 @@ impl Scanner {
         self.session.ledger.set_empty(is_empty);
     }
 
-    /// Whether the leader should hear of it soon. Blocks.
+    /// Runs one scan, and returns true if the result should be sent to the leader soon. Blocks the
+    /// thread.
     fn scan(&self, reads_all: bool) -> bool {
         let mut inventory = self.inventory.lock();
         self.update_emptiness();
         let records = inventory::records(&self.pods.attachments());
         let outcome = inventory.refresh(records.clone(), reads_all, boot_time_ms());
         let mut addresses = inventory.addresses();
-        // An ADD that was answered meanwhile has not made a foreign address.
+        // Do not report an address as unknown if its ADD finished during the scan.
         let later = inventory::records(&self.pods.attachments());
         let added = later
             .iter()
@@ -190,7 +207,8 @@ fn is_foreign(one: &&SeenAddress) -> bool {
     one.kind() == Kind::Unspecified
 }
 
-/// Gives up the users' names first, then the last addresses.
+/// Shrinks a scan to at most `bytes_max`. It first drops the descriptions of what uses each
+/// address, and then addresses from the end.
 fn shortened(mut scan: AddressScan, bytes_max: usize) -> AddressScan {
     if scan.encoded_len() > bytes_max {
         scan.addresses.iter_mut().for_each(|one| one.user.clear());

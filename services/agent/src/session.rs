@@ -1,4 +1,5 @@
-//! The node's session with the servers, and what the agent keeps for the time when they do not answer.
+//! The node's session with the servers, which authorizes the agent to act for the node. Also holds
+//! the state that lets the agent keep working while the servers are unreachable.
 
 mod boot;
 mod identity;
@@ -27,31 +28,36 @@ use outbox::Outbox;
 use state::{Right, State};
 use warm_pool::{List, Offer, WarmPool};
 
-/// A renewal that nobody waits for is sent by then, or is not needed any more.
+/// How long a background request for a renewal stays pending. By then the renewal has been sent, or
+/// is no longer needed.
 const RENEWED_WITHIN: Duration = Duration::from_secs(5);
-/// So many ADDs can wait for a renewal at once; more wait for room.
+/// The capacity of the queue of renewal requests. Further callers wait until there is room.
 const RENEWALS_ASKED_MAX: usize = 64;
 
-/// Each asks `keepalive` for a renewal that begins after now, and is answered when that is confirmed.
+/// The queue of requests to `keepalive` for an immediate session renewal. Each is answered when a
+/// renewal that started after it has been confirmed.
 pub type RenewalRequests = mpsc::Receiver<oneshot::Sender<()>>;
 
-/// Shared by all tasks that call the servers.
+/// The node's session with the servers, shared by all tasks that call them.
 pub struct Session {
     pub identity: Identity,
-    /// Keeps one connection to the leader.
+    /// The client for the servers, which keeps one connection to the leader.
     pub client: Client,
     pub state: watch::Sender<State>,
     pub outbox: Outbox,
     pub warm_pool: WarmPool,
     pub boot: BootFile,
     pub ledger: Arc<LedgerFile>,
-    /// Counts the reports of the node's pods. Each ends the binds that the agent had not recorded when it began.
+    /// Counts how often the agent has reported its pods to a restored cluster. A report ends any
+    /// allocation that the agent had not yet recorded, so an ADD checks that this count did not
+    /// change while it ran.
     pub reports: AtomicU64,
     renewals: mpsc::Sender<oneshot::Sender<()>>,
 }
 
 impl Session {
-    /// Reads the files of an earlier run. `Keepalive` then opens the session.
+    /// Loads the session's state files from an earlier run. The session itself is opened later, by
+    /// `Keepalive`.
     pub fn open(
         state_dir: &Path,
         identity: Identity,
@@ -63,7 +69,8 @@ impl Session {
         let warm_pool = WarmPool::open(&lent, boot_id, &outbox.addresses()).map_err(at(&lent))?;
         let boot = BootFile::open(&boot, boot_id).map_err(at(&boot))?;
         if boot.is_copy() {
-            // These addresses were lent to another machine.
+            // The state folder was copied from another machine, so discard the warm addresses,
+            // which were lent to that machine.
             warm_pool.listed(List::default(), |_| false);
         }
         let path = state_dir.join(ledger::FILE);
@@ -84,12 +91,13 @@ impl Session {
         Ok((session, requests))
     }
 
-    /// As whom the agent may call now.
+    /// Returns whether the agent currently has a valid session, and if so, its epoch.
     pub fn right(&self) -> Right {
         self.state.borrow().right(boot_time_ms())
     }
 
-    /// Waits for an epoch to call with; 0 = the servers know no sessions. None if there is none by the deadline.
+    /// Waits for a session, and returns its epoch. The epoch is 0 if the servers are too old to
+    /// support sessions. Returns `None` if there is no session by the deadline.
     pub async fn epoch_by(&self, deadline: Instant) -> Option<u64> {
         let mut state = self.state.subscribe();
         let open = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
@@ -101,30 +109,32 @@ impl Session {
         epoch(right)
     }
 
-    /// The epoch to call with now; 0 = there is no session.
+    /// Returns the current session's epoch, or 0 if there is no session.
     pub fn epoch_now(&self) -> u64 {
         epoch(self.right()).unwrap_or(0)
     }
 
-    /// Whether no leader answers this node.
+    /// Returns true if the last attempt to open or renew the session got no response from a leader.
     pub fn is_alone(&self) -> bool {
         self.state.borrow().is_alone()
     }
 
-    /// The warm addresses that an ADD offers to the servers. None without a session: nobody may be there, and a crash loses
-    /// what was made ready to be offered.
+    /// Takes a set of warm (pre-allocated) addresses for an ADD to suggest to the leader. Returns
+    /// `None` without a session: there may be no leader, and addresses that are prepared for
+    /// offering are lost in a crash.
     pub async fn offer(&'static self) -> Option<Offer<'static>> {
         if self.epoch_now() == 0 {
             return None;
         }
         if self.warm_pool.is_locked() {
-            // After a panic nothing is offered.
+            // If this panics, the ADD simply suggests no address.
             let _ = spawn_blocking(move || self.warm_pool.unlock()).await;
         }
         self.warm_pool.offer()
     }
 
-    /// After an ADD has used warm addresses: prepares the next offer, and fetches more if few are left.
+    /// Prepares more warm (pre-allocated) addresses for offering, and requests a new list from the
+    /// servers if few are left. Call this after an ADD has used some.
     pub fn refill(&'static self) {
         if self.warm_pool.is_locked() {
             spawn_blocking(move || self.warm_pool.unlock());
@@ -134,7 +144,8 @@ impl Session {
         }
     }
 
-    /// Takes the servers' list of warm addresses; true if some are to be returned. Blocks on the disk.
+    /// Applies the servers' list of warm (pre-allocated) addresses. Returns true if some must be
+    /// returned to the servers. Blocks on the disk.
     pub fn update_warm_pool(&self, pods: &Pods, list: List) -> bool {
         let unreported = self.outbox.addresses();
         let is_used = |address: &str| {
@@ -146,12 +157,13 @@ impl Session {
         self.warm_pool.listed(list, is_used)
     }
 
-    /// Asks for a renewal now, without waiting for it.
+    /// Requests an immediate session renewal, without waiting for it.
     pub fn renew_soon(&'static self) {
         tokio::spawn(async move { self.renewed_by(Instant::now() + RENEWED_WITHIN).await });
     }
 
-    /// Waits until a renewal that was sent after this call is confirmed. False if none is by the deadline.
+    /// Requests a session renewal, and waits until one that was sent after this call is confirmed.
+    /// Returns false if the deadline passes first.
     pub async fn renewed_by(&self, deadline: Instant) -> bool {
         let (confirm, confirmed) = oneshot::channel();
         let asked = async { self.renewals.send(confirm).await.is_ok() && confirmed.await.is_ok() };

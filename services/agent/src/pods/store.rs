@@ -1,5 +1,5 @@
-//! Keeps the attachments in one journal. Appends are not synced: they must outlive the agent, but a crash of the machine ends
-//! every sandbox anyway.
+//! Saves the table of attachments in a journal file. Appends are not synced: they must survive a
+//! restart of the agent, but a crash of the machine ends every sandbox anyway.
 
 mod format;
 mod migrate;
@@ -19,14 +19,19 @@ use crate::journal::Journal;
 use crate::mutex::Mutex;
 use format::{Contents, Header};
 
-/// Older agents read their sandboxes from this file, so after a rollback they still renew every fence.
+/// The journal's file name. Older agents read their sandboxes from the same file, so they can still
+/// renew every fence after a rollback.
 const JOURNAL: &str = "sandboxes";
-/// An empty folder that exists once the agent has made a link. Older agents read it in the same way.
+/// The name of an empty folder whose existence shows that the agent has created a pod interface.
+/// Older agents interpret it in the same way.
 const LINKS: &str = "links";
-/// After so many appends the journal is compacted. They are about a megabyte.
+/// The number of appended entries after which the journal is compacted. They take up about a
+/// megabyte.
 const ENTRIES_MAX: usize = 2_048;
 
-/// Lock `file` before `attachments`. The serving thread takes only the second, so it never waits for a write.
+/// The table of attachments, and the journal that saves it. Always lock `file` before
+/// `attachments`. The thread that serves CNI calls locks only `attachments`, so it never waits for
+/// a disk write.
 #[derive(Debug)]
 pub struct Store {
     file: Mutex<File>,
@@ -38,18 +43,21 @@ pub struct Store {
 #[derive(Debug)]
 struct File {
     journal: Journal,
-    /// Entries since the last rewrite, or since the file began.
+    /// The number of entries appended since the last rewrite, including those found when the file
+    /// was opened.
     appended: usize,
-    /// Appending is not enough: the header has changed, or a write has failed.
+    /// True if the next flush must rewrite the whole file, because the header has changed or a
+    /// write has failed.
     needs_rewrite: bool,
 }
 
-/// The store as the data path sees it.
+/// Lets the data path save its interface records in the agent's store.
 #[derive(Debug)]
 pub struct LinkRecords(pub Arc<Store>);
 
 impl Store {
-    /// Opens the folder, and migrates that of an older agent. `is_copy`: its allocations are another machine's.
+    /// Opens the store in the state folder, and migrates an older agent's files. If `is_copy` is
+    /// true, the folder came from another machine, and its allocations are dropped.
     pub fn open(state_dir: &Path, boot_id: &str, is_copy: bool) -> io::Result<Self> {
         let (journal, entries) = Journal::open(&state_dir.join(JOURNAL))?;
         let mut contents = Contents::decode(&entries);
@@ -89,12 +97,13 @@ impl Store {
         self.links_folder.exists()
     }
 
-    /// Makes the next flush write the whole file, with its header.
+    /// Makes the next flush rewrite the whole file, including its header.
     pub fn compact_next(&self) {
         self.file.lock().needs_rewrite = true;
     }
 
-    /// Writes every change so far. After a failure the next call writes everything.
+    /// Writes all unsaved changes to the journal. After a failure, the next call rewrites the whole
+    /// file.
     pub fn flush(&self) -> io::Result<()> {
         let mut file = self.file.lock();
         let written = match file.needs_rewrite || file.appended >= ENTRIES_MAX {
@@ -157,7 +166,9 @@ impl berth_datapath::Records for LinkRecords {
         })
     }
 
-    /// Never fails, so that a full disk does not keep pods from ending. The data path drops a record whose sandbox is gone.
+    /// Removes an interface record. This never fails, so that a full disk cannot stop pods from
+    /// terminating. If the record stays on disk, the data path later drops it because its sandbox
+    /// is gone.
     fn remove(&self, owner: &Owner) -> io::Result<()> {
         self.0.attachments().set_link(owner, None);
         self.0.flush_or_warn();

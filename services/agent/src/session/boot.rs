@@ -1,7 +1,9 @@
-//! Which boot of this machine had a session last: the next one says it, and so is known at once to be the same machine's.
+//! Records which boot of this machine last had a session. After a reboot the agent sends that
+//! record, so the servers recognize the machine immediately.
 //!
-//! Another machine may have a copy of the agent's folder. One that was copied file by file says so itself: a file's number is not copied. One whose
-//! whole disk was copied remembers an older renewal than the servers do. So each renewal is written down before it is sent.
+//! Another machine may have a copy of the state folder. A file-by-file copy is detected here,
+//! because the inode number changes. A copy of the whole disk is detected by the servers, because
+//! its last renewal is older than theirs. That is why each renewal is recorded before it is sent.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read};
@@ -11,20 +13,21 @@ use std::path::Path;
 use berth_proto::v1::FormerBoot;
 use tracing::warn;
 
-/// An open file with one line: boot id, time of the last renewal, the file's own number. Numbers have a fixed width, so that a line always covers
-/// the one before.
+/// The open boot file. Its single line holds the boot ID, the time of the last renewal, and the
+/// file's own inode number. The numbers have a fixed width, so each write fully overwrites the
+/// previous line.
 #[derive(Debug)]
 pub struct BootFile {
     file: File,
     number: u64,
     boot_id: String,
-    /// As an earlier run left it; empty = it left nothing.
+    /// The boot ID and renewal time that an earlier run recorded. Empty if there were none.
     former: FormerBoot,
     is_copy: bool,
 }
 
 impl BootFile {
-    /// With what an earlier run left.
+    /// Opens the boot file, and reads what an earlier run recorded in it.
     pub fn open(path: &Path, boot_id: &str) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let options = options.read(true).write(true).create(true).truncate(false);
@@ -48,25 +51,27 @@ impl BootFile {
         })
     }
 
-    /// The boot that had a session last; empty = none that is known.
+    /// Returns the boot that last had a session, according to the file. Empty if unknown.
     pub fn former(&self) -> FormerBoot {
         self.former.clone()
     }
 
-    /// Whether the folder was another one's.
+    /// Returns true if the state folder is a copy, probably from another machine.
     pub fn is_copy(&self) -> bool {
         self.is_copy
     }
 
-    /// Blocks. A machine that comes back from a crash with another machine id has only this file to show.
+    /// Syncs the boot file to disk, which blocks the thread. If the machine has a new machine ID
+    /// after a crash, this file is its only proof of being the same machine.
     pub fn sync(&self) {
         if let Err(reason) = self.file.sync_data() {
             warn!(%reason, "cannot save this boot's ID; check the disk that holds --state-dir");
         }
     }
 
-    /// A renewal is sent next. The same time if it is written down, else 0. Nobody waits for the disk: after a crash of the machine so much time has
-    /// passed that nobody doubts it.
+    /// Records the time of the renewal that is about to be sent. Returns that time, or 0 if the
+    /// write failed. The write is not synced: after a machine crash, enough time has passed that
+    /// the servers accept an older record.
     pub fn note(&self, sent_at_ms: u64) -> u64 {
         let line = format!("{} {sent_at_ms:020} {:020}\n", self.boot_id, self.number);
         match self.file.write_all_at(line.as_bytes(), 0) {

@@ -1,4 +1,4 @@
-//! What the agent tells the servers about its machine.
+//! Determines how the agent identifies its machine to the servers.
 
 use std::io;
 
@@ -7,17 +7,17 @@ use berth_conventions::machine;
 use crate::arguments::Arguments;
 use crate::clock;
 
-/// Which node this is, in which boot.
+/// Identifies this node and its current boot.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// The name, as registered.
+    /// The node's name, as registered with the servers.
     pub node: String,
-    /// The identities that the node may be registered with, the likeliest first.
+    /// The identities under which the node may be registered, the most likely first.
     pub identities: Vec<String>,
-    /// Identifies the machine across reboots; empty = nothing does.
+    /// An ID of the machine that stays the same across reboots. Empty if there is none.
     pub machine: String,
     pub boot_id: String,
-    /// Berth serves only secondary networks here.
+    /// True if Berth serves only secondary networks on this node.
     pub secondary_only: bool,
 }
 
@@ -27,7 +27,8 @@ impl Identity {
         let host = host.nodename().to_string_lossy();
         let node = said(arguments.node.as_deref()).unwrap_or_else(|| host.into_owned());
         let mut identity = Self {
-            // As Kubernetes calls it; a host's full name may end in a dot.
+            // Normalize the name as Kubernetes does: lower case, and without the trailing dot of a
+            // fully qualified hostname.
             node: node.trim_end_matches('.').to_lowercase(),
             identities: Vec::new(),
             machine: String::new(),
@@ -39,16 +40,18 @@ impl Identity {
             identity.machine = given;
             return Ok(identity);
         }
-        // Also a placeholder, with which an older agent may have registered the node.
+        // Try the raw machine ID even if it is only a dummy value, because an older agent may have
+        // registered the node with it.
         identity.identities.extend(machine::raw_id());
-        // A node that was registered without an identity has its name for one.
+        // A node that was registered without an identity uses its name as its identity.
         identity.identities.push(identity.node.clone());
         identity.machine = machine::lasting_id();
         Ok(identity)
     }
 }
 
-/// An empty line of a service's environment says nothing.
+/// Trims an option's value, and treats an empty one as unset. A service's environment file may set
+/// a variable to nothing.
 fn said(text: Option<&str>) -> Option<String> {
     Some(text?.trim().to_owned()).filter(|text| !text.is_empty())
 }

@@ -1,4 +1,6 @@
-//! Which ledger this node serves, and the newest revision that it has acted on. Every call says both.
+//! Remembers which ledger this node follows, and the newest revision that the node has acted on.
+//! Both are sent with every call, so that the servers can detect that their ledger has lost
+//! changes.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -16,10 +18,11 @@ use tracing::{info, warn};
 use crate::journal;
 use crate::mutex::Mutex;
 
-/// In the state folder.
+/// The name of the file in the state folder that stores the node's ledger position.
 pub const FILE: &str = "ledger";
 
-/// Takes the position of an answer, unless a later answer has overtaken it. Pure.
+/// Updates the node's ledger position from a server's response, unless the node already has a newer
+/// position.
 pub fn advance(own: &mut LedgerPosition, answer: LedgerPosition) {
     let is_same = own.revision == 0 || answer.cluster_id == own.cluster_id;
     if answer.switches > own.switches {
@@ -40,21 +43,25 @@ struct Saved {
     registration: Option<NodeRegistration>,
 }
 
-/// One record, which is overwritten in place.
+/// The node's position in the ledger, and the file that stores it as a single record that is
+/// overwritten in place.
 pub struct LedgerFile {
     node: String,
     file: File,
     saved: Mutex<Saved>,
-    /// See [`LedgerPosition::is_empty`].
+    /// True if the node has no running Berth sandboxes. See [`LedgerPosition::is_empty`].
     is_empty: AtomicBool,
-    /// See [`LedgerPosition::switches`].
+    /// Counts how often the node has switched to a ledger with a different history, as after a
+    /// restore. See [`LedgerPosition::switches`].
     pub switches: watch::Sender<u64>,
-    /// What the log has said already.
+    /// The errors and server endpoints that have already been logged, so that each warning appears
+    /// once.
     logged: Mutex<BTreeSet<String>>,
 }
 
 impl LedgerFile {
-    /// A damaged file, or one that was copied from another machine, counts as empty.
+    /// Loads the saved ledger position. A damaged file, or one that was copied from another
+    /// machine, is treated as empty.
     pub fn open(path: &Path, node: &str, is_copy: bool) -> io::Result<Self> {
         let file = OpenOptions::new()
             .write(true)
@@ -88,7 +95,7 @@ impl LedgerFile {
         self.is_empty.store(is_empty, Ordering::Relaxed);
     }
 
-    /// A stream of the present history has brought this revision.
+    /// Records that a stream from the current ledger has delivered this revision.
     pub fn streamed(&self, revision: u64) {
         self.update(|saved| {
             if saved.position.revision > 0 {
@@ -97,7 +104,7 @@ impl LedgerFile {
         });
     }
 
-    /// The node takes whichever ledger answers next.
+    /// Clears the ledger position, so that the node accepts whichever ledger responds next.
     pub fn forget(&self) {
         self.update(|saved| {
             saved.position = LedgerPosition {
@@ -107,7 +114,9 @@ impl LedgerFile {
         });
     }
 
-    /// Only a switch waits for the disk: a crash of the machine ends the pods that a newer revision would protect.
+    /// Changes the saved state, and writes it to the file. Only a switch to another ledger is
+    /// synced. Losing a newer revision in a machine crash is harmless, because the crash also ends
+    /// the pods that it would protect.
     fn update(&self, change: impl FnOnce(&mut Saved)) {
         let mut saved = self.saved.lock();
         let before = saved.clone();
@@ -149,7 +158,8 @@ impl LedgerTracker for LedgerFile {
     fn answered(&self, position: Option<LedgerPosition>) {
         match position {
             Some(answer) => self.update(|saved| advance(&mut saved.position, answer)),
-            // Older servers may be restored unnoticed, and the position would then look like a loss.
+            // Older servers send no position, so clear ours. They could be restored without our
+            // noticing, and a kept position would later look like lost data.
             None => self.forget(),
         }
     }

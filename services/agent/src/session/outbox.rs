@@ -1,5 +1,6 @@
-//! The outbox: DELs, and ADDs that were served without a leader, until the servers have them. Each is on disk before it is
-//! acknowledged, and they are delivered in order. Its file is `releases`.
+//! The outbox is the agent's queue of requests that the servers have not received yet: DELs, and
+//! ADDs that were served without a leader. Each request is written to the file `releases` before it
+//! is acknowledged, and they are delivered in order.
 
 use std::collections::VecDeque;
 use std::io;
@@ -17,36 +18,40 @@ use crate::pods::attachments::Attachments;
 use crate::pods::record::{Allocation, Key, Record, addresses};
 use crate::pods::sandbox::Sandbox;
 
-/// Twice the pods of the largest node. A queue without an end would fill the disk.
+/// The maximum number of queued requests, which is twice the number of pods on the largest node. An
+/// unlimited queue could fill the disk.
 pub const WAITING_MAX: usize = 512;
 
-/// An ADD that the agent has answered by itself. Its bytes are on the disk: numbers of fields are never used again.
+/// An ADD that the agent served without the servers. This message is stored on disk, so never reuse
+/// a field number.
 #[derive(Clone, PartialEq, Message)]
 pub struct OfflineAdd {
     #[prost(message, optional, tag = "1")]
     pub request: Option<AllocateRequest>,
     #[prost(message, optional, tag = "2")]
     pub response: Option<AllocateResponse>,
-    /// When, ms since 1970.
+    /// The time at which the ADD was served, in ms since the Unix epoch.
     #[prost(uint64, tag = "3")]
     pub wall_time_ms: u64,
 }
 
-/// One DEL, or one ADD, that waits. Its bytes are on the disk: numbers of fields are never used again.
+/// A queued DEL or ADD that has not reached the servers yet. This message is stored on disk, so
+/// never reuse a field number.
 #[derive(Clone, PartialEq, Message)]
 pub struct Pending {
-    /// What the servers will be told; none = of an ADD.
+    /// The release to send to the servers. `None` if this entry is an ADD.
     #[prost(message, optional, tag = "1")]
     pub release: Option<ReleaseRequest>,
-    /// Where somebody should look first whether the addresses are gone; none = nobody waits for them.
+    /// The sandbox in which to check that the addresses are gone, before sending the release.
+    /// `None` unless the addresses are static, because only then is another pod waiting for them.
     #[prost(message, optional, tag = "2")]
     pub sandbox: Option<Sandbox>,
-    /// The addresses to look for.
+    /// The static addresses that must be gone from `sandbox`.
     #[prost(string, repeated, tag = "3")]
     pub addresses: Vec<String>,
     #[prost(message, optional, tag = "4")]
     pub given: Option<OfflineAdd>,
-    /// The trace of the DEL; empty = it has none.
+    /// The DEL's W3C trace context, or empty if it has none.
     #[prost(string, tag = "5")]
     pub traceparent: String,
 }
@@ -63,7 +68,7 @@ pub enum Error {
     Disk(#[from] io::Error),
 }
 
-/// Those that wait, oldest first.
+/// The on-disk queue of DELs and ADDs that have not reached the servers yet, oldest first.
 #[derive(Debug)]
 pub struct Outbox {
     inner: Mutex<Inner>,
@@ -74,7 +79,8 @@ pub struct Outbox {
 struct Inner {
     journal: Journal,
     waiting: VecDeque<Pending>,
-    /// Delivered, and still in the file: after a crash they are told once more, which changes nothing.
+    /// The number of delivered requests that are still in the file. After a crash they are sent
+    /// again, which is harmless.
     delivered: usize,
 }
 
@@ -86,7 +92,7 @@ impl Pending {
         attachment.as_ref().map(Key::from)
     }
 
-    /// The addresses to look for.
+    /// Returns the static addresses that must be gone from the sandbox before the release is sent.
     pub fn held(&self) -> Vec<IpAddr> {
         addresses(&self.addresses)
     }
@@ -100,11 +106,12 @@ impl OfflineAdd {
 }
 
 impl Outbox {
-    /// With all that an earlier run was not rid of.
+    /// Opens the queue's file, and loads the requests that an earlier run did not deliver.
     pub fn open(path: &Path) -> io::Result<Self> {
         let (journal, records) = Journal::open(path)?;
         let decoded = records.iter().map(|record| Pending::decode(&record[..]));
-        // A whole record that is not understood was written by a newer agent: the servers' own ways find that sandbox gone.
+        // Skip a record that cannot be decoded, which a newer agent must have written. The servers
+        // eventually detect by other means that its sandbox is gone.
         let waiting: VecDeque<Pending> = decoded.filter_map(Result::ok).collect();
         let unread = records.len() - waiting.len();
         if unread > 0 {
@@ -126,7 +133,7 @@ impl Outbox {
         })
     }
 
-    /// One more: on the disk when this returns. Blocks for as long as the disk does.
+    /// Appends a request to the queue, and blocks until it is synced to disk.
     pub fn push(&self, waiting: Pending) -> Result<(), Error> {
         let mut inner = self.inner.lock();
         if inner.waiting.len() >= WAITING_MAX {
@@ -142,7 +149,8 @@ impl Outbox {
         self.inner.lock().waiting.front().cloned()
     }
 
-    /// The oldest was delivered. The file is made small again when the last one is, and when half of a full queue is.
+    /// Removes the oldest request after it has been delivered. The file is compacted when the queue
+    /// becomes empty, or when half the queue's capacity has been delivered.
     pub fn delivered(&self) -> io::Result<()> {
         let mut inner = self.inner.lock();
         inner.waiting.pop_front();
@@ -160,7 +168,7 @@ impl Outbox {
         self.inner.lock().waiting.len()
     }
 
-    /// Whether one of this attachment waits.
+    /// Returns true if a request for this attachment is queued.
     pub fn has(&self, key: &Key) -> bool {
         let inner = self.inner.lock();
         inner
@@ -169,7 +177,9 @@ impl Outbox {
             .any(|waiting| waiting.key().as_ref() == Some(key))
     }
 
-    /// Whether one that waits says more of the attachment that was invoked then than the servers know.
+    /// Returns true if a queued request makes the servers' view of this attachment outdated.
+    /// `invoked_at_ms` is the start time of the attachment's ADD, and a DEL that started before it
+    /// does not count.
     pub fn concern(&self, key: &Key, invoked_at_ms: u64) -> bool {
         let concerns = |waiting: &Pending| {
             let release = waiting.release.as_ref();
@@ -179,7 +189,8 @@ impl Outbox {
         self.inner.lock().waiting.iter().any(concerns)
     }
 
-    /// Applies the queue to the attachments. Their file is not synced, so after a crash it may lag behind this one.
+    /// Applies the queued requests to the table of attachments. The table's file is not synced, so
+    /// after a crash it may be older than the queue.
     pub fn replay(&self, boot_id: &str, attachments: &mut Attachments) {
         for pending in &self.inner.lock().waiting {
             let Some(key) = pending.key() else { continue };
@@ -213,20 +224,20 @@ impl Outbox {
         }
     }
 
-    /// The addresses of all ADDs that wait, also of sandboxes that have ended since.
+    /// Returns the addresses of all queued ADDs, including those whose sandbox has ended since.
     pub fn addresses(&self) -> Vec<String> {
         let inner = self.inner.lock();
         let adds = inner.waiting.iter().filter_map(|one| one.given.as_ref());
         adds.flat_map(OfflineAdd::addresses).collect()
     }
 
-    /// Until one waits.
+    /// Waits until the queue has at least one request.
     pub async fn some(&self) {
-        // The sender lives as long as this, so the wait cannot fail.
+        // The wait cannot fail, because the sender lives as long as `self`.
         let _ = self.count.subscribe().wait_for(|count| *count > 0).await;
     }
 
-    /// Until none waits, or for so long at most; whether none does.
+    /// Waits until the queue is empty, for at most `patience`. Returns true if it is empty.
     pub async fn none_within(&self, patience: Duration) -> bool {
         let mut count = self.count.subscribe();
         let empty = count.wait_for(|count| *count == 0);

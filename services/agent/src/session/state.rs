@@ -1,43 +1,54 @@
-//! The node's session as the agent counts it: when to open it, when to renew it, whether it still speaks for the node. Pure: told what
-//! happened and what time it is.
+//! The state machine of the node's session: when to open it, when to renew it, and whether it is
+//! still valid. It does no I/O, and is given each event and the current time.
 //!
-//! All times are the boot-time clock's, ms. A session counts from when its last confirmed renewal was *sent*: the servers count from
-//! later, so they never end it while the agent believes in it.
+//! All times are in ms since boot. The session's lifetime counts from when the last confirmed
+//! renewal was *sent*. The servers start counting later, so they never expire a session that the
+//! agent still considers valid.
 
-/// Three tries fit before addresses fall silent: one lost renewal, or an election, cuts nobody off.
+/// The number of renewals per fence timeout. With three, one lost renewal or a leader election does
+/// not block any static address.
 const RENEWALS_PER_FENCE: u64 = 3;
-/// After a try that found no server, and between a refused renewal and a new session. An election takes about a second.
+/// The delay before retrying after no server responded, or before opening a new session after a
+/// refused renewal. An election takes about a second.
 const RETRY_MS: u64 = 1_000;
-/// After a refusal that only people can mend, such as a node that nobody has registered.
+/// The delay before retrying after a refusal that an administrator must fix, such as an
+/// unregistered node.
 const REFUSED_RETRY_MS: u64 = 5_000;
-/// Servers of an older release know no sessions until they are upgraded.
+/// How often to try opening a session with servers that are too old to support sessions, in case
+/// they have been upgraded.
 const UNKNOWN_RETRY_MS: u64 = 60_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
     pub epoch: u64,
-    /// It may speak for the node so long after the last confirmed renewal was sent.
+    /// How long the session stays valid after the last confirmed renewal was sent.
     pub ttl_ms: u64,
-    /// Fenced addresses fall silent so long after that moment.
+    /// How long after the last confirmed renewal was sent the kernel blocks fenced static
+    /// addresses.
     pub fence_after_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
     standing: Standing,
-    /// When there is something to do by itself.
+    /// The time at which the session must next be opened or renewed, if no caller requests that
+    /// earlier.
     due_ms: u64,
-    /// Not before this, whoever is in a hurry.
+    /// The earliest time for the next attempt, even if a caller is waiting for a renewal.
     earliest_ms: u64,
-    /// When all fences are renewed next. A renewal in between does not move it, or a fence could get twice as old.
+    /// The time of the next regular renewal, which renews all fences. An extra renewal does not
+    /// postpone it, because a fence could otherwise go twice as long without one.
     scheduled_ms: u64,
-    /// The revision of the servers' list, while they have not heard that all in it is fenced.
+    /// The revision of the servers' list of allocations, as long as we still have to confirm to
+    /// them that everything in it is fenced.
     unsaid: Option<u64>,
-    /// The session is opened once more although it lives: to say that of this revision, or with 0 to hear a newer list.
+    /// If set, the open session must be opened again. A revision confirms that the list at that
+    /// revision is fenced, and 0 requests a newer list.
     again: Option<u64>,
-    /// Why the last try failed; none = it did not.
+    /// The reason why the last attempt to open or renew the session failed, or `None` if it
+    /// succeeded.
     trouble: Option<String>,
-    /// Nobody answered it.
+    /// True if the last attempt to open or renew the session got no response.
     is_alone: bool,
     has_opened: bool,
 }
@@ -48,42 +59,45 @@ enum Standing {
     None,
     Open {
         grant: Grant,
-        /// When the last confirmed renewal was sent.
+        /// The time at which the last confirmed renewal was sent.
         confirmed_ms: u64,
     },
-    /// The servers are of a release that has no sessions.
+    /// The servers run a release that does not support sessions.
     Unknown,
 }
 
-/// What a renewal brought beside more time.
+/// The results of a confirmed renewal that determine the session's next step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct News {
-    /// Networks have changed their fencing.
+    /// True if a vSwitch's fencing mode has changed, so that the agent must reopen the session to
+    /// get a new list of allocations.
     pub open_again: bool,
-    /// Everything that the node has to fence is fenced now.
+    /// True if every static address that needs a fence now has one.
     pub all_fenced: bool,
-    /// There is something to say at once: lent addresses that go back, others that are silent now, or whether sandboxes are gone.
+    /// True if the next renewal should be sent immediately, to return warm addresses, to confirm
+    /// blocked pods, or to report on suspected orphans.
     pub has_reply: bool,
-    /// The renewal came ahead of the schedule, and was only for new fences.
+    /// True if the renewal was sent ahead of schedule, and renewed only new fences.
     pub is_extra: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Nothing for so long, ms.
+    /// Do nothing for this many milliseconds.
     Wait(u64),
-    /// Open a session, or go on with the one that the servers have, and say that everything they listed at this revision is fenced; 0 =
-    /// say nothing of that.
+    /// Open a session, or resume the existing one. A non-zero value confirms to the servers that
+    /// all allocations they listed at that revision are fenced.
     Open(u64),
     Renew(Grant),
 }
 
-/// As whom the agent may call for its node.
+/// The authority with which the agent can currently call the servers on behalf of its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Right {
-    /// As the node, by the session of this epoch.
+    /// The agent has a valid session with this epoch.
     Session(u64),
-    /// As a shim does that has no agent: the servers know no sessions.
+    /// The servers do not support sessions, so the agent calls them as the CNI plugin would without
+    /// an agent.
     Shim,
     None,
 }
@@ -95,7 +109,8 @@ impl Grant {
 }
 
 impl State {
-    /// What to do now. `wanted`: somebody waits for a renewal to be confirmed.
+    /// Returns what to do next: wait, open the session, or renew it. `wanted` is true if a caller
+    /// is waiting for a renewal.
     pub fn step(&self, wanted: bool, now_ms: u64) -> Step {
         let due_ms = if wanted {
             self.earliest_ms
@@ -115,12 +130,14 @@ impl State {
         }
     }
 
-    /// Whether a renewal now would come ahead of the schedule.
+    /// Returns true if the next regular renewal is not due yet, so that a renewal now would be an
+    /// extra one.
     pub fn is_early(&self, now_ms: u64) -> bool {
         now_ms < self.scheduled_ms
     }
 
-    /// Whether it speaks for the node now: not for a moment longer than was granted, also if this process slept meanwhile.
+    /// Returns whether the session is valid at `now_ms`, and if so, its epoch. It expires on time
+    /// even if this process was frozen in the meantime.
     pub fn right(&self, now_ms: u64) -> Right {
         match self.standing {
             Standing::Open {
@@ -132,23 +149,26 @@ impl State {
         }
     }
 
-    /// Why the last try failed; none if it did not.
+    /// Returns the reason why the last attempt to open or renew the session failed, or `None` if it
+    /// succeeded.
     pub fn trouble(&self) -> Option<&str> {
         self.trouble.as_deref()
     }
 
-    /// Whether no leader answers this node. A refusal is an answer.
+    /// Returns true if the last attempt to open or renew the session got no response. A refusal
+    /// counts as a response.
     pub fn is_alone(&self) -> bool {
         self.is_alone
     }
 
-    /// Whether this run of the agent has had a session.
+    /// Returns true if a session has been opened since the agent started.
     pub fn has_opened(&self) -> bool {
         self.has_opened
     }
 
-    /// The servers answered an opening that was sent then, with a list of this revision; `has_fenced`: something in it is to be fenced.
-    /// A renewal comes next, at once: it alone lets fenced addresses speak.
+    /// Records that the session was opened by a request sent at `sent_ms`. `revision` is that of
+    /// the servers' list of allocations, and `has_fenced` is true if any of them needs a fence. A
+    /// renewal is scheduled immediately, because only a renewal opens fences.
     pub fn opened(&mut self, grant: Grant, sent_ms: u64, revision: u64, has_fenced: bool) {
         let has_news = match self.again {
             Some(said) => said == 0,
@@ -167,7 +187,8 @@ impl State {
         self.is_alone = false;
     }
 
-    /// The servers confirmed a renewal that was sent then.
+    /// Records that the servers confirmed the renewal that was sent at `sent_ms`, and schedules the
+    /// next step.
     pub fn renewed(&mut self, sent_ms: u64, news: News) {
         let Standing::Open {
             grant,
@@ -189,21 +210,24 @@ impl State {
         if news.open_again && !has_word {
             self.again = Some(0);
         }
-        // A list that is not dealt with yet is asked for anew only in its time.
+        // Continue immediately if there is something to send. But while the previous list of
+        // allocations is not fully fenced, a new list is requested only at the regular time.
         let at_once = has_word || news.open_again && all_said || news.has_reply;
         self.next(if at_once { 0 } else { self.scheduled_ms }, 0);
         self.trouble = None;
         self.is_alone = false;
     }
 
-    /// Nobody answered: what is granted goes on until its end.
+    /// Records that no server responded, and schedules a retry. The session stays valid until it
+    /// expires.
     pub fn unanswered(&mut self, why: String, now_ms: u64) {
         self.next(now_ms + RETRY_MS, now_ms + RETRY_MS);
         self.trouble = Some(why);
         self.is_alone = true;
     }
 
-    /// The servers have no session of this epoch any more. What has been opened since is another one.
+    /// Records that the servers have ended the session with this epoch. Does nothing if a different
+    /// session has been opened since.
     pub fn ended(&mut self, epoch: u64, why: String, now_ms: u64) {
         match self.standing {
             Standing::Open { grant, .. } if grant.epoch == epoch => self.standing = Standing::None,
@@ -214,7 +238,8 @@ impl State {
         self.is_alone = false;
     }
 
-    /// The servers refused a session. The next try starts afresh, because they may not know the revision that this one named.
+    /// Records that the servers refused to open a session. The next attempt confirms no revision,
+    /// because the servers may not have the one that this attempt named.
     pub fn refused(&mut self, why: String, now_ms: u64) {
         (self.again, self.unsaid) = (None, None);
         self.standing = Standing::None;
@@ -223,12 +248,14 @@ impl State {
         self.is_alone = false;
     }
 
-    /// What a refusal waited for is over.
+    /// Makes the next attempt due immediately, because the cause of the last refusal has been
+    /// resolved.
     pub fn hurry(&mut self) {
         self.next(0, 0);
     }
 
-    /// The servers know no sessions, or not yet: the cluster's version rises only when all of them do.
+    /// Records that the servers do not support sessions yet. They start to only after all of them
+    /// have been upgraded.
     pub fn unknown(&mut self, now_ms: u64) {
         self.standing = Standing::Unknown;
         self.next(now_ms + UNKNOWN_RETRY_MS, now_ms + RETRY_MS);

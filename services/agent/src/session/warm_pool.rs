@@ -1,8 +1,10 @@
-//! Addresses that the servers have lent this agent: for pods that come while no leader answers, and offered with every other ADD, so that
-//! they serve as any warm ones. `inventory` decides, this keeps its file.
+//! The pool of warm addresses, which the servers lend to this agent in advance. The agent assigns
+//! them itself while the leader is unreachable, and otherwise offers one with each ADD for the
+//! leader to allocate. `inventory` has the logic, and this module saves it to a file.
 //!
-//! What is offered may be bound by the servers although no answer comes. So it is struck off the file first, and after a crash nobody
-//! takes it for the agent's own: a few at a time, so that not every ADD waits for the disk.
+//! The leader may allocate an offered address even if its response is lost. So addresses are
+//! removed from the file before they are offered, and the agent cannot reuse them after a crash.
+//! Several are removed at a time, so that not every ADD waits for the disk.
 
 mod inventory;
 mod terms;
@@ -23,16 +25,19 @@ use inventory::Inventory;
 pub use inventory::List;
 pub use terms::VSWITCH_ANNOTATION;
 
-/// What the agent has. Its parts are locked in the order in which they stand here.
+/// The warm (pre-allocated) addresses that the servers have lent to this node. Always lock
+/// `journal` before `inventory`.
 #[derive(Debug)]
 pub struct WarmPool {
     journal: Mutex<Journal>,
     inventory: Mutex<Inventory>,
-    /// How often all addresses were given up, as after a restore.
+    /// Counts how often the node has given up all of its warm addresses, as it does after a
+    /// restore.
     resets: AtomicU64,
 }
 
-/// Its bytes are on the disk: numbers of fields are never used again.
+/// The saved state of the warm address pool. This message is stored on disk, so never reuse a field
+/// number.
 #[derive(Clone, PartialEq, Message)]
 struct Record {
     #[prost(message, optional, tag = "1")]
@@ -41,13 +46,15 @@ struct Record {
     boot_id: String,
 }
 
-/// A set that an ADD keeps until it ends. Dropped without a word, as when the servers did not answer, it rests.
+/// A set of warm addresses that one ADD has reserved. If it is dropped without `settle`, as when
+/// the servers did not respond, the addresses stay unused for a while, because the servers may have
+/// allocated them.
 #[derive(Debug)]
 pub struct Offer<'a> {
     lent: &'a WarmPool,
     set: LentSet,
     is_settled: bool,
-    /// The pool's, when the set was taken.
+    /// The pool's reset count at the time when this set was taken.
     resets: u64,
 }
 
@@ -57,12 +64,14 @@ pub fn texts(set: &LentSet) -> Vec<String> {
 }
 
 impl WarmPool {
-    /// With what an earlier run had; `used`: what it gave to pods, and the servers do not know yet.
+    /// Loads the warm addresses that an earlier run saved. `used` lists those that it gave to pods
+    /// without having reported that to the servers, which are left out.
     pub fn open(path: &Path, boot_id: &str, used: &[String]) -> io::Result<Self> {
         let (journal, records) = Journal::open(path)?;
         let last = records.last();
         let known = last.and_then(|record| Record::decode(&record[..]).ok());
-        // Of another boot no call is under way any more.
+        // Only a run in the same boot can have left requests in flight that offer some of the
+        // addresses.
         let may_be_offered = known.as_ref().is_some_and(|known| known.boot_id == boot_id);
         let lending = known.and_then(|known| known.lending);
         let inventory = Inventory::new(boot_id, lending, may_be_offered.then(boot_time_ms), used);
@@ -73,12 +82,15 @@ impl WarmPool {
         })
     }
 
-    /// The servers are asked for their list from now on; what they are to hear of returns.
+    /// Starts tracking changes, just before the servers are asked for their list of warm addresses.
+    /// Returns the addresses to give back in that request, and the revision at which the servers
+    /// asked for them.
     pub fn expect_list(&self) -> (Vec<String>, u64) {
         self.inventory.lock().expect_list()
     }
 
-    /// Their list. Whether they are to hear of returns soon. Blocks for as long as the disk does.
+    /// Applies the servers' list of warm addresses, and saves it. Returns true if some addresses
+    /// should be given back soon. Blocks on the disk.
     pub fn listed(&self, list: List, is_used: impl Fn(&str) -> bool) -> bool {
         let mut journal = self.journal.lock();
         let is_reset = list.lending.is_none();
@@ -86,24 +98,28 @@ impl WarmPool {
         self.resets.fetch_add(is_reset.into(), Ordering::SeqCst);
         if is_new && let Err(reason) = self.save(&mut journal) {
             warn!(%reason, "cannot save the list of warm addresses; check the disk that holds --state-dir");
-            // What is returned has to be struck off first.
+            // Give no address back for now, because an address must be removed from the file before
+            // it is returned.
             self.inventory.lock().keep_all();
             return false;
         }
         returns
     }
 
-    /// One for an ADD that goes to the servers; none = there is none, or more have to be taken off the file first: see [`Self::unlock`].
+    /// Takes a set of warm addresses for an ADD to offer to the leader. Returns `None` if the pool
+    /// is empty, or if [`Self::unlock`] must first remove more addresses from the file.
     pub fn offer(&self) -> Option<Offer<'_>> {
         self.take(Inventory::offer)
     }
 
-    /// Whether [`Self::unlock`] would help.
+    /// Returns true if the pool has addresses, but none can be offered until [`Self::unlock`] is
+    /// called.
     pub fn is_locked(&self) -> bool {
         self.inventory.lock().is_locked()
     }
 
-    /// Makes some ready to be offered. Blocks for as long as the disk does.
+    /// Removes some addresses from the saved file, so that they can be offered to the leader.
+    /// Blocks on the disk.
     pub fn unlock(&self) {
         let mut journal = self.journal.lock();
         self.inventory.lock().begin_unlock();
@@ -114,7 +130,8 @@ impl WarmPool {
         }
     }
 
-    /// One for a pod that gets it from the agent itself, and that can have it.
+    /// Takes a set of warm addresses that satisfies `fits`, for a pod that the agent serves without
+    /// the leader.
     pub fn give(&self, fits: impl Fn(&LentSet) -> bool) -> Option<Offer<'_>> {
         self.take(|inventory| inventory.give(fits))
     }
@@ -130,40 +147,45 @@ impl WarmPool {
         })
     }
 
-    /// The agent stops in good order: what it had ready and did not offer is its own after the next start. Blocks for as long as the disk does.
+    /// Writes the addresses that were ready but never offered back to the file, so that the next
+    /// run can use them. Call this on a clean shutdown. Blocks on the disk.
     pub fn close(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         self.inventory.lock().lock_all();
         self.save(&mut journal)
     }
 
-    /// The file follows. Blocks for as long as the disk does.
+    /// Saves the current pool to its file. Blocks on the disk.
     pub fn write_down(&self) -> io::Result<()> {
         let mut journal = self.journal.lock();
         self.save(&mut journal)
     }
 
-    /// The servers have heard something of these addresses: a list that is under way may be older.
+    /// Marks these addresses as changed, so that a list from the servers that is already in flight
+    /// does not make them available again.
     pub fn touch(&self, addresses: impl IntoIterator<Item = String>) {
         self.inventory.lock().touch(addresses);
     }
 
-    /// The addresses that another host on the link may have taken.
+    /// Returns the warm addresses that another host on the link could be using, which excludes
+    /// those on cloud networks.
     pub fn on_links(&self) -> Vec<IpAddr> {
         self.inventory.lock().on_links()
     }
 
-    /// Whether the servers may have lent more by now, because the node has used most of what they listed last.
+    /// Returns true if the node has used more than half of the addresses in the servers' last list,
+    /// so that they may have lent more by now.
     pub fn is_low(&self) -> bool {
         self.inventory.lock().is_low()
     }
 
-    /// How many pods it can serve.
+    /// Returns the number of pods that the remaining warm addresses can serve.
     pub fn len(&self) -> usize {
         self.inventory.lock().len()
     }
 
-    /// Why only a leader can serve this; none = the agent can.
+    /// Returns the reason why this ADD needs the leader, or `None` if the agent may serve it with a
+    /// warm address.
     pub fn why_not(&self, request: &berth_proto::v1::AllocateRequest) -> Option<String> {
         terms::why_not(self.inventory.lock().terms(), request)
     }
@@ -183,12 +205,15 @@ impl Offer<'_> {
         &self.set
     }
 
-    /// Whether the node has given up its addresses since. A restored cluster takes this set for free, so no pod may get it.
+    /// Returns true if the node has given up its warm addresses since this set was taken. No pod
+    /// may get the set then, because a restored cluster considers it free.
     pub fn is_void(&self) -> bool {
         self.resets != self.lent.resets.load(Ordering::SeqCst)
     }
 
-    /// The attachment has addresses: these or others. A later call of it gets the same, so nobody binds these by it any more.
+    /// Ends the reservation, because the attachment has been allocated these or other addresses. A
+    /// delayed copy of the request would get that same allocation, so it can no longer take this
+    /// set.
     pub fn settle(mut self) {
         self.lent.inventory.lock().settle(&self.set);
         self.is_settled = true;

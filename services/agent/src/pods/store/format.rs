@@ -1,6 +1,8 @@
-//! The journal's entries: a header, then whole records. The last entry of a key counts, and an empty one removes it.
+//! The on-disk format of the attachments' journal: a header, followed by complete records. The last
+//! entry for a key wins, and an empty entry deletes the key.
 //!
-//! These bytes are on disk, so never reuse a field's number. Older agents read and write only fields 1 and 2 of `Entry`.
+//! These messages are stored on disk, so never reuse a field number. Older agents read and write
+//! only fields 1 and 2 of `Entry`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,12 +21,13 @@ struct Entry {
     key: Option<AttachmentKey>,
     #[prost(message, optional, tag = "2")]
     sandbox: Option<Sandbox>,
-    /// False in the entries of older agents, which know only the sandbox.
+    /// True if this entry holds a complete record. False in entries written by older agents, which
+    /// store only the sandbox.
     #[prost(bool, tag = "3")]
     is_whole: bool,
     #[prost(message, optional, tag = "4")]
     bind: Option<Bind>,
-    /// JSON; empty = no link.
+    /// The interface record as JSON. Empty if the attachment has none.
     #[prost(bytes = "vec", tag = "5")]
     link: Vec<u8>,
     #[prost(message, optional, tag = "6")]
@@ -33,10 +36,11 @@ struct Entry {
 
 #[derive(Clone, PartialEq, Message)]
 pub struct Header {
-    /// The boot in which the records were written; empty = the file has no header.
+    /// The ID of the boot in which the records were written. Empty if the file has no header.
     #[prost(string, tag = "1")]
     pub boot_id: String,
-    /// See `Attachments::is_exhaustive`.
+    /// True if the records are based on a complete list from the servers. See
+    /// `Attachments::is_exhaustive`.
     #[prost(bool, tag = "2")]
     pub is_exhaustive: bool,
 }
@@ -65,7 +69,7 @@ struct Bind {
 pub struct Contents {
     pub header: Header,
     pub records: BTreeMap<Key, Record>,
-    /// An older agent has written to the file.
+    /// True if an older version of the agent has written entries to the file.
     pub has_old_entries: bool,
 }
 
@@ -75,7 +79,8 @@ impl Contents {
         for entry in entries {
             match Entry::decode(&entry[..]) {
                 Ok(entry) => contents.apply(entry),
-                // It may have been an allocation.
+                // The unreadable entry may have been an allocation, so the records can no longer be
+                // considered complete.
                 Err(_) => contents.header.is_exhaustive = false,
             }
         }
@@ -83,7 +88,9 @@ impl Contents {
         contents
     }
 
-    /// After a reboot no allocation or link is left. Sandboxes stay, because an older agent may have added some since.
+    /// Drops the records of an earlier boot, whose allocations and interfaces are gone. If an older
+    /// agent has written to the file, the sandboxes are kept, because it may have added some in the
+    /// current boot.
     pub fn forget_boot(&mut self) {
         if !self.has_old_entries {
             self.records.clear();
@@ -167,7 +174,8 @@ pub fn record(key: &Key, record: &Record) -> io::Result<Vec<u8>> {
     Ok(entry.encode_to_vec())
 }
 
-/// None if there is none, or if this release cannot read it.
+/// Parses an interface record. Returns `None` if the JSON is empty, or if this version cannot parse
+/// it.
 pub fn link(json: &[u8]) -> Option<Link> {
     if json.is_empty() {
         return None;

@@ -1,8 +1,8 @@
-//! Reads the state folder of an older agent, which kept allocations in `living`, sandboxes in `sandboxes`, and links in
-//! `links/BOOT/*.json`.
+//! Migrates the state folder of an older agent, which kept allocations in `living`, sandboxes in
+//! `sandboxes`, and interfaces in `links/BOOT/*.json`.
 //!
-//! The store first replaces its journal, and then removes `living` and the links' files, in this order. After a crash before
-//! `living` is gone, the migration runs again with the same result.
+//! The store first replaces its journal, then removes `living`, and then the interface files. If
+//! the agent crashes before `living` is removed, the migration runs again with the same result.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -21,7 +21,7 @@ const LIVING: &str = "living";
 
 #[derive(Clone, PartialEq, Message)]
 struct LivingEntry {
-    /// A boot id: the complete list of that boot begins here.
+    /// If not empty, this entry starts the complete list of sandboxes for the boot with this ID.
     #[prost(string, tag = "1")]
     begins: String,
     #[prost(message, optional, tag = "2")]
@@ -30,16 +30,18 @@ struct LivingEntry {
     gone: Option<AttachmentKey>,
 }
 
-/// Whether an older agent was the last to run here: before an upgrade, or after a rollback.
+/// Returns true if the last agent that ran here was an older version, as after an upgrade or a
+/// rollback.
 pub fn is_needed(state_dir: &Path, journal: &Contents) -> bool {
     journal.has_old_entries || journal.header.boot_id.is_empty() || state_dir.join(LIVING).exists()
 }
 
-/// Merges the older agent's files into what the journal holds.
+/// Merges the older agent's files into the journal's contents.
 pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Result<Contents> {
     let living = living(state_dir, boot_id)?;
     contents.header.is_exhaustive = living.is_some();
-    // What the journal has from before a rollback is stale: the older agent has served ADDs and DELs since.
+    // Drop the journal's own allocations. They date from before a rollback, and the older agent has
+    // served ADDs and DELs since.
     for (key, record) in &mut contents.records {
         record.release();
         record
@@ -48,7 +50,7 @@ pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Resu
     }
     for (key, live) in living.unwrap_or_default() {
         let record = contents.records.entry(key).or_default();
-        // The servers' list brings the generation and the claim.
+        // The old format has no generation or claim. The servers' list fills them in later.
         record.allocate(Allocation {
             addresses: addresses(&live.addresses),
             pod: live.pod,
@@ -75,8 +77,9 @@ pub fn read(state_dir: &Path, boot_id: &str, mut contents: Contents) -> io::Resu
     Ok(contents)
 }
 
-/// Call this only when the journal has everything. Left in place, `living` would go stale, and after a rollback the older agent
-/// would report it to a restored cluster.
+/// Removes the older agent's files. Call this only after the journal has been written. A leftover
+/// `living` file would go stale, and after a rollback the older agent would report its content to a
+/// restored cluster.
 pub fn remove_old_files(state_dir: &Path) -> io::Result<()> {
     let living = state_dir.join(LIVING);
     if living.exists() {
@@ -90,7 +93,8 @@ pub fn remove_old_files(state_dir: &Path) -> io::Result<()> {
         .try_for_each(fs::remove_dir_all)
 }
 
-/// What lives in this boot. None = the older agent never had the servers' list.
+/// Reads the current boot's sandboxes from the older agent's `living` file. Returns `None` if that
+/// agent never received the servers' list.
 fn living(state_dir: &Path, boot_id: &str) -> io::Result<Option<BTreeMap<Key, LiveSandbox>>> {
     let bytes = match fs::read(state_dir.join(LIVING)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -124,7 +128,7 @@ fn living(state_dir: &Path, boot_id: &str) -> io::Result<Option<BTreeMap<Key, Li
     }))
 }
 
-/// Empty if there is no such folder.
+/// Lists the paths in a folder. Returns an empty list if the folder does not exist.
 fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -1,4 +1,5 @@
-//! Which warm addresses the agent may use now, and which are taken. Pure: told what happened and what time it is, on the boot-time clock.
+//! Tracks which of the node's warm (pre-allocated) addresses are available, and which are in use.
+//! It does no I/O, and is given each event and the current time in ms since boot.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -8,47 +9,56 @@ use berth_proto::v1::{Lending, LentSet};
 use super::texts;
 use crate::pods::record::{addresses, is_on_link};
 
-/// Taken off the file at once, at most; half of what is in it stays there for the time after a crash.
+/// The maximum number of address sets that are removed from the file at once for offering. At most
+/// half are removed, so that the rest survive a crash.
 const UNLOCKED_MAX: usize = 8;
-/// A call may have an effect for two minutes at most, however late its messages are; what it offered may be somebody's until then.
+/// How long an offered address stays unused after its ADD failed. A delayed request can still take
+/// effect for up to two minutes, and allocate the address.
 const REST_MS: u64 = 150_000;
 
 #[derive(Clone, Debug, Default)]
 pub struct Inventory {
     boot_id: String,
-    /// As the servers said last, without the sets.
+    /// The servers' latest conditions for using warm addresses without a leader. The address sets
+    /// themselves are stored below.
     terms: Lending,
-    /// Not in the file, so that they may be offered.
+    /// The address sets that have been removed from the file, and so may be offered to the leader.
     open: VecDeque<LentSet>,
-    /// In the file.
+    /// The address sets that are saved in the file. They must be removed from it before they are
+    /// offered.
     locked: VecDeque<LentSet>,
-    /// On their way from `locked` to `open`.
+    /// The address sets that are being moved from `locked` to `open`, while the file is written.
     unlocking: Vec<LentSet>,
-    /// Of ADDs that have not ended.
+    /// The addresses that running ADDs have reserved, and those in `unlocking`.
     out: BTreeSet<String>,
-    /// Of ADDs that ended without addresses, until then.
+    /// Maps each address whose ADD failed to the time until which it must stay unused.
     resting: BTreeMap<String, u64>,
-    /// What changed while a list was under way: newer than the list. None = no list is.
+    /// The addresses that changed while a request for the servers' list was in flight, and so are
+    /// newer than that list. `None` if no such request is in flight.
     changed: Option<BTreeSet<String>>,
-    /// What the servers want back, as of that revision, and whether they were told.
+    /// The addresses that the servers asked to get back, the revision at which they asked, and
+    /// whether the return has been sent.
     returned: (Vec<String>, u64, bool),
-    /// How many the last list had for pods.
+    /// The number of usable address sets in the servers' last list.
     listed: usize,
-    /// What is not known by then may have been offered by an earlier run.
+    /// Until this time, listed addresses that were not in the file are left unused, because an
+    /// earlier run may have offered them.
     unsure_until_ms: u64,
 }
 
-/// One answer of the servers.
+/// The list of warm addresses from one response of the servers.
 #[derive(Clone, Debug, Default)]
 pub struct List {
-    /// None = they lend nothing, or know nothing of it.
+    /// The lent addresses and their conditions. `None` if the servers lend nothing, or do not
+    /// support lending.
     pub lending: Option<Lending>,
-    /// At which it was so.
+    /// The ledger revision at which the list was made.
     pub revision: u64,
 }
 
 impl Inventory {
-    /// `earlier_ms`: an earlier run of this boot has ended by then.
+    /// Creates the inventory from the saved addresses, without those in `used`. `earlier_ms` is set
+    /// if the agent ran before in this boot, and is a time by which that run had ended.
     pub fn new(
         boot_id: &str,
         lending: Option<Lending>,
@@ -75,7 +85,8 @@ impl Inventory {
         self.open.len() + self.locked.len()
     }
 
-    /// The servers lend more when half is used.
+    /// Returns true if more than half of the last list has been used, which is when the servers
+    /// lend more addresses.
     pub fn is_low(&self) -> bool {
         2 * self.len() < self.listed
     }
@@ -86,7 +97,8 @@ impl Inventory {
         sets.flat_map(|set| addresses(&texts(set))).collect()
     }
 
-    /// What is to be in the file.
+    /// Returns the data to save to the file: the address sets that are not open for offering, and
+    /// the boot ID.
     pub fn recorded(&self) -> (Lending, String) {
         let lending = Lending {
             sets: self.locked.iter().cloned().collect(),
@@ -102,7 +114,8 @@ impl Inventory {
         (addresses.clone(), *revision)
     }
 
-    /// Whether the file has to follow, and whether something is to be returned that the servers have not heard of.
+    /// Applies the servers' list of warm addresses. Returns whether the file must be rewritten, and
+    /// whether there are new addresses to give back to the servers.
     pub fn listed(
         &mut self,
         list: List,
@@ -144,7 +157,7 @@ impl Inventory {
         (self.recorded() != before, is_news)
     }
 
-    /// Nothing is returned for now.
+    /// Cancels the pending return of addresses to the servers.
     pub fn keep_all(&mut self) {
         self.returned = Default::default();
     }
@@ -177,13 +190,15 @@ impl Inventory {
         }
     }
 
-    /// Nothing is offered any more: all that is left belongs in the file.
+    /// Moves all unused address sets back to `locked`, so that the next save writes them to the
+    /// file.
     pub fn lock_all(&mut self) {
         self.open.append(&mut self.locked);
         std::mem::swap(&mut self.open, &mut self.locked);
     }
 
-    /// For a pod that comes while no leader answers.
+    /// Takes a set of addresses that satisfies `fits`, for a pod that the agent serves without the
+    /// leader.
     pub fn give(&mut self, fits: impl Fn(&LentSet) -> bool) -> Option<LentSet> {
         self.lock_all();
         let place = self.locked.iter().position(fits)?;

@@ -1,12 +1,15 @@
-//! Whether a pod can have an ordinary address for certain. One that may be static waits for a leader: it must not get another one.
+//! Decides whether the agent may give a pod a warm address without the leader. A pod that might
+//! have a static address must wait for the leader, because it must never get a different one.
 
 use berth_conventions::annotations::{OWN, is_of_peer};
 use berth_proto::v1::{AllocateRequest, Lending, ReservedNamespace};
 
-/// Names a vSwitch, and changes nothing else.
+/// The annotation that selects a pod's vSwitch. Unlike Berth's other annotations, it cannot make
+/// the address static.
 pub const VSWITCH_ANNOTATION: &str = "berth.io/vswitch";
 
-/// The rest of a sentence about the pod; none = it can.
+/// Returns the reason why this ADD needs the leader, as a clause for an error message. Returns
+/// `None` if the pod can certainly take an ordinary address.
 pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
     if !request.requested_addresses.is_empty() {
         return Some("the pod requests a specific address".to_owned());
@@ -47,7 +50,8 @@ pub fn why_not(terms: &Lending, request: &AllocateRequest) -> Option<String> {
     })
 }
 
-/// Whether a pod of this name is meant.
+/// Returns true if the entry covers a pod with this name. A pattern may end in `*`, and an entry
+/// without patterns covers all pods.
 fn names(reserved: &ReservedNamespace, pod: &str) -> bool {
     let mut patterns = reserved.pods.iter();
     reserved.pods.is_empty()
