@@ -1,4 +1,4 @@
-//! The command line.
+//! Defines the command line of `berth-loadtest`.
 
 mod clean;
 mod cluster;
@@ -61,7 +61,8 @@ Examples:
 Exit status: 0 if all addresses were assigned correctly and all thresholds were met, 1 if not or if the test could not run,
 130 if it was interrupted. `run`, `search` and `kubernetes` then report what has run.";
 
-/// Load-test Berth with allocations and pod churn, and check the assigned addresses for correctness.
+/// Load-test Berth with allocations and pod churn, and check the assigned addresses for
+/// correctness.
 #[derive(Debug, Parser)]
 #[command(name = "berth-loadtest", version, after_help = EXAMPLES, max_term_width = 110)]
 pub struct Arguments {
@@ -70,14 +71,15 @@ pub struct Arguments {
     pub command: Command,
 }
 
-/// What to do.
+/// The subcommands of `berth-loadtest`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a scenario, on subnets and simulated nodes that it creates
     Run(RunArguments),
     /// Find the highest churn that meets a scenario's thresholds, and what limits it
     Search(SearchArguments),
-    /// Run a scenario as real pods, with any network plugin, and measure the time until each has its address
+    /// Run a scenario as real pods, with any network plugin, and measure the time until each has
+    /// its address
     Kubernetes(KubernetesArguments),
     /// Make an HTML report from a run's JSON, or compare two runs and fail on a regression
     Report(ReportArguments),
@@ -89,24 +91,29 @@ pub enum Command {
     },
     /// Remove the subnets, nodes and claims that ended runs have left, as after a crash
     Clean(CleanArguments),
-    /// Allocate many addresses as fast as possible; they stay allocated unless others use the cluster
+    /// Allocate many addresses as fast as possible; they stay allocated unless others use the
+    /// cluster
     Fill(FillArguments),
     /// Measure queries against a long history, and their effect on concurrent ADDs
     History(HistoryArguments),
-    /// Change the leader under light load, by a transfer or by killing it, and measure how long clients wait
+    /// Change the leader under light load, by a transfer or by killing it, and measure how long
+    /// clients wait
     HandOver(HandOverArguments),
-    /// Simulate many nodes failing at once, measure how long their static addresses take to move to other nodes, and check that
-    /// clients, ledger and history agree
+    /// Simulate many nodes failing at once, measure how long their static addresses take to move to
+    /// other nodes, and check that clients, ledger and history agree
     Storm(StormArguments),
-    /// Simulate many nodes watching a new cluster, and measure how long a change takes to reach all of them, or the ADD rate
+    /// Simulate many nodes watching a new cluster, and measure how long a change takes to reach all
+    /// of them, or the ADD rate
     Network(NetworkArguments),
     /// Measure the run time of CNI plugin processes as the number of addresses in use grows
     Plugins(PluginsArguments),
-    /// Wait until a server's health check returns SERVING, then report the time and the number of addresses in use
+    /// Wait until a server's health check returns SERVING, then report the time and the number of
+    /// addresses in use
     Ready(ReadyArguments),
 }
 
-/// Moves the command to the front, so that flags such as `--endpoints` may precede it, as in `berthctl`.
+/// Moves the subcommand to the front of the arguments, so that users can put flags such as
+/// `--endpoints` before it, as with `berthctl`.
 pub fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut at = 1;
     while let Some(word) = words.get(at).and_then(|word| word.to_str()) {
@@ -116,7 +123,8 @@ pub fn command_first(mut words: Vec<OsString>) -> Vec<OsString> {
         }
         match word {
             "help" | "--version" | "-V" => break,
-            // A context or a host may have the name of a command.
+            // Skip the flag's value too, because a context or host could have the same name as a
+            // subcommand.
             "--context" | "--kube-context" | "--endpoints" | "--endpoint" => at += 2,
             _ => at += 1,
         }

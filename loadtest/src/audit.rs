@@ -1,4 +1,5 @@
-//! After a load: the client's book against the server's list.
+//! After a load test, compares the tester's own record of addresses with the server's list of
+//! allocations.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,38 +11,43 @@ use crate::Error;
 use crate::book::Book;
 use crate::setup;
 
-/// What the comparison showed. All but `compared` and `doubtful` must be 0.
+/// The result of comparing the tester's record with the server's allocations. All counts except
+/// `compared` and `doubtful` must be 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Audit {
-    /// Allocations that the client knows for certain.
+    /// The number of allocations that the tester knows must exist.
     pub compared: u64,
-    /// Of these, what the server does not have, or has with other addresses.
+    /// The number of expected allocations that the server does not list, or lists with different
+    /// addresses.
     pub lost: u64,
-    /// What the server has though its DEL was answered.
+    /// The number of allocations that the server still lists although their DEL succeeded.
     pub left_over: u64,
-    /// Addresses that the server's own list has twice.
+    /// The number of duplicate addresses in the server's list.
     pub listed_twice: u64,
-    /// Requests without an answer: they may be on the list, or not.
+    /// The number of listed allocations whose ADD or DEL got no answer. These are allowed to exist
+    /// or not.
     pub doubtful: u64,
-    /// The first few faults, in words.
+    /// Descriptions of the first few errors that were found.
     pub faults: Vec<String>,
-    /// Why the server's list could not be read. Then nothing was compared.
+    /// The error if the server's list could not be read. Nothing was compared in that case.
     pub error: Option<String>,
 }
 
-/// One line of the server's list.
+/// One allocation in the server's list.
 #[derive(Clone, Debug)]
 pub struct Listed {
-    /// The sandbox.
+    /// The container id of the allocation's sandbox.
     pub container_id: String,
     pub addresses: Vec<String>,
 }
 
+/// The number of allocations to request per page.
 const PAGE_SIZE: u32 = 500;
-/// More say nothing new.
+/// The most error descriptions to keep. Further ones would add no information.
 const FAULTS_KEPT: usize = 20;
 
-/// All of this run, as the leader has them.
+/// Lists this run's allocations from the leader. They are recognized by `run_prefix` at the start
+/// of their container id.
 pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed>, Error> {
     let mut listed = Vec::new();
     let request = ListAllocationsRequest {
@@ -64,7 +70,7 @@ pub(crate) async fn list(client: &Client, run_prefix: &str) -> Result<Vec<Listed
     Ok(listed)
 }
 
-/// Compares. Pure.
+/// Compares the tester's record with the server's list of allocations.
 pub fn compare(book: &Book, listed: &[Listed]) -> Audit {
     let mut audit = Audit::default();
     let mut seen = HashSet::new();
@@ -109,7 +115,7 @@ pub fn compare(book: &Book, listed: &[Listed]) -> Audit {
 // === impl Audit ===
 
 impl Audit {
-    /// Whether nothing is lost, left over or listed twice.
+    /// Returns true if no allocation is lost, left over or listed twice.
     pub fn holds(&self) -> bool {
         self.lost + self.left_over + self.listed_twice == 0
     }

@@ -1,19 +1,21 @@
-//! The client's own book of who holds which address. An address is held for certain from the moment its ADD was answered
-//! until its DEL is sent; two holders of one address at one such moment is the fault that must never be.
+//! The load tester's own record of which sandbox holds which address. An address is definitely held
+//! from the answer to its ADD until its DEL is sent. If two sandboxes hold the same address in that
+//! sense at the same time, Berth has assigned it twice.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-/// Who holds: an attachment's container id.
+/// The container id of a sandbox that holds addresses.
 pub type Holder = String;
 
-/// Who holds what, and what was wrong so far.
+/// Records which sandbox holds which addresses, and the errors found so far.
 #[derive(Debug, Default)]
 pub struct Book {
     by_address: HashMap<String, Holder>,
     by_holder: HashMap<Holder, Vec<String>>,
-    /// Attachments of which nothing is certain: an ADD or a DEL without an answer.
+    /// The sandboxes whose ADD or DEL got no answer, so that it is unknown whether they hold an
+    /// address.
     doubtful: HashSet<Holder>,
     doubts_all_others: bool,
     statics: BTreeMap<String, Vec<String>>,
@@ -21,28 +23,31 @@ pub struct Book {
     faults: Vec<String>,
 }
 
-/// What was done, and what was wrong with it.
+/// Counts of the successful requests, and of the errors in their answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub struct Counts {
-    /// ADDs answered with an address.
+    /// The number of ADDs that succeeded.
     pub allocations: u64,
-    /// DELs answered.
+    /// The number of DELs that succeeded.
     pub releases: u64,
-    /// Addresses with two holders at once. Must be 0.
+    /// The number of times that an address was given to a sandbox while another one held it. Must
+    /// be 0.
     pub duplicates: u64,
-    /// Re-creations of static pods that were answered.
+    /// The number of times that a pod with a static address was successfully recreated.
     pub statics_recreated: u64,
-    /// Of these, with the very same addresses. Must be all.
+    /// The number of recreated static pods that got the same addresses as before. Must equal
+    /// `statics_recreated`.
     pub statics_kept: u64,
 }
 
-/// More than these say nothing new.
+/// The most error descriptions to keep. Further ones would add no information.
 const FAULTS_KEPT: usize = 20;
 
 // === impl Book ===
 
 impl Book {
-    /// Where nothing is released, every ADD that is not in the book is doubtful, so failures need no memory.
+    /// Creates a record for a run that sends no DELs. Any sandbox that is not recorded then counts
+    /// as having an unknown outcome, so failed ADDs do not have to be stored.
     pub fn without_releases() -> Self {
         Self {
             doubts_all_others: true,
@@ -69,7 +74,8 @@ impl Book {
         self.by_holder.insert(holder.to_owned(), addresses.to_vec());
     }
 
-    /// The same, of a static pod: its claim's addresses never change.
+    /// Records a successful ADD of a pod with a static address, and checks that its claim has the
+    /// same addresses as before.
     pub fn acquired_static(&mut self, claim: &str, holder: &str, addresses: &[String]) {
         self.acquired(holder, addresses);
         let Some(before) = self.statics.get(claim) else {
@@ -86,7 +92,8 @@ impl Book {
         }
     }
 
-    /// A DEL is about to be sent: from now on nothing is certain.
+    /// Records that a DEL is about to be sent. From now on, it is unknown whether the sandbox still
+    /// holds its addresses.
     pub fn releasing(&mut self, holder: &str) {
         for address in self.by_holder.remove(holder).unwrap_or_default() {
             if self
@@ -100,38 +107,37 @@ impl Book {
         self.doubtful.insert(holder.to_owned());
     }
 
-    /// A DEL was answered.
+    /// Records that the sandbox's DEL has succeeded.
     pub fn released(&mut self, holder: &str) {
         self.counts.releases += 1;
         self.doubtful.remove(holder);
     }
 
-    /// An ADD had no answer: it may hold something, or not.
+    /// Records that the sandbox's ADD has not been answered, so it may or may not hold an address.
     pub fn unknown(&mut self, holder: &str) {
         self.doubtful.insert(holder.to_owned());
     }
 
-    /// What was counted.
     pub fn counts(&self) -> &Counts {
         &self.counts
     }
 
-    /// What was wrong, in words; the first few.
+    /// Returns descriptions of the first few errors that were found.
     pub fn faults(&self) -> &[String] {
         &self.faults
     }
 
-    /// Who holds what for certain.
+    /// Iterates over the sandboxes that definitely hold addresses, with those addresses.
     pub fn held(&self) -> impl Iterator<Item = (&Holder, &Vec<String>)> {
         self.by_holder.iter()
     }
 
-    /// What this holder has for certain.
+    /// Returns the addresses that this sandbox definitely holds, if any.
     pub fn held_by(&self, holder: &str) -> Option<&[String]> {
         self.by_holder.get(holder).map(Vec::as_slice)
     }
 
-    /// Whether it may or may not hold something.
+    /// Returns true if it is unknown whether this sandbox holds an address.
     pub fn is_doubtful(&self, holder: &str) -> bool {
         self.doubtful.contains(holder) || (self.doubts_all_others && self.held_by(holder).is_none())
     }

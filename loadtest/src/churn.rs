@@ -1,4 +1,5 @@
-//! Plays a scenario's pods on a [`Driver`]: `plan` says when, `scheduler` where, and `player` does it.
+//! Runs a scenario's pod churn on a [`Driver`]. `plan` decides when pods start and stop,
+//! `scheduler` chooses their nodes, and `player` carries out the steps.
 
 mod agenda;
 mod berth;
@@ -29,44 +30,49 @@ pub(crate) use plan::drawn_arrivals;
 use plan::{Kind, Plan, Replica};
 use player::Player;
 
+/// The default limit for the share of planned pod starts that may be skipped before the run fails.
 const DEFAULT_SKIPPED_PERCENT: f64 = 10.0;
-/// The end of any run can cut off a few moves, and in a small run they are a large share.
+/// The number of skipped steps up to which the default limit is not applied. The end of any run can
+/// cut off a few pod moves, which would be a large share of a small run.
 const HARMLESS_SKIPS: u64 = 5;
 
-/// Starts and stops pods. Every call must end by a deadline of its own. An error is its cause, in few different words.
+/// Starts and stops pods on the system under test. Every call must have its own deadline. An error
+/// is a short description of the cause, taken from a small set so that errors can be grouped.
 pub(crate) trait Driver: 'static {
-    /// Returns when the pod has its address.
+    /// Starts the pod, and returns once it has its address.
     async fn start(&self, pod: &Pod) -> Result<(), String>;
 
-    /// Also called after a failed start.
+    /// Stops the pod and releases its address. This is also called after a failed start.
     async fn stop(&self, pod: &Pod) -> Result<(), String>;
 
-    /// The node has been drained.
+    /// Removes a node that has been drained.
     async fn remove_node(&self, _node: usize) -> Result<(), String> {
         Err("this driver cannot remove nodes".to_owned())
     }
 
-    /// A new node takes the place of the removed one.
+    /// Adds a new node in place of the removed one.
     async fn add_node(&self, _node: usize) -> Result<(), String> {
         Err("this driver cannot add nodes".to_owned())
     }
 
-    /// Empty if they are not known.
+    /// Returns the number of addresses in each state, for each subnet. Empty if the driver cannot
+    /// determine them.
     async fn addresses(&self) -> AddressStates {
         AddressStates::new()
     }
 }
 
-/// One pod, from its start to its stop.
+/// One pod of the scenario, from its start until its stop.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pod {
-    /// Unique in a run.
+    /// The pod's sequence number, which is unique within a run.
     pub(crate) number: u64,
     pub(crate) node: usize,
     replica: Replica,
 }
 
-/// Plays the scenario until its end or a signal, and judges it. Pods that run at the end are left to the caller.
+/// Runs the scenario until it ends or a signal arrives, and returns the report. The caller must
+/// clean up the pods that are still running at the end.
 pub(crate) async fn play(
     churn: &Churn,
     driver: Rc<impl Driver>,
@@ -88,7 +94,7 @@ pub(crate) async fn play(
     let player = Rc::new(Player::new(churn, Rc::clone(&driver), Rc::clone(&monitor)));
     let (sample, begun) = (Sample::take(watched)?, Instant::now());
     let initial = plan.initial.len() as u64;
-    // The pods' tasks end with this future.
+    // Run the pods' tasks in their own `LocalSet`, so that dropping this future cancels them.
     let load = async { LocalSet::new().run_until(player.play(plan)).await };
     let played = monitor
         .watch(interrupt::cancellable(load), || driver.addresses())
@@ -101,11 +107,13 @@ pub(crate) async fn play(
     }
     let seconds = begun.elapsed().as_secs_f64();
     let (mut latency, failed) = monitor.totals();
-    // Programs rely on these three, even if they count nothing.
+    // Always include these three request types, even with a count of zero, because programs that
+    // read the report expect them.
     for request in [ADD, ADD_STATIC, DEL] {
         latency.entry(request.to_owned()).or_default();
     }
-    // A server that died under the load is a result, and must not cost the report.
+    // If a watched process has died, only add a note. A server that crashes under load is a result,
+    // and the report must still be written.
     let cost = sample.costs(watched, seconds).unwrap_or_else(|error| {
         notes.push(error.to_string());
         Vec::new()
@@ -146,7 +154,7 @@ fn skipped_limit(churn: &Churn, skipped: u64) -> Option<f64> {
         .or(has_default.then_some(DEFAULT_SKIPPED_PERCENT))
 }
 
-/// How many pods run before the churn begins.
+/// Returns the number of pods that are started before the churn begins.
 pub(crate) fn initial_pods(churn: &Churn) -> u64 {
     Plan::new(churn).initial.len() as u64
 }
@@ -154,7 +162,7 @@ pub(crate) fn initial_pods(churn: &Churn) -> u64 {
 // === impl Pod ===
 
 impl Pod {
-    /// A static pod has the name of its predecessor.
+    /// Returns the pod's name. A static pod reuses the name of the pod that it replaces.
     pub(crate) fn name(&self) -> String {
         match self.replica.kind {
             Kind::Job => format!("job-{:06}", self.number),

@@ -1,7 +1,9 @@
-//! Pod churn and allocation load, with correctness counted in every run; and etcd's transactions beside it.
+//! Generates pod churn and allocation load against Berth, and checks the assigned addresses in
+//! every run. For comparison, it can run equivalent transactions against etcd.
 //!
-//! Knows nothing of how Berth works inside: it calls what shims and operators call, keeps its own book of who holds which
-//! address, and reads /proc of the processes it is told to watch.
+//! It knows nothing of Berth's internals. It makes the same API calls as CNI plugins and operators,
+//! keeps its own record of which pod holds which address, and reads /proc for the processes that it
+//! is asked to watch.
 
 pub mod scenario;
 mod text_file;
@@ -44,7 +46,8 @@ mod run;
 mod search;
 pub use run::{Plan, System, run, search};
 
-/// etcd's messages, generated; `tests/loadtest/generated.rs` re-derives and compares them.
+/// The generated protobuf messages of etcd's API. `tests/loadtest/generated.rs` regenerates them
+/// and checks that they match.
 #[allow(clippy::all, clippy::unwrap_used)]
 mod etcdserverpb {
     include!("gen/etcdserverpb.rs");

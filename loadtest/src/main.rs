@@ -1,4 +1,5 @@
-//! Loads a Berth cluster, or etcd beside it, and says what it showed.
+//! The entry point of `berth-loadtest`, which runs a load test against Berth or etcd and prints the
+//! results.
 
 mod arguments;
 
@@ -20,12 +21,14 @@ use arguments::{Arguments, Command};
 use arguments::{FillArguments, HandOverArguments, PluginsArguments, ReadyArguments};
 use arguments::{KubernetesArguments, OutputArguments, RunArguments, StormArguments};
 
-/// The load tester shares its cores with what it measures, so it should take little of them.
+/// A fast allocator. The load tester shares its CPU cores with the system that it measures, so it
+/// should use as little CPU time as possible.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Before anything else has used memory: what it starts is weighed.
+    // Handle the hidden helper commands first, before anything allocates memory. One of them
+    // measures the memory use of a child process, which would include this process's own.
     let mut words = std::env::args_os().skip(1).peekable();
     if words.next_if(|word| word == resident::VERB).is_some() {
         return match resident::weigh_and_print(words) {
@@ -75,7 +78,8 @@ fn run_real_pods(arguments: &KubernetesArguments) -> Result<ExitCode, Error> {
     })
 }
 
-/// A file that cannot be written does not cost the other outputs.
+/// Prints the report, writes its JSON and HTML files, and returns the exit code. If one file cannot
+/// be written, the other outputs are still produced.
 fn reported(report: &Report, output: &OutputArguments) -> Result<ExitCode, Error> {
     write(report, &report.table(), output.json.as_deref()).and(output.write_html(report))?;
     if report.interrupted {
@@ -169,7 +173,8 @@ fn failed(error: &Error) -> ExitCode {
     }
 }
 
-/// Prints a report's text, and writes its JSON. With the path `-` the JSON takes stdout, so the text goes to stderr.
+/// Prints a report's text, and writes its JSON to `path` if one is given. If the path is `-`, the
+/// JSON goes to stdout and the text to stderr.
 fn write(report: &impl Serialize, text: &str, path: Option<&Path>) -> Result<(), Error> {
     let stdout = Path::new("-");
     let failed = |path: &Path, source| Error::File {

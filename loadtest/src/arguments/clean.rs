@@ -1,11 +1,10 @@
-//! `berth-loadtest clean`
+//! Defines the options of `berth-loadtest clean`.
 
 use clap::Args;
 
 use super::ClusterArguments;
 use super::kubernetes::KubeconfigArguments;
 
-/// See [`super::Command::Clean`].
 #[derive(Debug, Args)]
 #[command(
     mut_arg("kubeconfig", |flag| flag.requires("kubernetes")),
@@ -17,7 +16,8 @@ pub struct CleanArguments {
     /// Only show what would be removed
     #[arg(long)]
     pub dry_run: bool,
-    /// Remove the namespaces that `berth-loadtest kubernetes` has left, instead; needs no Berth server
+    /// Remove the namespaces that `berth-loadtest kubernetes` has left, instead; needs no Berth
+    /// server
     #[arg(long, help_heading = "Kubernetes")]
     pub kubernetes: bool,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! The options that name the servers, as `berthctl` has them, or start some.
+//! Defines the options that select the servers to test, which match those of `berthctl`, or that
+//! start local servers.
 
 use std::path::PathBuf;
 
@@ -13,7 +14,8 @@ const HEADING: &str = "Servers";
 
 #[derive(Debug, Args)]
 struct Flags {
-    /// Start servers for this run on this machine, 3 by default, with their data in $TMPDIR. They are removed afterwards
+    /// Start servers for this run on this machine, 3 by default, with their data in $TMPDIR. They
+    /// are removed afterwards
     #[arg(long, help_heading = HEADING, value_name = "SERVERS", num_args = 0..=1, default_missing_value = "3", value_parser = value_parser!(u8).range(1..=5))]
     local: Option<u8>,
     /// The servers' client URLs; the leader is found automatically
@@ -22,7 +24,8 @@ struct Flags {
     /// Take endpoints and certificates from this context of berthctl [default: its current context]
     #[arg(long, help_heading = HEADING, value_name = "NAME")]
     context: Option<String>,
-    /// For https endpoints: the CA that signed the servers' certificates [default: the one saved by `berthctl login`]
+    /// For https endpoints: the CA that signed the servers' certificates [default: the one saved by
+    /// `berthctl login`]
     #[arg(long, help_heading = HEADING, env = "BERTH_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
     /// The client certificate; for Berth it must be an administrator's
@@ -36,7 +39,9 @@ struct Flags {
     yes: bool,
 }
 
-/// Not derived, because a context's precedence depends on where each value came from.
+/// The options that select the servers. The clap traits are implemented by hand to keep the
+/// `ArgMatches`, because a value's precedence over a berthctl context depends on where the value
+/// came from.
 #[derive(Debug)]
 pub struct ClusterArguments {
     flags: Flags,
@@ -44,7 +49,8 @@ pub struct ClusterArguments {
 }
 
 impl ClusterArguments {
-    /// Starts the servers of `--local`. From here on a signal only ends [`Cluster::run`].
+    /// Returns the cluster to test, starting local servers if `--local` is given. It also installs
+    /// signal handlers, so that from now on a signal ends [`Cluster::run`] instead of the process.
     pub fn open(&self) -> Result<Cluster, Error> {
         let cluster = match self.flags.local {
             Some(count) => Cluster::local(count)?,
@@ -54,7 +60,8 @@ impl ClusterArguments {
         Ok(cluster)
     }
 
-    /// For a command that has nothing to do on new servers.
+    /// Like [`Self::open`], but rejects `--local`. This is for commands that are useless on newly
+    /// started servers.
     pub fn open_existing(&self) -> Result<Cluster, Error> {
         match self.is_local() {
             true => Err(Error::Refused("this command needs existing servers; use --endpoints or --context in place of --local".into())),
@@ -66,7 +73,8 @@ impl ClusterArguments {
         self.flags.local.is_some()
     }
 
-    /// Whether the command line names servers; variables do not count.
+    /// Returns true if a server option was given on the command line. Environment variables do not
+    /// count.
     pub fn is_typed(&self) -> bool {
         let mut flags = ["local", "endpoints", "context", "tls_ca", "tls_cert"].into_iter();
         flags.any(|id| self.matches.value_source(id) == Some(ValueSource::CommandLine))
@@ -91,7 +99,8 @@ impl ClusterArguments {
 
 impl FromArgMatches for ClusterArguments {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        // clap's own conflicts would count variables, which --local overrides.
+        // Check for conflicts with `--local` by hand. clap's check would also count environment
+        // variables, which `--local` should simply override.
         let is_typed = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
         if is_typed("local")
             && ["endpoints", "context", "tls_ca", "tls_cert"]

@@ -1,4 +1,4 @@
-//! `berth-loadtest fill`
+//! Defines the options of `berth-loadtest fill`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use clap::Args;
 
 use super::ClusterArguments;
 
-/// See [`super::Command::Fill`].
 #[derive(Debug, Args)]
 pub struct FillArguments {
     #[command(flatten)]

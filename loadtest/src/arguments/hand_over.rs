@@ -1,4 +1,4 @@
-//! `berth-loadtest hand-over`
+//! Defines the options of `berth-loadtest hand-over`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,13 +9,12 @@ use clap::Args;
 
 use super::ClusterArguments;
 
-/// See [`super::Command::HandOver`].
 #[derive(Debug, Args)]
 pub struct HandOverArguments {
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Kill the leader with SIGKILL instead of transferring leadership; repeat it for every server that may become leader.
-    /// Killed servers are not restarted
+    /// Kill the leader with SIGKILL instead of transferring leadership; repeat it for every server
+    /// that may become leader. Killed servers are not restarted
     #[arg(long, value_name = "URL=PROCESS_ID", value_parser = victim, conflicts_with = "local")]
     kill: Vec<(String, i32)>,
     /// Number of leader changes

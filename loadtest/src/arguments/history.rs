@@ -1,4 +1,4 @@
-//! `berth-loadtest history`
+//! Defines the options of `berth-loadtest history`.
 
 use std::path::PathBuf;
 
@@ -6,7 +6,6 @@ use clap::Args;
 
 use super::ClusterArguments;
 
-/// See [`super::Command::History`].
 #[derive(Debug, Args)]
 pub struct HistoryArguments {
     #[command(flatten)]

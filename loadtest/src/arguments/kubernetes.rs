@@ -1,4 +1,4 @@
-//! `berth-loadtest kubernetes`
+//! Defines the options of `berth-loadtest kubernetes`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,7 +12,6 @@ use super::{OutputArguments, ScenarioArguments};
 
 const HEADING: &str = "Kubernetes";
 
-/// See [`super::Command::Kubernetes`].
 #[derive(Debug, Args)]
 #[command(
     mut_arg("kube_context", |flag| flag.visible_alias("context")),

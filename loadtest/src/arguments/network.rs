@@ -1,4 +1,4 @@
-//! `berth-loadtest network`
+//! Defines the options of `berth-loadtest network`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,7 +10,6 @@ use clap::{Args, value_parser};
 
 use super::ClusterArguments;
 
-/// See [`super::Command::Network`].
 #[derive(Debug, Args)]
 pub struct NetworkArguments {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `berth-loadtest plugins`
+//! Defines the options of `berth-loadtest plugins`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use clap::Args;
 
 use super::ClusterArguments;
 
-/// See [`super::Command::Plugins`].
 #[derive(Debug, Args)]
 pub struct PluginsArguments {
     #[command(flatten)]
@@ -16,7 +15,8 @@ pub struct PluginsArguments {
     /// Path of the berth-cni binary
     #[arg(long, value_name = "PROGRAM")]
     berth_cni: PathBuf,
-    /// Path of the host-local plugin to compare with; if it is missing, it is skipped with a note in the report
+    /// Path of the host-local plugin to compare with; if it is missing, it is skipped with a note
+    /// in the report
     #[arg(
         long,
         value_name = "PROGRAM",
@@ -26,7 +26,8 @@ pub struct PluginsArguments {
     /// Directory for host-local's files during the test
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     data: PathBuf,
-    /// Numbers of addresses in use at which to measure, ascending; with "full", the last ADD takes the last free address
+    /// Numbers of addresses in use at which to measure, ascending; with "full", the last ADD takes
+    /// the last free address
     #[arg(
         long,
         value_delimiter = ',',

@@ -1,4 +1,4 @@
-//! `berth-loadtest ready`
+//! Defines the options of `berth-loadtest ready`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,7 +7,6 @@ use clap::Args;
 
 use super::ClusterArguments;
 
-/// See [`super::Command::Ready`].
 #[derive(Debug, Args)]
 pub struct ReadyArguments {
     #[command(flatten)]
@@ -23,7 +22,7 @@ pub struct ReadyArguments {
 // === impl ReadyArguments ===
 
 impl ReadyArguments {
-    /// How long to wait.
+    /// Returns how long to wait for the server to become ready.
     pub fn within(&self) -> Duration {
         Duration::from_secs(self.within)
     }

@@ -1,4 +1,4 @@
-//! `berth-loadtest report`, and the flags that name a run's report files.
+//! Implements `berth-loadtest report`, and defines the flags that name a run's report files.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,6 @@ use berth_loadtest::report::{Report, Tolerance};
 use berth_loadtest::{Error, html};
 use clap::Args;
 
-/// See [`super::Command::Report`].
 #[derive(Debug, Args)]
 pub struct ReportArguments {
     /// A file that `run`, `search` or `kubernetes` wrote with --json
@@ -19,7 +18,8 @@ pub struct ReportArguments {
     /// Write the page to this file
     #[arg(long, value_name = "FILE", value_parser = html_file, required_unless_present = "max_regression")]
     html: Option<PathBuf>,
-    /// Exit with 1 if the later run failed, or is worse by more than this: 20%, or add_p99_ms=50%; may be repeated
+    /// Exit with 1 if the later run failed, or is worse by more than this: 20%, or add_p99_ms=50%;
+    /// may be repeated
     #[arg(long, value_name = "[FIGURE=]PERCENT", requires = "second")]
     max_regression: Vec<Tolerance>,
 }
@@ -34,7 +34,8 @@ pub struct OutputArguments {
     html: Option<PathBuf>,
 }
 
-/// A mistake should show before a long run, and never overwrite a run's data.
+/// Validates the path given to `--html`. This catches a mistake before a long run starts, and
+/// prevents overwriting a run's JSON file.
 fn html_file(text: &str) -> Result<PathBuf, &'static str> {
     let path = Path::new(".").join(text);
     if path.is_dir() || text.ends_with('/') || !path.parent().is_some_and(Path::is_dir) {
@@ -59,7 +60,8 @@ fn stem(path: &Path) -> String {
 // === impl ReportArguments ===
 
 impl ReportArguments {
-    /// Writes the page and the comparison. Returns false if the comparison fails.
+    /// Writes the HTML page and, with `--max-regression`, compares the two runs. Returns false if
+    /// the comparison fails.
     pub fn run(&self) -> Result<bool, Error> {
         let page = |runs: &[html::Run]| self.html.as_ref().map_or(Ok(()), |path| write(runs, path));
         let first = html::read_report(&self.first)?;

@@ -1,18 +1,18 @@
-//! `berth-loadtest run`
+//! Defines the options of `berth-loadtest run`.
 
 use berth_loadtest::{Error, Plan, System, Watched};
 use clap::Args;
 
 use super::{ClusterArguments, OutputArguments, ScenarioArguments};
 
-/// See [`super::Command::Run`].
 #[derive(Debug, Args)]
 pub struct RunArguments {
     #[command(flatten)]
     scenario: ScenarioArguments,
     #[command(flatten)]
     pub cluster: ClusterArguments,
-    /// Test etcd at the endpoints instead of Berth, with a create-if-absent transaction of the same size in place of each ADD
+    /// Test etcd at the endpoints instead of Berth, with a create-if-absent transaction of the same
+    /// size in place of each ADD
     #[arg(long, conflicts_with_all = ["local", "context"])]
     etcd: bool,
     /// Report this process's CPU time and memory; may be repeated
@@ -25,7 +25,7 @@ pub struct RunArguments {
 // === impl RunArguments ===
 
 impl RunArguments {
-    /// The scenario with what was said on the command line.
+    /// Builds the plan for the run from the chosen scenario and the command-line flags.
     pub fn plan(&self) -> Result<Plan, Error> {
         self.plan_with(if self.cluster.is_local() {
             "mixed"

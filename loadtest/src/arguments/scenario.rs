@@ -1,4 +1,4 @@
-//! The flags that choose a scenario and change it.
+//! Defines the flags that select a scenario and override its settings.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,8 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct ScenarioArguments {
-    /// A TOML file, or a name that `berth-loadtest scenarios` lists [default: mixed; allocate for `run` on existing servers]
+    /// A TOML file, or a name that `berth-loadtest scenarios` lists [default: mixed; allocate for
+    /// `run` on existing servers]
     #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
     /// Play the pods of a history instead, as `berthctl history --all` exports it
@@ -20,7 +21,8 @@ pub struct ScenarioArguments {
     /// Multiply the nodes and pods by this; the subnets keep their size
     #[arg(long, value_name = "N", value_parser = factor)]
     scale: Option<f64>,
-    /// Change a key of the scenario, after --scale: cidrs=10.0.0.0/22, thresholds.add_p99_ms=50; may be repeated
+    /// Change a key of the scenario, after --scale: cidrs=10.0.0.0/22, thresholds.add_p99_ms=50;
+    /// may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// How long to measure in each round, such as 90 or 5m; a history is fitted into this time
@@ -29,10 +31,12 @@ pub struct ScenarioArguments {
     /// Random seed, to reproduce the same sequence of requests
     #[arg(long)]
     seed: Option<u64>,
-    /// For allocate: numbers of concurrent requests (closed loop), one round for each; '' skips these rounds
+    /// For allocate: numbers of concurrent requests (closed loop), one round for each; '' skips
+    /// these rounds
     #[arg(long, value_name = "N,..", value_parser = numbers)]
     in_flight: Option<Numbers>,
-    /// For allocate: request rates per second (open loop), one round for each; '' skips these rounds
+    /// For allocate: request rates per second (open loop), one round for each; '' skips these
+    /// rounds
     #[arg(long, value_name = "RATE,..", value_parser = numbers)]
     open_loop: Option<Numbers>,
     /// For allocate: how long to run before measuring each round
@@ -75,7 +79,8 @@ fn factor(text: &str) -> Result<f64, String> {
 }
 
 impl ScenarioArguments {
-    /// The scenario with the flags applied.
+    /// Loads the selected scenario, or else the built-in one named `default`. It then applies the
+    /// flags and validates the result.
     pub fn load(&self, default: &str) -> Result<Scenario, Error> {
         self.load_with(default, Scenario::check)
     }
@@ -88,7 +93,8 @@ impl ScenarioArguments {
                 path.display().to_string(),
                 Scenario::Churn(replay::load(path)?),
             ),
-            // The flags may supply what the file lacks, so it is checked after them.
+            // Load the file without validating it, because the flags may supply values that it
+            // lacks. It is validated after they are applied.
             None => (name.to_owned(), Scenario::load_with(name, |_| Ok(()))?),
         };
         self.apply(&mut scenario)

@@ -1,4 +1,4 @@
-//! `berth-loadtest search`
+//! Defines the options of `berth-loadtest search`.
 
 use berth_loadtest::report::Report;
 use berth_loadtest::{Error, search};
@@ -6,7 +6,6 @@ use clap::Args;
 
 use super::RunArguments;
 
-/// See [`super::Command::Search`].
 #[derive(Debug, Args)]
 pub struct SearchArguments {
     /// Run the scenario at most this often; each trial at most doubles the load

@@ -1,4 +1,4 @@
-//! `berth-loadtest storm`
+//! Defines the options of `berth-loadtest storm`.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,6 @@ use clap::{Args, ValueEnum};
 
 use super::ClusterArguments;
 
-/// See [`super::Command::Storm`].
 #[derive(Debug, Args)]
 pub struct StormArguments {
     #[command(flatten)]

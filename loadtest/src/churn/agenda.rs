@@ -1,23 +1,26 @@
-//! Merges the workloads' steps by time. It holds the next step of each workload, and the stop of each running pod.
+//! Merges the steps of all workloads in time order. It stores only each workload's next step, and
+//! the stop of each running pod.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::plan::Step;
 
-/// One workload's steps, in the order of their times. It need not end.
+/// An iterator over one workload's steps in time order. It may be infinite.
 type Workload<'a> = Box<dyn Iterator<Item = Entry> + 'a>;
 
 pub(super) struct Entry {
     pub(super) at: Duration,
     pub(super) step: Step,
-    /// When the pod stops that this step starts.
+    /// If this step starts a pod, the time at which that pod stops.
     pub(super) until: Option<Duration>,
 }
 
+/// The upcoming steps of a run. Iterating yields them in time order, up to the run's `length`.
 pub(super) struct Agenda<'a> {
     pub(super) length: Duration,
-    /// Steps of the same time keep the order in which they were added, so a pod stops before its successor starts.
+    /// The pending steps, keyed by time and insertion order. Steps with the same time keep that
+    /// order, so a pod stops before its replacement starts.
     pending: BTreeMap<(Duration, u64), (Entry, Option<Workload<'a>>)>,
     added: u64,
 }
@@ -49,7 +52,7 @@ impl<'a> Agenda<'a> {
         self.insert(Entry::new(at, step), None);
     }
 
-    /// Adds the stop of the pod that `start` starts, if it has one.
+    /// Schedules the stop of the pod that `start` starts, if the entry has a stop time.
     pub(super) fn add_stop(&mut self, start: &Entry) {
         if let Step::Start { replica, .. } = start.step
             && let Some(until) = start.until

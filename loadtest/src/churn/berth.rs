@@ -1,4 +1,5 @@
-//! Simulated pods on Berth's servers: the calls of a container runtime, and the facts of an operator.
+//! Simulates pods against Berth's servers. It sends the ADDs and DELs of a container runtime, and
+//! the pod reports of an operator.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -19,20 +20,25 @@ use crate::report::timeline::AddressStates;
 use crate::setup::{Prepared, failed};
 use crate::target::container_id;
 
-/// What the runtime gives a call. Longer than an election and a static address' two seconds.
+/// The deadline of each ADD or DEL, as a container runtime would set it. It is longer than a leader
+/// election plus the two seconds that a static address can take to move.
 const DEADLINE: Duration = Duration::from_secs(20);
-/// The servers refuse an ADD that has less than a second left.
+/// The least time that must be left of the deadline for a call to be sent. The servers refuse an
+/// ADD that has less than a second left.
 const LEAST_LEFT: Duration = Duration::from_secs(2);
 const DEADLINE_EXCEEDED: &str = "deadline exceeded";
-/// The servers' limit. Further calls wait here, where they take little memory.
+/// The servers' limit on concurrent calls per connection. Further calls wait on a semaphore, where
+/// they use little memory.
 const CALLS_PER_CONNECTION: usize = 512;
+/// The number of gRPC connections over which the calls are spread.
 const CONNECTIONS: usize = 8;
 
+/// A [`Driver`] that simulates pods by calling Berth's servers directly.
 pub(crate) struct BerthDriver {
     pub(crate) prepared: Prepared,
     pub(crate) book: RefCell<Book>,
     connections: Vec<(Client, Semaphore)>,
-    /// One for each subnet.
+    /// The number of pods with an address in each subnet, in the order of the subnets.
     occupancies: Vec<RefCell<Occupancy>>,
 }
 
@@ -46,7 +52,8 @@ impl BerthDriver {
         for _ in 0..CONNECTIONS {
             let client =
                 Client::new(options.clone()).map_err(|source| failed("connect", source))?;
-            // The first pods should not pay for the handshake.
+            // Make one call to establish the connection, so that the handshake does not add to the
+            // first pods' latency.
             let status = client
                 .within(DEADLINE)
                 .cluster_status(Default::default())
@@ -66,7 +73,7 @@ impl BerthDriver {
         })
     }
 
-    /// Bytes of an ADD, without HTTP/2's own.
+    /// Returns the encoded size of a typical ADD request in bytes, without HTTP/2 overhead.
     pub(crate) fn payload_bytes(&self) -> usize {
         let Prepared {
             run,
@@ -107,11 +114,12 @@ impl BerthDriver {
         let holder = &sandbox.container_id;
         self.prepared.report(|| sandbox.fact(false));
         let mut request = sandbox.allocate(&self.prepared.cluster);
-        // The ADD may overtake the fact.
+        // Send the pod's annotations with the ADD, because the ADD may reach the servers before the
+        // pod report does.
         request.annotations = sandbox.is_static.then(|| PodAnnotations {
             own: sandbox.annotations().collect(),
         });
-        // A signal may cancel the call.
+        // Mark the outcome as unknown before sending, because a signal may cancel the call.
         self.book.borrow_mut().unknown(holder);
         let given = client.allocate(request).await?.addresses;
         let mut book = self.book.borrow_mut();
@@ -142,7 +150,8 @@ impl Driver for BerthDriver {
 
     async fn stop(&self, pod: &Pod) -> Result<(), String> {
         self.occupancy(pod).borrow_mut().remove(pod.number);
-        // Even if the DEL is never sent, the removal of the node may free the address.
+        // Record the release before the call. Even if the DEL is never sent, removing the node may
+        // free the address.
         self.book
             .borrow_mut()
             .releasing(&container_id(self.prepared.run, pod.number));
@@ -171,7 +180,8 @@ impl Driver for BerthDriver {
     }
 }
 
-/// Of the run's subnets; of a dual-stack subnet, its fuller family.
+/// Returns the number of addresses in each state, for each of the run's subnets. For a dual-stack
+/// subnet, it uses the IP family with fewer addresses left.
 pub(crate) async fn address_states(prepared: &Prepared) -> AddressStates {
     let client = &prepared.client.within(DEADLINE);
     let asked = prepared.subnets.iter().map(|subnet| async move {

@@ -1,6 +1,8 @@
-//! Works out how many addresses a scenario needs if it goes on, without servers or a clock.
+//! Estimates how many addresses a scenario needs at its peak if it keeps running. It uses no
+//! servers and no real time.
 //!
-//! Single pods are too many to play for hours, so a formula counts them. The other workloads follow their plan.
+//! Pods that arrive individually (single pods) are too many to simulate for hours, so a formula
+//! counts them. The other workloads are simulated from their plan.
 
 mod dry_run;
 
@@ -10,14 +12,18 @@ use crate::scenario::{Churn, replay};
 use crate::setup::ranges;
 use dry_run::{Change, DryRun, Zone};
 
-/// The number of single pods has a Poisson distribution, and exceeds this margin for about 0.2 % of the time.
+/// The safety margin on the number of individually arriving pods, in standard deviations. That
+/// number has a Poisson distribution, and exceeds the margin about 0.2% of the time.
 const STANDARD_DEVIATIONS: f64 = 3.0;
-/// The formula's peak is sought at this many times during the stages.
+/// The number of points in time, across the scenario's rate stages, at which the formula is
+/// evaluated to find its peak.
 const STAGE_SAMPLES: u32 = 1_000;
 
+/// Estimates the scenario's peak use of each subnet and of the nodes.
 pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     let mut steady = churn.clone();
-    // A cluster's updates and bursts meet its standing pods, even if this run begins without them.
+    // Always include the pods that are already running in the steady state. In a real cluster,
+    // updates and bursts add to them, even if this run starts without them.
     steady.standing_pods = Some(true);
     let cooling_ms = match replay::cooling_ms(churn) {
         0 => churn.effective_cooling_ms(),
@@ -50,7 +56,8 @@ pub(crate) fn forecast(churn: &Churn) -> Result<Forecast, Error> {
     })
 }
 
-/// The scenario without single pods and static pods' moves, and long enough for its peak.
+/// Returns the scenario to simulate: without individually arriving pods or moves of static pods,
+/// and lengthened so that it reaches its peak.
 fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
     let mut scheduled = Churn {
         arrivals_per_second: 0.0,
@@ -63,10 +70,12 @@ fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
         set.moves_per_second = 0.0;
     }
     if scheduled.standing_count() > dry_run::STEPS_MAX as f64 / 4.0 {
-        // Earlier bursts would fill the memory before the limit of steps applies.
+        // Leave out the pods that would remain from earlier bursts. There are so many that they
+        // would fill the memory before the step limit takes effect.
         scheduled.standing_pods = None;
     }
-    // A replay ends with its history, and its length sets its speed.
+    // Do not lengthen a replay. It ends with its recorded history, and changing its length would
+    // change its speed.
     if churn.replay.is_none() {
         let starts = churn.schedules().into_iter().map(|(_, at, _)| at);
         let last_start = starts.fold(churn.stages_seconds(), u32::max);
@@ -76,7 +85,8 @@ fn scheduled_workloads(churn: &Churn, cooling_seconds: f64) -> Churn {
     scheduled
 }
 
-/// The time within which repeated workloads coincide, each rollout ends, and drains reach all nodes.
+/// Returns a time that is long enough for the repeating workloads to coincide, for each rollout to
+/// finish, and for the drains to reach all nodes.
 fn cycle_seconds(churn: &Churn) -> f64 {
     let periods: Vec<u64> = churn
         .schedules()
@@ -107,7 +117,8 @@ fn cycle_seconds(churn: &Churn) -> f64 {
         .fold((repetitions.unwrap_or(60) * longest) as f64, f64::max)
 }
 
-/// Zones with equally many nodes differ only by chance, so each gets their highest peak. A replay has its recorded zones.
+/// Returns each zone's peak address use. Zones with the same number of nodes differ only by chance,
+/// so they all get the highest peak among them. A replay keeps the peaks of its recorded zones.
 fn zone_peaks(churn: &Churn, zones: &[Zone], cooling_seconds: f64) -> Vec<u64> {
     let peaks: Vec<u64> = zones
         .iter()
@@ -126,7 +137,8 @@ fn zone_peaks(churn: &Churn, zones: &[Zone], cooling_seconds: f64) -> Vec<u64> {
     zones.iter().map(highest).collect()
 }
 
-/// The most addresses in use at once, by these changes and this share of the single pods.
+/// Returns the most addresses in use at one time, given the simulated `changes` plus `share` of the
+/// individually arriving pods.
 fn peak(churn: &Churn, changes: &[Change], share: f64, cooling_seconds: f64) -> u64 {
     let linger_seconds = churn.termination_seconds + cooling_seconds;
     let single_pods = |at_seconds| {

@@ -1,4 +1,5 @@
-//! When what happens. Steps are drawn from the seed as they come due, and no answer changes them.
+//! Generates the timed steps of a churn scenario. Steps are drawn lazily from the random seed, and
+//! do not depend on the servers' answers.
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -18,25 +19,26 @@ pub(super) enum Kind {
     Static,
 }
 
-/// A place in a workload, which one pod after another fills.
+/// A position in a workload, which is filled by one pod after another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Replica {
     pub(super) kind: Kind,
     pub(super) index: u64,
 }
 
-/// Nodes are wishes: the scheduler takes the next one that has room.
+/// One action of a churn scenario. A step's node is only a preference: the scheduler uses the next
+/// node that has room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Start {
         replica: Replica,
         node: usize,
     },
-    /// The pod has terminated, and releases its address.
+    /// The replica's pod has terminated, and releases its address.
     Stop {
         replica: Replica,
     },
-    /// A static pod is deleted, and created on another node in the zone of `home`.
+    /// A static pod is deleted, and recreated on another node in the same zone as the node `home`.
     Move {
         replica: Replica,
         home: usize,
@@ -53,17 +55,18 @@ pub(super) enum Step {
     },
 }
 
+/// The initial pods and the timed steps of a churn scenario.
 pub(super) struct Plan<'a> {
-    /// These pods start on these nodes before the clock does.
+    /// The pods that are started before the timed steps begin, each with its node.
     pub(super) initial: Vec<(Replica, usize)>,
     pub(super) steps: Agenda<'a>,
     churn: &'a Churn,
-    /// Seeds each workload's own random numbers.
+    /// The generator that provides a separate random seed for each workload.
     seeds: Random,
     replicas: Replicas,
 }
 
-/// The next index of each kind, shared by all workloads.
+/// The next free replica index for each `Kind`, shared by all workloads.
 #[derive(Clone, Default)]
 struct Replicas(Rc<[Cell<u64>; 3]>);
 
@@ -86,7 +89,8 @@ impl<'a> Plan<'a> {
                 plan.add_copy(replay, copy, Rc::clone(&zones));
             }
         }
-        // Standing pods come last, so that they change no other workload's random numbers.
+        // Add the pods that are already running in the steady state last, so that they do not
+        // change the other workloads' random seeds.
         plan.add_standing_pods();
         plan
     }
@@ -97,7 +101,9 @@ impl<'a> Plan<'a> {
         let mean = Duration::from_secs_f64(churn.stay_seconds_mean);
         let termination = Duration::from_secs_f64(churn.termination_seconds);
         for _ in 0..churn.standing_single_pods() {
-            // A pod is either partway through its termination, or running. The rest of an exponential stay is like a new stay.
+            // Draw the pod's remaining lifetime. It is either partway through its termination, or
+            // still running. In the second case, the rest of an exponentially distributed lifetime
+            // has the same distribution as a new one.
             let mut left = (termination + mean).mul_f64(random.share());
             if left > termination {
                 left = termination + random.exponential(mean);
@@ -199,7 +205,8 @@ impl<'a> Plan<'a> {
             .add_workload(times.map(move |at| Entry::new(seconds(at), step.clone())));
     }
 
-    /// Adds the history's pods once, on the next nodes. The last copy may be a fraction.
+    /// Adds one copy of the replayed history's pods, on the next group of nodes. The last copy may
+    /// include only a fraction of the pods.
     fn add_copy(&mut self, replay: &'a Replay, copy: usize, zones: Rc<[usize]>) {
         let churn = self.churn;
         let trace = &*replay.trace;
@@ -265,7 +272,8 @@ impl<'a> Plan<'a> {
 }
 
 impl Replica {
-    /// Spreads the pods of a drained node over the others.
+    /// Returns a pseudo-random node offset, which spreads the pods of a drained node over the other
+    /// nodes.
     pub(super) fn eviction_offset(self, node: usize) -> usize {
         (mix(self.index << 32 | node as u64) >> 40) as usize
     }
@@ -285,7 +293,8 @@ fn seconds(seconds: u32) -> Duration {
     Duration::from_secs(seconds.into())
 }
 
-/// The number of single pods that arrive during the run. They take the plan's first seed.
+/// Returns the exact number of pods that arrive individually during the run. It reproduces the
+/// plan's random sequence, which uses the first seed for these arrivals.
 pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
     let random = Random::new(Random::new(churn.seed).number());
     single_arrivals(random, churn)
@@ -293,7 +302,8 @@ pub(crate) fn drawn_arrivals(churn: &Churn) -> u64 {
         .count() as u64
 }
 
-/// The times at which single pods arrive. Stages stretch a process of one arrival a second to their changing rate.
+/// Returns the arrival times of the individually arriving pods. With stages, a process of one
+/// arrival per second is rescaled in time to follow the changing rate.
 fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Duration> + '_> {
     if churn.stages.is_empty() {
         return Box::new(arrivals(random, churn.arrivals_per_second));
@@ -303,7 +313,7 @@ fn single_arrivals(random: Random, churn: &Churn) -> Box<dyn Iterator<Item = Dur
     Box::new(times.map(Duration::from_secs_f64))
 }
 
-/// A Poisson process.
+/// Returns the arrival times of a Poisson process with the given rate.
 fn arrivals(mut random: Random, per_second: f64) -> impl Iterator<Item = Duration> {
     let mean = (per_second >= 1e-12).then(|| Duration::from_secs_f64(1.0 / per_second));
     let mut at = Duration::ZERO;

@@ -1,4 +1,5 @@
-//! Follows a plan as the player would on servers that never refuse, and notes when pods come and go.
+//! Simulates a plan without servers, assuming that every request succeeds, and records when pods
+//! start and stop.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -9,21 +10,22 @@ use crate::churn::plan::{Kind, Plan, Replica, Step};
 use crate::churn::scheduler::Scheduler;
 use crate::scenario::Churn;
 
-/// The assumed time for the ADDs and DELs of one batch of a rollout.
+/// The assumed duration of the ADDs and DELs in one batch of a rollout.
 pub(super) const BATCH_CALLS: Duration = Duration::from_millis(10);
-/// This limit keeps a forecast within about a second.
+/// The most steps to simulate. This limit keeps a forecast within about one second.
 pub(super) const STEPS_MAX: usize = 2_000_000;
 
 #[derive(Clone, Copy)]
 pub(super) struct Change {
     pub(super) at_seconds: f64,
-    /// The number is negative if pods release their addresses.
+    /// The change in the number of pods that hold an address. It is negative when pods release
+    /// their addresses.
     pub(super) pods: f64,
 }
 
 #[derive(Clone, Default)]
 pub(super) struct Zone {
-    /// The zone's share of the nodes, and so of the single pods.
+    /// The zone's share of the nodes, which is also its share of the individually arriving pods.
     pub(super) share: f64,
     pub(super) changes: Vec<Change>,
 }
@@ -34,7 +36,7 @@ pub(super) struct DryRun<'a> {
     node_zones: Vec<usize>,
     scheduler: Scheduler,
     pods: HashMap<Replica, Pod>,
-    /// The drained nodes, each with the time at which it opens again.
+    /// The drained nodes, each with the time at which it is uncordoned.
     cordoned: Vec<(usize, Duration)>,
     termination: Duration,
     steps: usize,
@@ -62,7 +64,8 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// Returns the second at which it stopped, if the plan was too long.
+    /// Simulates the workloads. If that exceeds `STEPS_MAX`, it stops early and returns the
+    /// simulated second that it had reached.
     pub(super) fn play(&mut self, workloads: &Churn) -> Option<u64> {
         let mut plan = Plan::new(workloads);
         for (replica, node) in plan.initial {
@@ -147,7 +150,8 @@ impl<'a> DryRun<'a> {
         }
     }
 
-    /// A static pod never stops here, because its claim holds the address.
+    /// Stops the replica's pod at `at`. Static pods are ignored, because their claim keeps the
+    /// address in use.
     fn stop(&mut self, replica: Replica, at: Duration) {
         if replica.kind != Kind::Static
             && let Some(pod) = self.pods.remove(&replica)

@@ -1,11 +1,13 @@
-//! What must be written to Kubernetes before Berth runs again. Pure.
+//! Lists the Kubernetes API writes that must succeed for Berth to start again. This module does no
+//! I/O.
 
 use std::collections::BTreeMap;
 
 pub type Labels = BTreeMap<String, String>;
 
 pub const NAMESPACE_LABEL: &str = "kubernetes.io/metadata.name";
-/// The writes of a start on new nodes, with a rebuild: who makes them, their operations, and their resources.
+/// The API writes needed to start Berth on new nodes and rebuild its cluster. Each entry has the
+/// author, the operations and the resources.
 const WRITES: [[&str; 3]; 11] = [
     ["controller", "CREATE", "pods persistentvolumeclaims"],
     ["scheduler", "CREATE", "pods/binding"],
@@ -20,36 +22,37 @@ const WRITES: [[&str; 3]; 11] = [
     ["operator", "UPDATE", "pods statefulsets/scale"],
 ];
 
-/// Berth's objects, as a webhook's selectors see them.
+/// The namespace and labels of Berth's installation, against which a webhook's selectors are
+/// matched.
 pub struct Installation {
     pub namespace: String,
     pub namespace_labels: Labels,
-    /// The agents, the operator and the servers.
+    /// The workloads of the agents, the operator and the servers.
     pub workloads: [Workload; 3],
 }
 
 pub struct Workload {
     pub resource: &'static str,
-    /// The controller that creates its pods.
+    /// The name of the Kubernetes controller that creates this workload's pods.
     controller: &'static str,
-    /// Its pods' labels.
+    /// The labels of this workload's pods.
     pub labels: Labels,
 }
 
-/// One request to the API server.
+/// One write request to the API server, with the attributes that a webhook can match on.
 pub struct Write {
     pub operation: &'static str,
     pub group: &'static str,
     pub resource: &'static str,
     pub subresource: &'static str,
-    /// Empty if the object has none.
+    /// The object's namespace. Empty for a cluster-scoped object.
     pub namespace: String,
     pub labels: Labels,
     pub user: String,
 }
 
 impl Installation {
-    /// With the labels that every installation has.
+    /// Describes an installation in `namespace`, with only the labels that every installation has.
     pub fn new(namespace: &str) -> Self {
         let workload = |component: &str, resource, controller| Workload {
             resource,
@@ -70,7 +73,8 @@ impl Installation {
         }
     }
 
-    /// Each write appears once for each workload, whose pods have labels of their own.
+    /// Returns all API writes needed to start Berth. Each write appears once per workload, because
+    /// the workloads' pods have different labels.
     pub fn writes(&self) -> Vec<Write> {
         let mut all = Vec::new();
         for [author, operations, resources] in WRITES {
@@ -124,7 +128,7 @@ impl Installation {
 }
 
 impl Write {
-    /// The groups that Kubernetes gives the user.
+    /// Returns the groups that Kubernetes assigns to the request's user.
     pub fn groups(&self) -> Vec<String> {
         let mut groups = vec!["system:authenticated".to_owned()];
         match Vec::from_iter(self.user.split(':'))[..] {
