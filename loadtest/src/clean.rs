@@ -1,4 +1,5 @@
-//! `clean`: removes what ended runs have left on a cluster.
+//! Implements `berth-loadtest clean`, which removes the objects that finished runs have left on a
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +10,14 @@ use crate::Error;
 use crate::cluster::inventory::{self, Inventory};
 use crate::cluster::{Cluster, confirm, names, removal};
 
-/// A run needs a moment to find a new leader, so it counts as ended only after so many looks.
+/// How many times to check that a run is not active before treating it as ended. A live run needs a
+/// moment to reconnect after a leader change.
 const LOOKS: usize = 12;
+/// The pause between two checks for active runs.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// `tell` gets a line for each run that is found.
+/// Removes the subnets, nodes and claims of all runs that have ended. `tell` is called with one
+/// line of output for each run that is found.
 pub fn clean(cluster: &Cluster, is_dry_run: bool, tell: impl Fn(&str)) -> Result<(), Error> {
     cluster.run(async {
         let client = cluster.client()?;
@@ -41,7 +45,8 @@ pub fn clean(cluster: &Cluster, is_dry_run: bool, tell: impl Fn(&str)) -> Result
     })
 }
 
-/// Why the user must decide.
+/// Returns the reason why the user must confirm the removal of this run's objects, or `None` if it
+/// is clearly safe.
 fn doubt(found: &Inventory, prefix: &str) -> Option<&'static str> {
     if found.status.is_none() {
         return Some("These servers are too old to say whether that run is still going.");

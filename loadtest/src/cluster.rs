@@ -1,4 +1,5 @@
-//! The servers under test, and the promise that a run removes what it made there.
+//! Represents the servers under test, and ensures that a run removes the objects that it created on
+//! them.
 
 pub(crate) mod inventory;
 pub mod local;
@@ -20,17 +21,19 @@ use crate::processes::Watched;
 use local::LocalServers;
 use presence::Presence;
 
-/// Of each call outside the load. It outlasts an election.
+/// The deadline of each call that is not part of the measured load. It is longer than a leader
+/// election.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// How to reach the servers. Local servers end with the last clone.
+/// The connection settings for the servers under test. Servers that were started locally stop when
+/// the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     options: Options,
     local: Option<Arc<LocalServers>>,
-    /// The user has given `--yes`.
+    /// True if the user passed `--yes`, so that no confirmation is asked for.
     pub(crate) yes: bool,
-    /// One more line for the plan.
+    /// An extra warning to show with the plan that the user confirms.
     pub(crate) warning: Option<String>,
     state: Arc<Mutex<State>>,
 }
@@ -38,13 +41,14 @@ pub struct Cluster {
 #[derive(Debug, Default)]
 struct State {
     is_confirmed: bool,
-    /// The prefixes of the names that this run is to remove.
+    /// The name prefixes of the objects that must be removed when this run ends.
     temporary: Vec<String>,
     presences: Vec<Presence>,
 }
 
 impl Cluster {
-    /// With `yes`, a shared cluster is used without a question.
+    /// Creates a handle for existing servers. If `yes` is true, a cluster that others also use is
+    /// tested without asking for confirmation.
     pub fn new(options: Options, yes: bool) -> Self {
         Self {
             options,
@@ -55,12 +59,13 @@ impl Cluster {
         }
     }
 
-    /// Servers without certificates.
+    /// Creates a handle for existing servers that do not use TLS.
     pub fn at(endpoints: impl IntoIterator<Item = impl Into<String>>) -> Self {
         Self::new(Options::endpoints(endpoints), false)
     }
 
-    /// Starts so many servers on this machine. The running program must serve [`local::VERB`].
+    /// Starts `count` servers on this machine. The current executable is run as their supervisor,
+    /// so it must implement the hidden command [`local::VERB`].
     pub fn local(count: u8) -> Result<Self, Error> {
         let servers = LocalServers::start(count)?;
         let mut cluster = Self::at(servers.processes.iter().map(|(endpoint, _)| endpoint));
@@ -68,12 +73,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// For a client of one's own.
+    /// Returns the connection options, so that the caller can create its own client.
     pub fn options(&self) -> Options {
         self.options.clone()
     }
 
-    /// The local servers' processes, in the order of their endpoints; empty for any other cluster.
+    /// Returns the processes of the locally started servers, in the order of their endpoints. Empty
+    /// if the servers were not started locally.
     pub fn servers(&self) -> Vec<Watched> {
         let all = self.local.iter().flat_map(|local| &local.processes);
         let watched = all.zip(1..).map(|((_, id), number)| Watched {
@@ -83,12 +89,14 @@ impl Cluster {
         watched.collect()
     }
 
-    /// Runs `work` on this thread until it ends or a signal comes, and then removes what it has prepared.
+    /// Runs `work` on this thread until it ends or a signal arrives, and then removes the temporary
+    /// objects that it created.
     pub fn run<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         self.finish(block_on(async { cancellable(work).await? }))
     }
 
-    /// Removes what has been prepared so far, and passes the outcome on.
+    /// Removes the temporary objects that the run has created so far. Returns `outcome`, unless the
+    /// removal fails.
     pub(crate) fn finish<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
         let cleaned = berth_client::block_on(self.clean_up())?;
         self.state().presences.clear();
@@ -122,7 +130,7 @@ impl Cluster {
         cluster
     }
 
-    /// A new client, whose connections belong to the runtime that first uses it.
+    /// Creates a new client. Its connections are tied to the tokio runtime that first uses it.
     pub(crate) fn client(&self) -> Result<Client, Error> {
         let options = Options {
             deadline: PATIENCE,
@@ -131,7 +139,8 @@ impl Cluster {
         Client::new(options).map_err(|source| failed("connect", source))
     }
 
-    /// Only the first plan is shown: it covers all trials of a search.
+    /// Shows the plan and asks the user to confirm it. Only the first call asks, because that plan
+    /// covers all trials of a search.
     pub(crate) async fn confirm(&self, plan: &str) -> Result<(), Error> {
         if !self.state().is_confirmed {
             confirm(plan, self.yes).await?;
@@ -140,14 +149,16 @@ impl Cluster {
         Ok(())
     }
 
-    /// Keeps `clean` from the names with this prefix until [`Self::finish`] ends.
+    /// Marks the run with this name prefix as active until [`Self::finish`] returns, so that
+    /// `berth-loadtest clean` does not remove its objects.
     pub(crate) async fn announce(&self, prefix: &str) -> Result<(), Error> {
         let presence = Presence::start(self.client()?, names::presence(prefix)).await?;
         self.state().presences.push(presence);
         Ok(())
     }
 
-    /// Call this before anything with the prefix is made.
+    /// Registers the objects with this name prefix for removal at the end of the run. Call this
+    /// before creating any of them.
     pub(crate) fn remove_afterwards(&self, prefix: &str) {
         self.state().temporary.push(prefix.to_owned());
     }
@@ -157,12 +168,14 @@ impl Cluster {
     }
 }
 
-/// For work that handles signals itself; [`Cluster::finish`] must follow. All tasks end here, so that no load runs beside the clean-up.
+/// Runs `work`, which must handle signals itself. Call [`Cluster::finish`] afterwards. All spawned
+/// tasks are dropped on return, so no load continues during the clean-up.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     berth_client::block_on(LocalSet::new().run_until(Box::pin(work)))?
 }
 
-/// Shows the plan. Without `yes` it asks at the terminal, and refuses if there is none.
+/// Prints the plan and, unless `yes` is set, asks for confirmation at the terminal. Returns an
+/// error if the user declines or there is no terminal.
 pub async fn confirm(plan: &str, yes: bool) -> Result<(), Error> {
     note(plan);
     if yes {
@@ -171,7 +184,8 @@ pub async fn confirm(plan: &str, yes: bool) -> Result<(), Error> {
     if std::io::stdin().is_terminal() {
         note("Continue? [y/N]");
         let (sender, answer) = tokio::sync::oneshot::channel();
-        // Not a blocking task: the runtime would wait for it after Ctrl-C.
+        // Read stdin on a plain thread. The runtime would wait for a blocking task even after
+        // Ctrl-C.
         std::thread::spawn(move || drop(sender.send(std::io::stdin().lines().next())));
         let answer = tokio::select! {
             () = interrupted() => return Err(Error::Interrupted),

@@ -1,56 +1,56 @@
-//! Why a load could not be run. What went wrong inside a run is counted, not an error.
+//! Defines the errors that prevent a load test from running. Failed requests during a run are
+//! counted in the report instead.
 
 use std::path::PathBuf;
 
-/// Why a load could not be run.
+/// The reason why a load test could not be run.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file cannot be read or written.
+    /// A file could not be read or written.
     #[error("{path}: {source}")]
     File {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// The scenario does not say what a scenario must.
+    /// The scenario is invalid or incomplete.
     #[error("{scenario}: {reason}")]
     Scenario {
-        /// The file, or the name of one that is built in.
+        /// The scenario's file path, or its name if it is built in.
         scenario: String,
         reason: String,
     },
-    /// The system under test could not be prepared.
+    /// A call to Berth's servers outside the measured load failed.
     #[error("cannot {what}: {source}")]
     Berth {
-        /// What was tried: "create vSwitch load-0".
+        /// The action that failed, such as "create vSwitch load-0".
         what: String,
         source: berth_client::Error,
     },
     /// The system under test could not be reached.
     #[error("cannot run the test against {endpoints}: {reason}")]
     Unreachable {
-        /// Those that were tried.
+        /// The endpoints that were tried.
         endpoints: String,
         reason: String,
     },
-    /// A process to watch is gone, or is not ours to see.
+    /// A watched process has exited, or the tester is not allowed to read its statistics.
     #[error("cannot read the CPU and memory use of process {name} ({id}): {source}")]
     Process {
-        /// As it was named.
+        /// The name that the process was given, for example with `--watch`.
         name: String,
-        /// Its process id.
         id: u32,
         source: std::io::Error,
     },
-    /// The contexts or the saved certificate cannot be used.
+    /// The berthctl context or its saved certificate could not be used.
     #[error(transparent)]
     Context(#[from] berth_context::Error),
-    /// The command will not go on; the text says why, and what to do.
+    /// The command refuses to continue. The message explains why, and what to do.
     #[error("{0}")]
     Refused(String),
-    /// By Ctrl-C or another signal.
+    /// The run was interrupted by Ctrl-C or another signal.
     #[error("interrupted")]
     Interrupted,
-    /// Nothing can run.
+    /// The async runtime could not be started, or another I/O operation failed.
     #[error("cannot start the async runtime: {0}")]
     Runtime(#[from] std::io::Error),
 }

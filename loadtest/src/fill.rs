@@ -1,4 +1,5 @@
-//! Many live allocations, made as fast as the system makes them, and left there: what a restart has to bring back.
+//! Implements `berth-loadtest fill`, which creates many allocations as fast as possible and leaves
+//! them in place. They can then be used to measure a server's restart.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,9 +13,10 @@ use crate::setup::{self, Keep, Wanted};
 use crate::target::BerthAdd;
 use crate::{Cluster, Error};
 
-/// Pods of one node: what an ecs.g7.4xlarge has room for.
+/// The number of pods per simulated node, which is about what an Alibaba Cloud ecs.g7.4xlarge
+/// instance can hold.
 const PER_NODE: u64 = 200;
-/// Four zones with a million addresses each.
+/// The subnets to fill: one for each of four zones, with about a million addresses each.
 const CIDRS: [&str; 4] = [
     "10.0.0.0/12",
     "10.16.0.0/12",
@@ -22,33 +24,34 @@ const CIDRS: [&str; 4] = [
     "10.48.0.0/12",
 ];
 
-/// What is to be filled.
+/// The settings for filling a cluster with allocations.
 #[derive(Clone, Debug)]
 pub struct Fill {
     pub cluster: Cluster,
-    /// ADDs in all.
+    /// The total number of ADDs to send.
     pub allocations: u64,
-    /// ADDs under way.
+    /// The number of concurrent ADDs.
     pub in_flight: u32,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Filled {
-    /// ADDs answered with an address.
+    /// The number of ADDs that succeeded.
     pub allocations: u64,
-    /// Pods are spread over so many.
+    /// The number of simulated nodes that the pods were spread over.
     pub nodes: u32,
-    /// From the first ADD to the last answer.
+    /// The time from the first ADD until the last answer.
     pub seconds: f64,
-    /// ADDs per second.
+    /// The number of successful ADDs per second.
     pub per_second: f64,
-    /// By reason.
+    /// The number of failed ADDs for each reason.
     pub failed: BTreeMap<String, u64>,
-    /// Addresses that were given twice. Must be 0.
+    /// The number of addresses that were assigned twice. Must be 0.
     pub duplicates: u64,
 }
 
-/// Makes the vSwitches and nodes, and then sends ADD after ADD, each answered after its commit.
+/// Creates the vSwitches and nodes, and then sends the ADDs. The servers answer each ADD only after
+/// committing it.
 pub fn fill(fill: &Fill) -> Result<Filled, Error> {
     fill.cluster.run(filled(fill))
 }
@@ -87,7 +90,7 @@ async fn filled(fill: &Fill) -> Result<Filled, Error> {
 // === impl Filled ===
 
 impl Filled {
-    /// Whether every ADD was answered, each with an address of its own.
+    /// Returns true if every ADD succeeded and no address was assigned twice.
     pub fn holds(&self) -> bool {
         self.failed.is_empty() && self.duplicates == 0
     }

@@ -1,6 +1,8 @@
-//! How long callers wait while the leader changes: by request, or because it was killed.
+//! Measures how long clients wait while the leader changes, either by a requested transfer or
+//! because it was killed.
 //!
-//! A few callers send ADD after ADD, as agents do, and repeat within their deadline. Nobody measures the cluster itself.
+//! A few clients send one ADD after another, as agents do, and retry within their deadline. Only
+//! the clients' waiting time is measured, not the election itself.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,31 +21,38 @@ use crate::setup::{self, Keep, Prepared, Wanted, failed};
 use crate::target;
 use crate::{Cluster, Error};
 
-/// Each has one ADD under way: the wait of one caller does not hide another's.
+/// The number of concurrent clients. Each has one ADD in flight, so that one client's wait does not
+/// hide another's.
 const CALLERS: usize = 4;
-/// Between two ADDs of a caller: the error of what is measured.
+/// The pause between two ADDs of one client. It limits the resolution of the measurement.
 const PAUSE: Duration = Duration::from_millis(2);
-/// What a runtime gives an ADD; callers repeat within it.
+/// The deadline of each ADD, as a container runtime would set it. Clients retry until it expires.
 const DEADLINE: Duration = Duration::from_secs(15);
-/// Answers that were on their way when the leader was killed arrive in this time. No election is so short.
+/// The time after killing the leader during which answers are ignored, because the old leader may
+/// have sent them. No election finishes this quickly.
 const ON_THE_WAY: Duration = Duration::from_millis(5);
-/// ADDs that began so long after a hand-over was answered do not suffer from it any more.
+/// How long after a completed leadership transfer ADDs are still included in its measurement. Later
+/// ADDs are no longer affected by it.
 const AFTER: Duration = Duration::from_millis(500);
-/// Between two cycles, so that each begins in a calm cluster.
+/// The pause before each leader change, so that it starts in a settled cluster.
 const CALM: Duration = Duration::from_millis(500);
-/// A cluster that has not all its members back in this time is broken.
+/// How long to wait for all servers to be back, or for an ADD to succeed after a kill. A cluster
+/// that takes longer is considered broken.
 const WHOLE_WITHIN: Duration = Duration::from_secs(60);
+/// How often the leader is asked whether all servers are back.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// For the plan: two seconds of ADDs, and their DELs.
+/// The estimated number of calls per leader change, for the plan that the user confirms. It covers
+/// two seconds of ADDs and their DELs.
 const CALLS_PER_CYCLE: u64 = 8_000;
 const CIDR: &str = "10.0.0.0/12";
 
-/// How the leader changes.
+/// The method by which the leader is changed.
 #[derive(Clone, Debug)]
 pub enum Way {
-    /// It is asked to hand over.
+    /// The leader is asked to transfer its leadership.
     Asked,
-    /// SIGKILL to the process that serves the leading endpoint.
+    /// The leader's process is killed with SIGKILL. The map gives the process id for each server's
+    /// endpoint.
     Killed(BTreeMap<String, i32>),
 }
 
@@ -51,39 +60,42 @@ pub enum Way {
 pub struct HandOver {
     pub cluster: Cluster,
     pub way: Way,
-    /// How often.
+    /// The number of leader changes.
     pub cycles: u32,
 }
 
-/// One change of the leader.
+/// The measurements for one change of the leader.
 #[derive(Clone, Debug, Serialize)]
 pub struct Cycle {
-    /// Who led before.
+    /// The endpoint of the previous leader.
     pub from: String,
-    /// Killed: from the signal to the next ADD that succeeded. Asked: the slowest ADD around it.
+    /// How long clients waited. After a kill, this is the time from the signal to the next
+    /// successful ADD. For a transfer, it is the latency of the slowest ADD around it.
     pub wait_ms: f64,
-    /// Asked: from the question to the answer that another leads.
+    /// For a transfer, the time from the request until the answer that another server leads.
     pub answered_ms: Option<f64>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct HandedOver {
-    /// "asked" or "killed".
+    /// The method of the leader change, either "asked" or "killed".
     pub way: &'static str,
-    /// In order.
+    /// The measurements for each leader change, in order.
     pub cycles: Vec<Cycle>,
-    /// ADDs answered with an address.
+    /// The number of ADDs that succeeded.
     pub allocations: u64,
-    /// ADDs that did not succeed within their deadline, by what they were told last. Must be none.
+    /// The number of ADDs that did not succeed within their deadline, keyed by their last error.
+    /// Must be empty.
     pub failed: BTreeMap<String, u64>,
-    /// Addresses that were given twice. Must be 0.
+    /// The number of addresses that were assigned twice. Must be 0.
     pub duplicates: u64,
 }
 
-/// What the callers saw.
+/// The results of all clients' ADDs.
 #[derive(Default)]
 struct Seen {
-    /// When each ADD that succeeded was sent first, and when it was answered; in the order of the answers.
+    /// The time at which each successful ADD was first sent and the time at which it was answered,
+    /// in the order of the answers.
     succeeded: Vec<(Instant, Instant)>,
     failed: BTreeMap<String, u64>,
     book: Book,
@@ -96,7 +108,8 @@ struct Callers {
     next: Rc<Cell<u64>>,
 }
 
-/// Waits until all members are there, then changes the leader again and again.
+/// Changes the leader `plan.cycles` times under load, and measures the clients' waits. Before each
+/// change, it waits until all servers are back.
 pub fn measure(plan: &HandOver) -> Result<HandedOver, Error> {
     plan.cluster.run(measured(plan))
 }
@@ -178,7 +191,7 @@ impl Seen {
 // === impl Callers ===
 
 impl Callers {
-    /// One caller, until it is aborted.
+    /// Runs one client, which sends ADDs until its task is aborted.
     async fn call(self) {
         let client = self.prepared.client.within(DEADLINE);
         loop {
@@ -192,7 +205,8 @@ impl Callers {
         }
     }
 
-    /// The leader's endpoint, once it has heard of every member and all have what it has.
+    /// Waits until all servers are in contact with the leader and have caught up with its log, and
+    /// returns the leader's endpoint.
     async fn whole(&self) -> Result<String, Error> {
         let Prepared {
             client,
@@ -267,13 +281,14 @@ fn is_whole(status: &ClusterStatusResponse, members: usize) -> bool {
     status.members.len() == members && status.members.iter().all(is_there)
 }
 
-/// When the first ADD was answered after that.
+/// Returns the time of the first successful answer after `at`.
 fn first_after(succeeded: &[(Instant, Instant)], at: Instant) -> Option<Instant> {
     let answered = succeeded.iter().map(|(_, answered)| *answered);
     answered.filter(|answered| *answered > at).min()
 }
 
-/// Of all ADDs that were under way between these.
+/// Returns the highest latency among the ADDs that were in flight at some time between `from` and
+/// `until`.
 fn slowest_between(succeeded: &[(Instant, Instant)], from: Instant, until: Instant) -> Duration {
     let under_way = |(begun, answered): &&(Instant, Instant)| *answered >= from && *begun <= until;
     let took = succeeded.iter().filter(under_way);
@@ -289,7 +304,7 @@ fn milliseconds(time: Duration) -> f64 {
 // === impl HandedOver ===
 
 impl HandedOver {
-    /// Whether no ADD failed and no address was given twice.
+    /// Returns true if at least one ADD succeeded, none failed, and no address was assigned twice.
     pub fn holds(&self) -> bool {
         self.failed.is_empty() && self.duplicates == 0 && self.allocations > 0
     }

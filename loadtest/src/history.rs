@@ -1,4 +1,5 @@
-//! Questions to a long history: how long they take, and what they cost the pods.
+//! Measures queries against a long ledger history: how long they take, and how much they slow down
+//! concurrent ADDs.
 
 mod enrich;
 mod queries;
@@ -25,36 +26,41 @@ use enrich::Log;
 use queries::Asker;
 use week::{SUBNETS, Week};
 
+/// The number of concurrent DELs that release the pods after a round of ADDs.
 const IN_FLIGHT: u32 = 512;
 const ROUND: Length = Length {
     warm_up: Duration::from_millis(500),
     measured: Duration::from_secs(3),
 };
-/// Of ADDs beside `berthctl enrich`. Much longer ones would fill the subnets.
+/// The longest round of ADDs while `berthctl enrich` is running. Much longer rounds would fill the
+/// subnets.
 const LONGEST_ROUND: Duration = Duration::from_secs(20);
-/// How many clients ask beside the ADDs, and their pause between two questions in ms.
+/// The query loads under which ADD latency is measured. Each entry has a name, the number of
+/// querying clients, and their mean pause between two queries in milliseconds.
 const BESIDE: [(&str, u64, u64); 3] = [
     ("ADD alone", 0, 0),
     ("ADD beside 8 clients, 10 questions/s each", 8, 100),
     ("ADD beside 8 clients without a pause", 8, 0),
 ];
 
-/// What was measured.
+/// The results of the history benchmark.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// In the history.
+    /// The number of events in the history.
     pub events: u64,
-    /// Until the server has indexed the whole history.
+    /// The time until the server had indexed the whole history.
     pub index_seconds: f64,
-    /// About the oldest moment, on CLOCK_MONOTONIC, which all processes of a machine share.
+    /// The time at which each kind of query about the oldest moment was first answered. The times
+    /// are on CLOCK_MONOTONIC, which all processes on a machine share.
     pub first_answers_at_ns: BTreeMap<&'static str, u64>,
     pub enrich: Option<Enriched>,
-    /// By kind of request.
+    /// The latency of each kind of request.
     pub latencies: BTreeMap<&'static str, Latency>,
 }
 
-/// Asks a server whose history of so many events `berth-long-history` has written.
-/// With `berthctl`, it also enriches a log that has a line for every ten events.
+/// Runs the history benchmark against a server whose history of `events` events was written by
+/// `berth-long-history`. If `berthctl` is given, it also measures `berthctl enrich` on a log with
+/// one line for every ten events.
 pub fn measure(
     cluster: &Cluster,
     events: u64,
@@ -66,7 +72,9 @@ pub fn measure(
         let client = cluster.client()?;
         let week = Week::read(&client, events).await?;
         let begun = Instant::now();
-        // Registering the nodes must not delay these answers, and the refusal of a shared cluster says more than their failure.
+        // Query before registering the nodes, so that the registration does not delay these
+        // answers. Check the result only afterwards, because `prepare` gives a clearer error on a
+        // cluster that others use.
         let first_answers = week.first_answers(&client).await;
         let prepared = Arc::new(prepare(cluster, week).await?);
         let first_answers_at_ns = first_answers?;
@@ -100,7 +108,8 @@ pub fn measure(
                 rounds.entry("ADD beside enrich").or_default().push(busy);
             }
         }
-        // The map in the browser comes next, and no scrape has kept the index up with these ADDs.
+        // Wait until the index includes these ADDs. The address map is measured in a browser next,
+        // and no metrics scrape has updated the index meanwhile.
         week::wait_for_index(&client).await?;
         for (name, mut all) in rounds {
             all.sort_by_key(|round| round.p99_us);
@@ -117,7 +126,7 @@ pub fn measure(
 }
 
 impl Report {
-    /// Whether the log got the right names.
+    /// Returns true unless `berthctl enrich` added a wrong pod name to the log.
     pub fn holds(&self) -> bool {
         self.enrich.iter().all(|enrich| enrich.fault.is_none())
     }
@@ -170,7 +179,7 @@ fn checked(measured: Measured) -> Result<Latency, Error> {
     }
 }
 
-/// Each step starts a pod, or ends it.
+/// A load target that sends one ADD per step, or one DEL per step if `adds` is false.
 #[derive(Clone)]
 struct Pods {
     prepared: Arc<Prepared>,
@@ -205,7 +214,8 @@ impl Target for Pods {
 }
 
 impl Pods {
-    /// The askers have their own thread, so that they delay no ADD in this process.
+    /// Measures one round of ADDs while `clients` clients query the history. The queries run on
+    /// their own thread, so that they do not delay the ADDs in this process.
     async fn beside_questions(
         &self,
         asker: &Asker,
@@ -227,7 +237,8 @@ impl Pods {
         adds
     }
 
-    /// One round of ADDs, whose pods end afterwards. `other` runs as long, unless it fails.
+    /// Measures one round of ADDs while `other` runs, and then releases the pods. `other` is
+    /// cancelled when the round ends, and fails the round if it returns first.
     async fn beside(
         &self,
         length: Length,

@@ -1,4 +1,4 @@
-//! One run, or two side by side, as an HTML page that needs no other file.
+//! Renders one run, or two runs side by side, as a self-contained HTML page.
 
 mod charts;
 mod comparison;
@@ -17,10 +17,10 @@ use markup::{Html, element, text};
 const STYLE: &str = include_str!("html/report.css");
 const SCRIPT: &str = include_str!("html/report.js");
 
-/// A report, and the name by which the page tells it from the other.
+/// A run's report, and the name that identifies the run on the page.
 pub type Run<'a> = (&'a str, &'a Report);
 
-/// Reads what `--json` wrote.
+/// Reads a report from a file that was written with `--json`.
 pub fn read_report(path: &Path) -> Result<Report, Error> {
     let file = text_file::open(path).map_err(|source| Error::File {
         path: path.to_owned(),
@@ -38,7 +38,7 @@ pub fn read_report(path: &Path) -> Result<Report, Error> {
     })
 }
 
-/// Writes the page of one or two runs.
+/// Writes the HTML page for one or two runs to `path`.
 pub fn write(runs: &[Run], path: &Path) -> Result<(), Error> {
     let written = page(runs).and_then(|page| std::fs::write(path, page));
     written.map_err(|source| Error::File {
@@ -87,7 +87,8 @@ fn page(runs: &[Run]) -> std::io::Result<String> {
     ))
 }
 
-/// A row with a card for each run, unless no run has anything to show.
+/// Renders one section as a row with a card for each run. The row is omitted if no run has content
+/// for it.
 fn cards(runs: &[Run], title: &str, section: fn(&Report) -> Option<Html>) -> Html {
     let contents: Vec<_> = runs.iter().map(|run| section(run.1)).collect();
     if contents.iter().all(Option::is_none) {

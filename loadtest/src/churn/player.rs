@@ -1,4 +1,5 @@
-//! Carries out a plan. Steps begin when they are due, however slow the answers are, and are timed from then.
+//! Carries out the steps of a churn plan. Each step starts when it is due, however slowly the
+//! servers answer, and its latency is measured from that time.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -20,31 +21,37 @@ use crate::report::timeline::Monitor;
 use crate::report::{ADD, ADD_INITIAL, ADD_STATIC, DEL, HAND_OVER, NO_ROOM, NODE};
 use crate::scenario::Churn;
 
-/// So many of the initial pods start at a time.
+/// The number of initial pods that are started concurrently.
 const INITIAL_IN_FLIGHT: usize = 64;
-/// Further moves and updates of a replica are skipped. Otherwise a scenario that asks for too many would queue them without end.
+/// The most steps that may be queued for one replica. Further moves and updates are skipped,
+/// because a scenario that asks for too many would otherwise grow the queue without limit.
 const STEPS_PER_REPLICA_MAX: usize = 16;
 
-/// A replica's state. Its lock is fair, so the steps of one replica keep their order.
+/// The state of one replica of a workload. It is kept behind a fair lock, so the replica's steps
+/// run in order.
 #[derive(Default)]
 struct Slot {
     pod: Option<Pod>,
-    /// When the last pod's stop ended.
+    /// The time at which the replica's previous pod finished stopping.
     stopped: Option<Instant>,
 }
 
+/// Runs the steps of a churn plan on a [`Driver`], and records their latencies.
 pub(super) struct Player<D> {
     driver: Rc<D>,
     monitor: Rc<Monitor>,
     scheduler: RefCell<Scheduler>,
     slots: RefCell<HashMap<Replica, Rc<Mutex<Slot>>>>,
-    /// False for scenarios that older releases could run: their reports count initial pods like all others.
+    /// True if the ADDs of the initial pods are reported separately. It is false for scenarios that
+    /// older releases could also run, whose reports count them with the other ADDs.
     counts_initial_apart: bool,
     termination: Duration,
-    /// The pods that terminate beside their successors, by node.
+    /// The tasks of the pods that are still terminating while their replacements run, keyed by
+    /// node.
     terminating: RefCell<HashMap<usize, JoinSet<()>>>,
     end: Cell<Instant>,
-    /// Pods that were not started, because the time was up or too many steps waited.
+    /// The number of pods that were not started, because the run had ended or too many steps were
+    /// queued for their replica.
     pub(super) skipped: Cell<u64>,
 }
 
@@ -77,7 +84,8 @@ impl<D: Driver> Player<D> {
             if due > Instant::now() {
                 sleep_until(due).await;
             }
-            // A tester that is behind never sleeps, but must still get answers and signals.
+            // Yield to the runtime regularly. A tester that has fallen behind never sleeps, but
+            // must still process answers and signals.
             consume_budget().await;
             tasks.spawn_local(async move { player.perform(step, due).await });
             while let Some(ended) = tasks.try_join_next() {
@@ -106,7 +114,8 @@ impl<D: Driver> Player<D> {
                 down,
                 replaces,
             } => {
-                // All are closed first, so that no pod moves from one of them to another.
+                // Cordon all the nodes first, so that no pod moves from one drained node to
+                // another.
                 let nodes: Vec<_> = (0..nodes)
                     .filter_map(|_| self.scheduler.borrow_mut().cordon())
                     .collect();
@@ -177,7 +186,8 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    /// The old pod stays if the new one fails.
+    /// Replaces the replica's pod as a rolling update does. The old pod keeps running if the new
+    /// one fails to start.
     async fn update(self: &Rc<Self>, replica: Replica, ready: Duration) {
         let Some(slot) = self.slot_or_skip(replica) else {
             return;
@@ -249,7 +259,8 @@ impl<D: Driver> Player<D> {
         }
     }
 
-    /// Frees the slot while its pod terminates, because only a StatefulSet waits for the old pod.
+    /// Takes the pod out of its slot, and terminates it in the background. The replacement can
+    /// start at once, because only a StatefulSet waits for the old pod.
     async fn terminate(self: &Rc<Self>, slot: &mut Slot) {
         let Some(pod) = slot.pod.filter(|_| !self.termination.is_zero()) else {
             return self.vacate(slot).await;
@@ -284,7 +295,7 @@ impl<D: Driver> Player<D> {
             self.monitor.count_pods(1);
             return Some(pod);
         }
-        // As a container runtime does after a failed ADD.
+        // Send a DEL after the failed ADD, as a container runtime does.
         self.stop(&pod).await;
         None
     }
@@ -319,7 +330,8 @@ impl<D: Driver> Player<D> {
 
     fn slot_or_skip(&self, replica: Replica) -> Option<Rc<Mutex<Slot>>> {
         let slot = self.slot(replica);
-        // The map has one reference, and each step another.
+        // Count the queued steps by their references to the slot. Each step holds one, and the map
+        // holds one more.
         if Rc::strong_count(&slot) - 1 > STEPS_PER_REPLICA_MAX {
             self.skipped.set(self.skipped.get() + 1);
             return None;
@@ -339,7 +351,8 @@ fn request(replica: Replica) -> &'static str {
     }
 }
 
-/// A step that panicked must not vanish from the count.
+/// Propagates a panic from a step's task, so that the step is not silently missing from the
+/// results.
 fn resume_panic(ended: Result<(), JoinError>) {
     if let Err(error) = ended {
         std::panic::resume_unwind(error.into_panic());

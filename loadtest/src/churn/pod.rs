@@ -1,4 +1,4 @@
-//! Pods as the runtime and the operator see them.
+//! Builds the requests that a container runtime and the operator would send for a simulated pod.
 
 use berth_proto::v1::facts_report::Report;
 use berth_proto::v1::{AllocateRequest, AttachmentKey, PodFact, PodIdentity, ReleaseRequest};
@@ -7,14 +7,14 @@ use crate::random::mix;
 use crate::setup;
 use crate::target::{container_id, uid};
 
-/// One sandbox of one pod.
+/// The identity of one simulated pod and its sandbox.
 #[derive(Clone, Debug)]
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) owner: &'static str,
     pub(crate) node: String,
     pub(crate) uid: String,
-    /// The sandbox.
+    /// The sandbox's container id.
     pub(crate) container_id: String,
     pub(crate) invoked_at_ms: u64,
     pub(crate) is_static: bool,
@@ -23,7 +23,8 @@ pub(crate) struct Pod {
 // === impl Pod ===
 
 impl Pod {
-    /// `number` is the sandbox's own, of this run.
+    /// Creates a pod with one sandbox. `number` must be unique within the run, and determines the
+    /// uid and container id.
     pub(crate) fn new(
         run: u64,
         number: u64,
@@ -67,7 +68,8 @@ impl Pod {
         }
     }
 
-    /// What the operator reports; `gone` when it was deleted.
+    /// Returns the report that the operator would send for this pod. `gone` is true if the pod was
+    /// deleted.
     pub(crate) fn fact(&self, gone: bool) -> Report {
         Report::Pod(PodFact {
             namespace: setup::NAMESPACE.into(),

@@ -1,4 +1,5 @@
-//! Chooses nodes for pods. Like Kubernetes' scheduler, it knows the nodes' limits but not the subnets'.
+//! Chooses nodes for simulated pods. Like the Kubernetes scheduler, it respects each node's pod
+//! limit but ignores how full the subnets are.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ pub(super) struct Scheduler {
 struct Node {
     zone: usize,
     is_cordoned: bool,
-    /// By number, including those that are starting or stopping.
+    /// The pods on this node, keyed by pod number. This includes pods that are starting or
+    /// stopping.
     pods: BTreeMap<u64, Replica>,
 }
 
@@ -35,7 +37,8 @@ impl Scheduler {
         }
     }
 
-    /// Takes the first node with room, from `offset` nodes after `near`. A static pod stays in the zone of `near`.
+    /// Places a new pod on the first node with room, searching from `offset` nodes after `near`. A
+    /// static pod stays in the zone of `near`. Returns `None` if no node has room.
     pub(super) fn place(&mut self, replica: Replica, near: usize, offset: usize) -> Option<Pod> {
         let zone = self.nodes[near].zone;
         let node = self.find(near + offset, |node| {
@@ -56,9 +59,10 @@ impl Scheduler {
         self.nodes[pod.node].pods.remove(&pod.number);
     }
 
-    /// Closes the next open node to new pods, and returns what runs on it.
+    /// Cordons the next schedulable node, and returns it with the replicas that run on it.
     pub(super) fn cordon(&mut self) -> Option<(usize, Vec<Replica>)> {
-        // Slow drains overlap, and on a small cluster they would close every node.
+        // Keep at least one node schedulable. Slow drains overlap, and could otherwise cordon every
+        // node of a small cluster.
         self.nodes.iter().filter(|node| !node.is_cordoned).nth(1)?;
         let node = self.find(self.next_drained, |_| true)?;
         self.next_drained = node + 1;

@@ -1,17 +1,20 @@
-//! How full a subnet is, from the servers' counts and the load tester's own.
+//! Computes how full a subnet is, by combining the servers' address counts with the load tester's
+//! own.
 
 use std::collections::{BTreeMap, HashSet};
 
 use berth_proto::v1::StateCounts;
 
-/// The pods that have an address of one subnet. A burst can come and go between two samples of the servers.
+/// Tracks the pods that have an address in one subnet, and their peak number. The peak is needed
+/// because a burst can start and end between two samples from the servers.
 #[derive(Default)]
 pub(super) struct Occupancy {
     pods: HashSet<u64>,
     peak: usize,
 }
 
-/// A pod takes an address of each family, so the one with fewer left runs out first.
+/// Returns the address counts of the IP family that has fewer addresses left. A pod takes one
+/// address of each family, so that family runs out first.
 pub(super) fn fuller_family(families: &[StateCounts]) -> Option<BTreeMap<String, u64>> {
     families
         .iter()
@@ -19,7 +22,8 @@ pub(super) fn fuller_family(families: &[StateCounts]) -> Option<BTreeMap<String,
         .min_by_key(|states| states["free"].saturating_add(states["idle"]))
 }
 
-/// Without a cloud or a recovery, no other states occur.
+/// Returns the number of addresses in each state. Other states are left out, because they occur
+/// only with a cloud or after a recovery.
 fn states(counts: &StateCounts) -> BTreeMap<String, u64> {
     let states = [
         ("bound", &counts.bound),
@@ -28,7 +32,8 @@ fn states(counts: &StateCounts) -> BTreeMap<String, u64> {
         ("idle", &counts.idle),
         ("free", &counts.free),
     ];
-    // Only the free addresses of IPv6 can be too many.
+    // Use `u64::MAX` for a count that does not fit. That can only happen for the free addresses of
+    // an IPv6 subnet.
     states
         .map(|(state, count)| (state.to_owned(), count.parse().unwrap_or(u64::MAX)))
         .into()
@@ -46,11 +51,13 @@ impl Occupancy {
         self.pods.remove(&pod);
     }
 
-    /// Raises a sample's bound addresses to the peak since the last sample.
+    /// Raises the `bound` count in a sample from the servers to the peak seen since the last
+    /// sample, and lowers the other counts to match.
     pub(super) fn apply_peak(&mut self, states: &mut BTreeMap<String, u64>) {
         let peak = std::mem::replace(&mut self.peak, self.pods.len()) as u64;
         let mut bound = states.get("bound").copied().unwrap_or(0);
-        // Released addresses come first, so that none counts twice.
+        // Take the difference from the recently released addresses first, so that no address is
+        // counted twice.
         for state in ["cooling", "held", "free", "idle"] {
             if let Some(count) = states.get_mut(state) {
                 let moved = peak.saturating_sub(bound).min(*count);

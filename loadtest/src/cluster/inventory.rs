@@ -1,4 +1,5 @@
-//! What a cluster has, and whether anybody but load tests uses it.
+//! Lists a cluster's subnets and nodes, and determines whether anything other than load tests uses
+//! the cluster.
 
 use std::collections::BTreeSet;
 
@@ -8,13 +9,15 @@ use berth_proto::v1;
 use super::names;
 use crate::error::{Error, failed};
 
+/// The number of items to request per page of a list.
 pub(super) const PAGE_SIZE: u32 = 500;
 
 #[derive(Debug, Default)]
 pub(crate) struct Inventory {
     pub(crate) vswitches: Vec<v1::VSwitch>,
     pub(crate) nodes: Vec<v1::Node>,
-    /// None = the leader is too old to keep a load test apart.
+    /// The leader's report on who uses the cluster. `None` if the leader is too old to isolate load
+    /// tests from real workloads.
     pub(crate) status: Option<v1::GetLoadTestStatusResponse>,
 }
 
@@ -27,7 +30,8 @@ impl Inventory {
         })
     }
 
-    /// A new install may have nothing but its operator yet.
+    /// Returns true if anything other than load tests uses the cluster. A connected operator counts
+    /// too, because a new install may have no subnets or nodes yet.
     pub(crate) fn is_shared(&self) -> bool {
         let mut reporting = self
             .status
@@ -37,26 +41,28 @@ impl Inventory {
             || reporting.any(|name| !names::is_temporary(name) && name != names::KEPT_CLUSTER)
     }
 
-    /// Of all load tests that have something here.
+    /// Returns the name prefixes of all load tests that have subnets or nodes on this cluster.
     pub(crate) fn prefixes(&self) -> BTreeSet<&str> {
         self.owners().flatten().collect()
     }
 
-    /// Those of one load test; with none, the real ones.
+    /// Returns the vSwitches of the load test with this prefix. For `None`, returns those that no
+    /// load test created.
     pub(crate) fn vswitches_of(&self, prefix: Option<&str>) -> Vec<&v1::VSwitch> {
         let all = self.vswitches.iter();
         all.filter(|row| names::prefix_of_vswitch(row) == prefix)
             .collect()
     }
 
-    /// Those of one load test; with none, the real ones.
+    /// Returns the nodes of the load test with this prefix. For `None`, returns those that no load
+    /// test created.
     pub(crate) fn nodes_of(&self, prefix: Option<&str>) -> Vec<&v1::Node> {
         let all = self.nodes.iter();
         all.filter(|row| names::prefix_of_node(row) == prefix)
             .collect()
     }
 
-    /// "1 subnet, 3 nodes and 20 allocations"
+    /// Summarizes the objects with this prefix, as in "1 subnet, 3 nodes and 20 allocations".
     pub(crate) fn summary(&self, prefix: Option<&str>) -> String {
         let nodes = self.nodes_of(prefix);
         let allocations = nodes.iter().map(|node| node.allocations as usize).sum();

@@ -1,7 +1,7 @@
-//! `--local`: servers in a temporary folder.
+//! Implements `--local`, which runs servers in a temporary folder.
 //!
-//! A second process of this program owns servers and folder, and removes both when its standard input closes. So they also go after a
-//! SIGKILL of the load tester.
+//! A second process of this program owns the servers and the folder, and removes both when its
+//! standard input closes. So they are cleaned up even if the load tester is killed with SIGKILL.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -18,24 +18,28 @@ use tokio::net::TcpSocket;
 use crate::error::{Error, failed};
 use crate::interrupt;
 
-/// The hidden command of the supervising process. The number of servers follows.
+/// The hidden subcommand that runs the process that supervises local servers. Its argument is the
+/// number of servers.
 pub const VERB: &str = "supervise-local-servers";
+/// How long the local servers may take to start and elect a leader.
 const READY_WITHIN: Duration = Duration::from_secs(60);
+/// How often the supervisor checks whether a server has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct LocalServers {
     supervisor: Child,
-    /// Each server's endpoint and process id.
+    /// The endpoint and process id of each server.
     pub(super) processes: Vec<(String, u32)>,
 }
 
 impl LocalServers {
-    /// Returns once they have a leader.
+    /// Starts `count` servers through a supervising process, and returns once they have a leader.
     pub(super) fn start(count: u8) -> Result<Self, Error> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args([VERB, &count.to_string()]);
-        // A group of its own is out of the reach of Ctrl-C and `timeout`.
+        // Put the supervisor in its own process group, so that signals from Ctrl-C or `timeout` do
+        // not reach it.
         command
             .process_group(0)
             .stdin(Stdio::piped())
@@ -55,12 +59,14 @@ impl LocalServers {
 
 impl Drop for LocalServers {
     fn drop(&mut self) {
-        // `wait` closes its standard input first.
+        // `wait` first closes the supervisor's standard input, which makes it stop the servers and
+        // exit.
         drop(self.supervisor.wait());
     }
 }
 
-/// The supervising process.
+/// The main function of the supervising process. It starts the servers, prints their endpoints, and
+/// stops them when its standard input closes.
 pub fn supervise(count: u8) -> Result<(), Error> {
     interrupt::install()?;
     let (alive, closed) = tokio::sync::oneshot::channel::<()>();
@@ -126,7 +132,8 @@ async fn first_exit(servers: &mut [Server]) -> Error {
     }
 }
 
-/// Bound, but not listening: the kernel gives the port to nobody else, and berthd can still listen on it.
+/// A reserved TCP port. The socket is bound but not listening, so the kernel does not hand the port
+/// to another process, while berthd can still listen on it.
 struct Port {
     address: SocketAddr,
     _socket: TcpSocket,
@@ -175,7 +182,8 @@ impl Server {
     fn start(own: &Member, members: &[Member], folder: &Path) -> Result<Self, Error> {
         let program = berth_context::berthd();
         let mut command = Command::new(&program);
-        // The user's variables could name a cloud, a bucket for backups or a collector.
+        // Clear the environment, because the user's variables could point the server at a real
+        // cloud, backup bucket or trace collector.
         command
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));

@@ -1,15 +1,18 @@
-//! The names of what a run makes. They alone tell whose an object is, so `clean` needs no file.
+//! Defines the names of the objects that a run creates. An object's name alone shows which run owns
+//! it, so `clean` needs no state file.
 
 use berth_proto::v1::{Node, VSwitch};
 
-/// The servers keep zones, nodes and clusters with such names apart from the real ones.
+/// The name prefix that is reserved for load tests. The servers isolate zones, nodes and clusters
+/// with this prefix from the real ones.
 const RESERVED: &str = "berth-loadtest-";
-/// The prefixes of what stays on a cluster that nobody else uses.
+/// The name prefixes of the objects that runs leave in place on a cluster that only load tests use.
 const KEPT: [&str; 3] = ["load", "storm", "plugins"];
-/// The Kubernetes cluster that those runs simulate.
+/// The name of the simulated Kubernetes cluster in runs that leave their objects in place.
 pub(crate) const KEPT_CLUSTER: &str = "load";
 
-/// A prefix for one run, and the name of its simulated Kubernetes cluster.
+/// Generates a unique name prefix for one run. It is also the name of the run's simulated
+/// Kubernetes cluster.
 pub(crate) fn temporary() -> String {
     format!("{RESERVED}{}", &berth_client::request_id()[..8])
 }
@@ -34,23 +37,24 @@ pub(crate) fn identity(node: &str) -> String {
     format!("machine-of-{node}")
 }
 
-/// The cluster whose open stream says that a run uses this prefix.
+/// Returns the cluster name under which a run keeps a stream open, to show that it is still using
+/// `prefix`.
 pub(crate) fn presence(prefix: &str) -> String {
     format!("{}-uses-{prefix}", temporary())
 }
 
-/// The reverse of [`presence`].
+/// Extracts the run's prefix from a cluster name that [`presence`] generated.
 pub(crate) fn prefix_of_presence(cluster: &str) -> Option<&str> {
     Some(cluster.strip_prefix(RESERVED)?.split_once("-uses-")?.1)
 }
 
-/// None = no load test has made it.
+/// Returns the prefix of the load test that created this vSwitch, or `None` if no load test did.
 pub(crate) fn prefix_of_vswitch(row: &VSwitch) -> Option<&str> {
     let (prefix, at) = parse_zone(&row.zone)?;
     (row.name == vswitch(prefix, at) && row.cloud_id.is_empty()).then_some(prefix)
 }
 
-/// None = no load test has made it.
+/// Returns the prefix of the load test that created this node, or `None` if no load test did.
 pub(crate) fn prefix_of_node(row: &Node) -> Option<&str> {
     let (prefix, _) = parse_zone(&row.zone)?;
     let is_named = row.name.strip_prefix(prefix)?.starts_with("-node-");

@@ -1,4 +1,5 @@
-//! An open stream of facts, without facts, tells `clean` that a run is still going. It needs no clock and writes no history.
+//! Marks a run as active by keeping an empty `ReportFacts` stream open to the servers, which
+//! `clean` checks for. This needs no clock and adds nothing to the ledger's history.
 
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -12,14 +13,16 @@ use tonic::Streaming;
 
 use crate::error::{Error, failed};
 
+/// The pause before a closed stream is opened again, for example after a leader change.
 const REOPEN_AFTER: Duration = Duration::from_millis(100);
 
-/// The stream stays open until this is dropped. It has its own thread, because a busy run would not answer the server's pings.
+/// Keeps the stream that marks a run as active open until it is dropped. The stream has its own
+/// thread, because a busy run would not answer the server's pings in time.
 #[derive(Debug)]
 pub(super) struct Presence(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 
 impl Presence {
-    /// Returns once the leader knows of it.
+    /// Opens the stream under the given cluster name, and returns once the leader has accepted it.
     pub(super) async fn start(client: Client, cluster: String) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

@@ -1,4 +1,5 @@
-//! Removes what one run has made: nodes with their pods, then claims, then subnets.
+//! Removes the objects that one run has created: first the nodes with their pods, then the claims,
+//! and then the subnets.
 
 use berth_client::Client;
 use berth_proto::v1::{self, RefusalCode};
@@ -8,14 +9,20 @@ use super::inventory::{self, Inventory, PAGE_SIZE};
 use super::names;
 use crate::error::{Error, failed};
 
+/// The number of nodes that are removed concurrently.
 const NODES_TOGETHER: usize = 16;
+/// The most concurrent calls when releasing a node's pods or deleting claims.
 const CALLS_TOGETHER: usize = 32;
-/// A node's removal is one event, behind which real ADDs wait. With more pods than this, each gets a DEL first.
+/// The most pods that a node may have when it is removed directly. The removal is a single ledger
+/// event that real ADDs must wait behind, so the pods of a larger node are released one by one
+/// first.
 const PODS_PER_EVENT_MAX: u32 = 256;
-/// A call that was under way when the run stopped can take effect after the first pass.
+/// The most attempts to remove a run's objects. A call that was in flight when the run stopped can
+/// still take effect after the first attempt.
 const PASSES: usize = 3;
 
-/// Ends well only when the leader lists nothing with this prefix any more.
+/// Removes all objects with this name prefix. It succeeds only once the leader no longer lists any
+/// of them.
 pub(crate) async fn remove(client: &Client, prefix: &str) -> Result<(), Error> {
     let mut found = Inventory::read(client).await?;
     let mut outcome = Ok(());
@@ -36,14 +43,15 @@ async fn pass(client: &Client, found: &Inventory, prefix: &str) -> Result<(), Er
     let nodes = stream::iter(found.nodes_of(Some(prefix))).map(Ok);
     let removed = nodes.try_for_each_concurrent(NODES_TOGETHER, |node| async move {
         if node.allocations > PODS_PER_EVENT_MAX {
-            // The removal ends whatever this leaves.
+            // Ignore errors, because removing the node also releases any remaining pods.
             drop(release_pods(client, &node.name).await);
         }
         remove_node(client, &node.name).await
     });
     removed.await?;
     let vswitches = found.vswitches_of(Some(prefix));
-    // Somebody else's claim stays, and so does its subnet.
+    // Delete only the claims of the load test's own simulated cluster. Any other claim stays, and
+    // keeps its subnet from being deleted.
     let is_ours = |name: &str, vswitch: &str| {
         let cluster = name.split('/').next().unwrap_or_default();
         [prefix, names::KEPT_CLUSTER].contains(&cluster)
@@ -66,7 +74,7 @@ async fn pass(client: &Client, found: &Inventory, prefix: &str) -> Result<(), Er
     outcome
 }
 
-/// Its pods end with it.
+/// Removes the node as confirmed dead, which also releases its pods' addresses.
 pub(crate) async fn remove_node(client: &Client, name: &str) -> Result<(), Error> {
     let request = v1::RemoveNodeRequest {
         change: change(),
@@ -87,7 +95,8 @@ async fn release_pods(client: &Client, node: &str) -> Result<(), berth_client::E
             attachment: row.attachment,
             node: row.node,
             boot_id: row.boot_id,
-            // Later than every ADD.
+            // Use the largest timestamp, so that the servers treat this DEL as later than every
+            // ADD.
             invoked_at_ms: i64::MAX as u64,
             generation: row.generation,
             ..Default::default()
@@ -152,7 +161,7 @@ fn gone<T>(outcome: Result<T, berth_client::Error>, kind: &str, name: &str) -> R
     }
 }
 
-/// What the history shows for every change of a load test.
+/// Returns the metadata that labels a change as "load test" in the ledger's history.
 pub(crate) fn change() -> Option<v1::Change> {
     Some(v1::Change {
         request_id: String::new(),

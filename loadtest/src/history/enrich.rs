@@ -1,4 +1,5 @@
-//! `berthctl enrich` on a day of a firewall's log: its time, its memory, and whether its names are right.
+//! Runs `berthctl enrich` on a generated firewall log that covers one day. It measures the time and
+//! memory, and checks the pod names that were added.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -20,20 +21,21 @@ use crate::{Error, Watched};
 const INPUT: &str = "firewall.log";
 const OUTPUT: &str = "enriched.log";
 const MESSAGES: &str = "stderr";
+/// How often the `berthctl enrich` process is polled for its exit and its peak memory.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// About so many lines are compared with `WhoHas`.
+/// The approximate number of log lines whose pod names are verified with a `WhoHas` query.
 const SAMPLE_LINES: u64 = 2_000;
 
-/// One run of `berthctl enrich`.
+/// The measurements from one run of `berthctl enrich`.
 #[derive(Debug, Default, Serialize)]
 pub struct Enriched {
     pub lines: u64,
-    /// Different addresses of pods in the log.
+    /// The number of distinct pod addresses in the log.
     pub addresses: usize,
     pub named_lines: u64,
     pub seconds: f64,
     pub resident_peak_bytes: u64,
-    /// The first wrong line.
+    /// A description of the first incorrect output line, if there is one.
     pub fault: Option<String>,
 }
 
@@ -48,7 +50,7 @@ pub(super) struct Log {
 struct Line {
     text: String,
     wall_ms: u64,
-    /// Those in the pods' subnets.
+    /// The addresses in this line that lie in the pods' subnets.
     addresses: Vec<Ipv4Addr>,
 }
 
@@ -69,7 +71,8 @@ impl Log {
         for number in 0..lines {
             writeln!(file, "{}", log.line(number).text).map_err(at(&path))?;
         }
-        // Otherwise the server's syncs would pay for it.
+        // Sync the file now, so that writing it back does not slow down the server's own syncs
+        // during the measurement.
         file.flush()
             .and_then(|()| file.get_ref().sync_all())
             .map_err(at(&path))?;
@@ -122,7 +125,7 @@ impl Log {
         Ok(enriched)
     }
 
-    /// Ends only if a run fails.
+    /// Runs `berthctl enrich` again and again, and returns only if a run fails.
     pub async fn repeat(&self) -> Error {
         loop {
             if let Err(error) = self.enrich(Stdio::null()).await {
@@ -131,7 +134,8 @@ impl Log {
         }
     }
 
-    /// Returns the peak of its memory. That is read from /proc, because getrusage would count the parent's too.
+    /// Runs `berthctl enrich` once, and returns its peak memory in bytes. The value is read from
+    /// /proc, because getrusage would include the parent's memory.
     async fn enrich(&self, output: Stdio) -> Result<u64, Error> {
         let messages = self.folder.path().join(MESSAGES);
         let mut command = Command::new(&self.berthctl);
@@ -171,14 +175,15 @@ impl Log {
         }
     }
 
-    /// As netfilter logs a new connection, on the week's fourth day. One in five goes to another pod.
+    /// Generates one log line in netfilter's format for a new connection, dated on the fourth day
+    /// of the history. One connection in five goes to another pod.
     fn line(&self, number: u64) -> Line {
         let day_ms = self.week.span_ms / DAYS;
         let wall_ms = self.week.first_wall_ms + 3 * day_ms + day_ms * number / self.lines;
         let mut random = Random::new(mix(number));
         let source = self.pod_address(&mut random);
         let peer = (random.below(5) == 0).then(|| self.pod_address(&mut random));
-        // 198.18.0.0/15 is reserved for benchmarks.
+        // Draw external destinations from 198.18.0.0/15, which is reserved for benchmarks.
         let destination = peer.unwrap_or(Ipv4Addr::from_bits(
             0xc612_0000 | random.below(1 << 17) as u32,
         ));
@@ -196,7 +201,8 @@ impl Log {
         }
     }
 
-    /// By Zipf's law: a few addresses are busy, and most are rare.
+    /// Draws a pod address with a Zipf distribution, so that a few addresses are frequent and most
+    /// are rare.
     fn pod_address(&self, random: &mut Random) -> Ipv4Addr {
         let all = self.week.addresses();
         let rank = (all as f64).powf(random.share()) as u64;
@@ -205,7 +211,9 @@ impl Log {
 }
 
 impl Line {
-    /// The line must be kept, and each named pod must have had its address at some time. `holders` are the true ones, if known.
+    /// Returns true if `written` is a correct enrichment of this line. It must start with the
+    /// original text, and each pod that it names must have had that address at some time. `holders`
+    /// has the pods that really held the addresses, if they were looked up.
     fn is_right(&self, written: &str, holders: &[Option<String>]) -> bool {
         let Some(added) = written.strip_prefix(&self.text) else {
             return false;
@@ -226,7 +234,8 @@ impl Line {
                 .and_then(|number| number.parse().ok());
             self.addresses.contains(address) && number.map(week::address) == Some(*address)
         });
-        // The week has hours between two pods of an address, so no line may name both.
+        // The pods that are named without a "?" must be exactly the true holders. In this history,
+        // hours pass between two pods with the same address, so a line never has two.
         are_possible
             && self.addresses.iter().zip(holders).all(|(address, holder)| {
                 let certain = named

@@ -1,4 +1,4 @@
-//! The questions, each about a random moment and subject.
+//! Sends the benchmark's history queries, each about a random time and subject.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -29,7 +29,8 @@ enum Question {
     FirstPage(Scope),
 }
 
-/// Whose events are asked for. All but the node are those of the week's rare job.
+/// The filter for a query of the first page of events. Except for `Node`, each filter selects the
+/// one job that occurs rarely in the generated history.
 #[derive(Clone, Copy)]
 enum Scope {
     Node,
@@ -40,10 +41,11 @@ enum Scope {
 
 const RARE: &str = "rare";
 const RARE_VSWITCH: &str = "storm-0";
-/// As `berthctl history` asks.
+/// The page size for first-page queries, the same as `berthctl history` uses.
 const FIRST_PAGE_SIZE: u32 = 200;
 
-/// With how often each is measured. Clients beside the ADDs take turns with the first five.
+/// The queries to benchmark, each with its name and how many times it is measured. Clients that run
+/// during the ADDs cycle through the first five.
 const QUESTIONS: [(&str, Question, u64); 10] = [
     ("who held an address", Question::WhoHeld, 2_000),
     ("all events of a pod", Question::Pod, 500),
@@ -89,7 +91,7 @@ impl Asker {
         }
     }
 
-    /// One question at a time.
+    /// Measures the latency of each kind of query, sending one query at a time.
     pub async fn each_kind(&self) -> Result<BTreeMap<&'static str, Latency>, Error> {
         let mut all = BTreeMap::new();
         for (name, question, times) in QUESTIONS {
@@ -101,7 +103,8 @@ impl Asker {
         Ok(all)
     }
 
-    /// So many clients ask, each on a connection of its own.
+    /// Runs `clients` clients that send queries until `done` is set. Each client has its own
+    /// connection.
     pub async fn until(
         &self,
         clients: u64,
@@ -211,7 +214,7 @@ impl Asker {
         Ok(())
     }
 
-    /// Asks for a subject's events, and follows the pages to the last one.
+    /// Fetches all of a subject's events in the given period, page by page.
     async fn events(
         &self,
         subject: Subject,

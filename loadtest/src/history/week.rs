@@ -1,4 +1,5 @@
-//! What `berth-long-history` has written, and a server's first answers about it.
+//! Describes the week of history that `berth-long-history` generates, and times a server's first
+//! answers about it.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,20 +13,27 @@ use crate::cluster::names;
 use crate::ready::now_ns;
 use crate::setup::{self, failed};
 
-/// So many /16s have a million addresses.
+/// The number of /16 subnets in the generated history, which together have about a million
+/// addresses.
 pub(super) const SUBNETS: u64 = 16;
+/// The number of days that the generated history covers.
 pub(super) const DAYS: u64 = 7;
+/// The number of usable addresses in a /16 subnet.
 const HOSTS: u64 = 65_534;
+/// The number of running pods per node, from which the generated history's number of nodes follows.
 const PODS_PER_NODE: u64 = 180;
+/// The deadline for each of the first queries, which a server that has just started may be slow to
+/// answer.
 const FIRST_ANSWER_WITHIN: Duration = Duration::from_secs(600);
 
+/// The size and time span of the generated week of history.
 #[derive(Clone, Copy)]
 pub(super) struct Week {
-    /// All pods below this number were started.
+    /// The number of pods that were started. They are numbered from 0.
     pub pods: u64,
     pub live_pods: u64,
     pub nodes: u64,
-    /// When the first pod started.
+    /// The time at which the first pod started, in milliseconds since the Unix epoch.
     pub first_wall_ms: u64,
     pub span_ms: u64,
 }
@@ -44,7 +52,8 @@ impl Week {
         };
         let live_pods = events * 9 / 100;
         let nodes = (live_pods / PODS_PER_NODE + 1).next_multiple_of(SUBNETS);
-        // The cluster version, the subnets and the nodes come first.
+        // Find the first pod's event by skipping the events that set the cluster version and create
+        // the subnets and nodes.
         let first_wall_ms = time_after(1 + SUBNETS + nodes).await?;
         let span_ms = time_after(events - 1).await?.saturating_sub(first_wall_ms);
         Ok(Self {
@@ -56,12 +65,13 @@ impl Week {
         })
     }
 
-    /// How many addresses have had a pod.
+    /// Returns the number of distinct addresses that pods have used.
     pub fn addresses(&self) -> u64 {
         self.pods.min(SUBNETS * HOSTS)
     }
 
-    /// Asks three questions about the oldest moment in turn, and returns the time of each answer.
+    /// Sends three queries about the history's oldest moment, one after another, and returns the
+    /// time at which each was answered.
     pub async fn first_answers(
         &self,
         client: &Client,
@@ -93,7 +103,8 @@ impl Week {
     }
 }
 
-/// The server builds its index of past maps in the background, which would disturb what is measured next.
+/// Waits until the server has built its index of past address maps. That work runs in the
+/// background, and would disturb the next measurement.
 pub(super) async fn wait_for_index(client: &Client) -> Result<(), Error> {
     loop {
         let forecasts = client.list_forecasts(Default::default()).await;
@@ -123,7 +134,7 @@ pub(super) fn map(subnet: u64, at_wall_ms: u64) -> v1::GetAddressMapRequest {
     }
 }
 
-/// The pod that had the address then.
+/// Returns the namespace and name of the pod that held the address at the given time, if any did.
 pub(super) async fn holder(
     client: &Client,
     address: Ipv4Addr,
@@ -143,7 +154,7 @@ pub(super) async fn holder(
     Ok(pod.map(|pod| format!("{}/{}", pod.namespace, pod.name)))
 }
 
-/// The pods that had the address in the period, from all pages.
+/// Returns all pods that held the address during the given period.
 pub(super) async fn holdings(
     client: &Client,
     address: Ipv4Addr,
