@@ -1,4 +1,5 @@
-//! Metrics of calls: counts by method and code, latencies, and refusals by reason.
+//! Prometheus metrics for gRPC calls: counts by method and status code, latencies, and refusals by
+//! reason.
 
 use super::authorisation::TABLE;
 use berth_proto::v1::RefusalCode;
@@ -9,13 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-/// One set per process; clones share it.
+/// The metrics for gRPC calls. There is one set per process, which all clones share.
 #[derive(Clone, Debug)]
 pub struct Calls {
     count: CounterFamily,
     latency: HistogramFamily,
     refusals: CounterFamily,
-    /// What the frequent calls touch, looked up once.
+    /// The metrics of the most frequent methods, cached so that their calls need no lookup by
+    /// label.
     hot: Arc<BTreeMap<&'static str, HotMethod>>,
 }
 
@@ -25,12 +27,14 @@ struct HotMethod {
     latency: Histogram,
 }
 
-/// These have series from the start. Other methods get theirs with their first call.
+/// The most frequent methods. Their metric series exist from startup, while other methods get
+/// theirs with their first call.
 const HOT: [&str; 2] = [
     "/berth.v1.Allocator/Allocate",
     "/berth.v1.Allocator/Release",
 ];
-/// Prometheus sees a first refusal only if its series began at zero.
+/// The refusal reasons whose counters are created at startup. Prometheus only detects the first
+/// refusal as an increase if the series already existed with the value zero.
 const ALERTED: [&str; 6] = [
     "exhausted",
     "cooling",
@@ -39,7 +43,8 @@ const ALERTED: [&str; 6] = [
     "disk_low",
     "recovering",
 ];
-/// Methods that there are not share one label: a caller must not be able to make new series.
+/// The label for all calls to unknown methods. They share one label so that a caller cannot create
+/// unlimited metric series.
 const UNKNOWN: &str = "unknown";
 
 // === impl Calls ===
@@ -75,7 +80,8 @@ impl Calls {
         }
     }
 
-    /// A call ended. `method` is one of the table's; none = there is no such method.
+    /// Records the result and the latency of a finished call. `method` is a path from the
+    /// authorisation table, or `None` for an unknown method.
     pub fn ended(&self, method: Option<&'static str>, refusal: Option<&Status>, elapsed: Duration) {
         let hot = method.and_then(|method| self.hot.get(method));
         match hot {
@@ -105,12 +111,14 @@ impl Calls {
     }
 }
 
-/// "berth.v1.Allocator/Allocate"
+/// Returns the metric label for a method, which is its path without the leading slash, such as
+/// "berth.v1.Allocator/Allocate".
 fn label(method: &'static str) -> &'static str {
     method.trim_start_matches('/')
 }
 
-/// The gRPC code's name, as other servers' metrics write it.
+/// Returns the name of a gRPC status code in snake case, as the metrics of other gRPC servers write
+/// it.
 fn code(code: Code) -> &'static str {
     match code {
         Code::Ok => "ok",

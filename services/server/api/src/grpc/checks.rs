@@ -1,4 +1,6 @@
-//! The calls that check the invariants from outside, and repair findings. One file per call.
+//! The `Checks` gRPC service, with which clients verify the ledger's invariants and repair
+//! problems. It also serves the operator's queries for events and scheduling. Each call has its own
+//! module.
 
 mod former_holders;
 mod hash_at;

@@ -1,4 +1,5 @@
-//! Converts API messages to domain types. It checks every field, and a refusal names the field and its limit.
+//! Converts API messages to domain types, and validates every field. An error names the field and
+//! the limit that it violates.
 
 use super::limits;
 use super::principal::Caller;
@@ -14,7 +15,7 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
-/// Either the value, or a refusal that names the field.
+/// The result of decoding a field: its value, or a refusal that names the field.
 pub type Decoded<T> = Result<T, Refusal>;
 
 pub(crate) fn invalid(field: &'static str, reason: impl Display) -> Refusal {
@@ -22,7 +23,8 @@ pub(crate) fn invalid(field: &'static str, reason: impl Display) -> Refusal {
     Refusal::Invalid { field, reason }
 }
 
-/// An identifier; its type knows length and characters.
+/// Parses an identifier with the constructor `new`, which checks its length and characters. An
+/// error names `field`.
 pub(crate) fn name<T>(
     field: &'static str,
     text: &str,
@@ -31,7 +33,7 @@ pub(crate) fn name<T>(
     new(text).map_err(|error| invalid(field, error))
 }
 
-/// An identifier that may be left out.
+/// Parses an optional identifier with the constructor `new`. Returns `None` if the text is empty.
 pub(crate) fn optional_name<T>(
     field: &'static str,
     text: &str,
@@ -43,10 +45,11 @@ pub(crate) fn optional_name<T>(
     }
 }
 
-/// What Berth's own programs call the cluster unless they are configured otherwise.
+/// The name of the Kubernetes cluster that Berth's programs use unless they are configured
+/// otherwise.
 pub(crate) const DEFAULT_CLUSTER: &str = "default";
 
-/// The cluster that a call means.
+/// Returns the cluster name from a request, or `DEFAULT_CLUSTER` if it is empty.
 pub(crate) fn cluster_or_default(said: &str) -> &str {
     match said {
         "" => DEFAULT_CLUSTER,
@@ -54,7 +57,9 @@ pub(crate) fn cluster_or_default(said: &str) -> &str {
     }
 }
 
-/// The key that a shim or an administrator names. Not for agents' reports, in which an empty cluster is an unknown one.
+/// Decodes an attachment key from a CNI plugin or an administrator, using the default cluster if it
+/// names none. Do not use this for agents' reports, where an empty cluster means that it is
+/// unknown.
 pub(crate) fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
     if let Some(key) = key.as_mut().filter(|key| key.cluster.is_empty()) {
         key.cluster = DEFAULT_CLUSTER.into();
@@ -62,7 +67,8 @@ pub(crate) fn attachment_or_default(mut key: Option<v1::AttachmentKey>) -> Decod
     attachment(key)
 }
 
-/// The key of an allocation.
+/// Decodes an attachment key, which identifies an allocation by its cluster, network, container and
+/// interface.
 pub(crate) fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKey> {
     let key = key.ok_or_else(|| invalid("attachment", "is missing"))?;
     Ok(AttachmentKey {
@@ -77,7 +83,8 @@ pub(crate) fn attachment(key: Option<v1::AttachmentKey>) -> Decoded<AttachmentKe
     })
 }
 
-/// What a DEL names: the sandbox at least. Empty = its caller does not know.
+/// Decodes the attachment key of a DEL. Only the container ID is required, and the caller may leave
+/// the other parts empty if it does not know them.
 pub(crate) fn named(key: Option<v1::AttachmentKey>) -> Decoded<Named> {
     let key = key.ok_or_else(|| invalid("attachment", "is missing"))?;
     Ok(Named {
@@ -92,7 +99,7 @@ pub(crate) fn named(key: Option<v1::AttachmentKey>) -> Decoded<Named> {
     })
 }
 
-/// Whom a sandbox is for; all of it may be empty.
+/// Decodes the namespace, name and UID of a sandbox's pod. All of them may be empty.
 pub(crate) fn pod(pod: Option<v1::PodIdentity>) -> Decoded<PodIdentity> {
     let pod = pod.unwrap_or_default();
     Ok(PodIdentity {
@@ -102,12 +109,13 @@ pub(crate) fn pod(pod: Option<v1::PodIdentity>) -> Decoded<PodIdentity> {
     })
 }
 
-/// One address, however it is written.
+/// Parses a single IP address in any of its accepted notations.
 pub(crate) fn address(field: &'static str, text: &str) -> Decoded<IpAddr> {
     parse::address(text).map_err(|error| invalid(field, error))
 }
 
-/// Who answers for an address.
+/// Decodes a report that a host outside Berth uses an address, consisting of the address and the
+/// host's MAC.
 pub(crate) fn stranger(said: v1::Stranger) -> Decoded<Stranger> {
     let host = said.host.parse();
     Ok(Stranger {
@@ -116,7 +124,7 @@ pub(crate) fn stranger(said: v1::Stranger) -> Decoded<Stranger> {
     })
 }
 
-/// At most one address per family, IPv4 first.
+/// Parses a list with at most one address per IP family, and returns it with IPv4 first.
 pub(crate) fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<IpAddr>> {
     if texts.len() > limits::ADDRESSES_MAX {
         let (count, limit) = (texts.len(), limits::ADDRESSES_MAX);
@@ -129,7 +137,8 @@ pub(crate) fn addresses(field: &'static str, texts: &[String]) -> Decoded<Vec<Ip
     parse::addresses(texts).map_err(|error| invalid(field, error))
 }
 
-/// Addresses, ranges and networks: what a vSwitch leaves out, or out of which free ones are taken.
+/// Parses a list of addresses, ranges and CIDRs, such as a vSwitch's exclusions or the ranges to
+/// choose a claim's address from.
 pub(crate) fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<AddressRange>> {
     let mut ranges = Vec::new();
     for text in texts {
@@ -143,27 +152,31 @@ pub(crate) fn ranges(field: &'static str, texts: &[String]) -> Decoded<Vec<Addre
     Ok(ranges)
 }
 
-/// The items of a repeated field, also if one entry lists several.
+/// Returns the items of a repeated string field. An entry may itself hold several items, separated
+/// by commas, semicolons or newlines.
 pub(crate) fn items(texts: &[String]) -> impl Iterator<Item = &str> {
     let all = texts.iter().flat_map(|text| text.split([',', ';', '\n']));
     all.map(str::trim).filter(|item| !item.is_empty())
 }
 
-/// One family of a vSwitch, if it has it.
+/// The request fields that describe a vSwitch's subnet for one IP family, with their names for
+/// error messages.
 pub struct SubnetFields<'a> {
-    /// Is it IPv4?
+    /// True if these are the IPv4 fields, and false for IPv6.
     pub ipv4: bool,
-    /// "ipv4_cidr"
+    /// The name of the CIDR field, such as "ipv4_cidr".
     pub cidr_field: &'static str,
-    /// "10.0.3.0/24", or empty.
+    /// The subnet's CIDR, such as "10.0.3.0/24". Empty if there is no subnet of this family.
     pub cidr: &'a str,
-    /// "ipv4_gateway"
+    /// The name of the gateway field, such as "ipv4_gateway".
     pub gateway_field: &'static str,
-    /// "10.0.3.1", or empty.
+    /// The gateway's address, such as "10.0.3.1". Empty if none is given.
     pub gateway: &'a str,
 }
 
-/// Host bits, the wrong family and a gateway without a CIDR are refused here; the ledger checks the rest.
+/// Decodes the subnet of one IP family, or returns `None` if no CIDR is given. Refuses host bits in
+/// the CIDR, the wrong IP family, special-purpose ranges, and a gateway outside the subnet. The
+/// ledger checks everything else.
 pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     let SubnetFields {
         cidr_field,
@@ -173,7 +186,8 @@ pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
         ipv4,
     } = *fields;
     let other = if ipv4 { "ipv6" } else { "ipv4" };
-    // A network definition has one list for both families.
+    // Only suggest the other family's field if there is one. A CNI network's settings have a single
+    // list for both families.
     let has_other = cidr_field.starts_with("ipv");
     if has_other && address(gateway_field, gateway).is_ok_and(|one| one.is_ipv4() != ipv4) {
         let reason = format!("{gateway} is of the wrong IP family; use {other}_gateway for it");
@@ -232,7 +246,7 @@ pub(crate) fn subnet(fields: &SubnetFields<'_>) -> Decoded<Option<Subnet>> {
     }))
 }
 
-/// What somebody searches for; none = nothing.
+/// Parses the search words of a query. Returns `None` if the text contains no words.
 pub(crate) fn words(
     field: &'static str,
     text: &str,
@@ -246,12 +260,14 @@ pub(crate) fn words(
     }
 }
 
-/// A network with its prefix length or netmask; what its host bits mean the caller says.
+/// Parses a network with a prefix length or a netmask. Host bits are kept, so the caller decides
+/// whether they are allowed.
 pub fn network(field: &'static str, text: &str) -> Decoded<IpNet> {
     parse::network(text).map_err(|error| invalid(field, error))
 }
 
-/// What no interface can have as its own address (RFC 6890, RFC 4291).
+/// The special-purpose ranges that cannot be assigned to a pod's interface (RFC 6890, RFC 4291),
+/// each with a description for error messages.
 const NEVER_OF_A_POD: [(&str, &str); 7] = [
     ("0.0.0.0/8", "\"this network\""),
     ("127.0.0.0/8", "loopback addresses"),
@@ -270,7 +286,7 @@ fn never_of_a_pod(network: IpNet) -> Option<(&'static str, &'static str)> {
     NEVER_OF_A_POD.into_iter().find(overlaps)
 }
 
-/// "routed" (default) or "vpc".
+/// Parses a vSwitch's network kind, which is "routed" (the default) or "vpc".
 pub(crate) fn network_kind(text: &str) -> Decoded<NetworkKind> {
     match text {
         "" | "routed" => Ok(NetworkKind::Routed),
@@ -282,7 +298,8 @@ pub(crate) fn network_kind(text: &str) -> Decoded<NetworkKind> {
     }
 }
 
-/// The fencing that a routed vSwitch would have. In a VPC, the default means `cloud`.
+/// Parses a vSwitch's fencing mode. The default and "cloud" both give `Manual`, which a vSwitch in
+/// a VPC treats as cloud fencing.
 pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
     match text.trim().to_ascii_lowercase().as_str() {
         "" | "manual" | "cloud" => Ok(Fencing::Manual),
@@ -295,7 +312,8 @@ pub(crate) fn fencing(text: &str) -> Decoded<Fencing> {
     }
 }
 
-/// "never", "delete", "ttl=10m". Empty = "never", which cannot lose an address.
+/// Parses a claim's release policy: "never", "delete" or a duration such as "ttl=10m". The default
+/// is "never", because that cannot lose an address.
 pub(crate) fn policy(text: &str) -> Decoded<Policy> {
     if text.is_empty() {
         return Ok(Policy::Never);
@@ -303,7 +321,8 @@ pub(crate) fn policy(text: &str) -> Decoded<Policy> {
     berthd_allocator::release_policy::parse(text).map_err(|reason| invalid("policy", reason))
 }
 
-/// A number within its bounds.
+/// Returns `number` if it lies within `bounds`, and otherwise an error that names the field and the
+/// bounds.
 pub(crate) fn number<N: PartialOrd + Display>(
     field: &'static str,
     number: N,
@@ -319,17 +338,19 @@ pub(crate) fn number<N: PartialOrd + Display>(
     ))
 }
 
-/// Who asked for a change, and why.
+/// The request ID and the reason that a caller sends with a change.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// The caller's id of this request; empty = none.
+    /// The ID that the caller chose for this request, so that retries can be recognised. Empty if
+    /// there is none.
     pub request_id: RequestId,
-    /// In the caller's words.
+    /// The caller's explanation for the change, which is stored in the history.
     pub reason: Reason,
 }
 
 impl Change {
-    /// For a command that comes before the one that the request's id belongs to.
+    /// Returns a copy without the request ID, for a preparatory command. The ID must only be used
+    /// for the request's final command.
     pub fn for_earlier_step(&self) -> Self {
         Self {
             request_id: RequestId::new("").expect("the empty id is valid"),
@@ -337,7 +358,8 @@ impl Change {
         }
     }
 
-    /// The command that makes it.
+    /// Wraps `command` in a proposal that carries the caller's identity and this change's request
+    /// ID and reason.
     pub fn proposal(self, caller: &Caller, command: Command) -> Proposal {
         Proposal {
             principal: caller.principal.clone(),
@@ -350,7 +372,7 @@ impl Change {
     }
 }
 
-/// See [`Change`]; it may be left out.
+/// Decodes a request's optional ID and reason. Both are empty if the message is missing.
 pub(crate) fn change(change: Option<v1::Change>) -> Decoded<Change> {
     let change = change.unwrap_or_default();
     Ok(Change {
@@ -359,7 +381,8 @@ pub(crate) fn change(change: Option<v1::Change>) -> Decoded<Change> {
     })
 }
 
-/// "cluster/namespace/pod", or with "web#2" for a slot and "key=vip" for a key instead of the pod.
+/// Parses a claim name of the form "cluster/namespace/pod". Instead of a pod, the last part can
+/// name a template's slot ("web#2") or a key ("key=vip").
 pub(crate) fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> {
     let parts: Vec<&str> = text.split('/').collect();
     let [cluster, namespace, identity] = parts[..] else {
@@ -378,7 +401,8 @@ pub(crate) fn claim_name(field: &'static str, text: &str) -> Decoded<ClaimName> 
     })
 }
 
-/// A pod's name in three parts; only the cluster may be empty.
+/// Builds the name of a pod's claim from its cluster, namespace and pod name. Only the cluster may
+/// be empty, which means the default cluster.
 pub(crate) fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<ClaimName> {
     let [cluster, namespace, pod] = parts;
     if pod.is_empty() || namespace.is_empty() {
@@ -391,7 +415,7 @@ pub(crate) fn claim_name_of(field: &'static str, parts: [&str; 3]) -> Decoded<Cl
     ))
 }
 
-/// "cluster/namespace/name"
+/// Parses a claim template's name of the form "cluster/namespace/name".
 pub(crate) fn claim_template_name(field: &'static str, text: &str) -> Decoded<ClaimTemplateName> {
     let parts: Vec<&str> = text.split('/').collect();
     let [cluster, namespace, template] = parts[..] else {
@@ -410,7 +434,7 @@ pub(crate) fn claim_template_name(field: &'static str, text: &str) -> Decoded<Cl
     })
 }
 
-/// How many rows a page has.
+/// Validates a requested page size. The value 0 selects the default size.
 pub(crate) fn page_size(said: u32) -> Decoded<usize> {
     match said {
         0 => Ok(limits::PAGE_SIZE),
@@ -418,7 +442,8 @@ pub(crate) fn page_size(said: u32) -> Decoded<usize> {
     }
 }
 
-/// Where a page of numbered rows goes on: after the last number of the one before; empty = from the first.
+/// Parses the page token of a list that is sorted by number. The token is the last number of the
+/// previous page. An empty token gives 0, which starts at the beginning.
 pub(crate) fn page_number(token: &str) -> Decoded<u64> {
     match token {
         "" => Ok(0),
@@ -431,7 +456,8 @@ pub(crate) fn page_number(token: &str) -> Decoded<u64> {
     }
 }
 
-/// ms since 1970; 0 = none.
+/// Validates a time in milliseconds since the Unix epoch. Returns `None` for 0, which means that it
+/// is not set.
 pub(crate) fn moment(field: &'static str, wall_ms: u64) -> Decoded<Option<u64>> {
     match wall_ms {
         0 => Ok(None),

@@ -4,7 +4,7 @@ use berth_domain::id::{AttachmentKey, PodIdentity};
 use berth_proto::v1;
 use std::net::IpAddr;
 
-/// The key of an allocation.
+/// Converts an attachment key, which identifies an allocation, to its API message.
 pub(crate) fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
     v1::AttachmentKey {
         cluster: key.cluster.to_string(),
@@ -14,18 +14,20 @@ pub(crate) fn attachment(key: &AttachmentKey) -> v1::AttachmentKey {
     }
 }
 
-/// What a pod has of these. Cluster versions 1 to 4 took IPv4 written as IPv6 for a second address, which no kernel took.
+/// Returns those of an allocation's addresses that its pod really has. It skips IPv4-mapped IPv6
+/// addresses, which cluster versions 1 to 4 stored as a second address but no kernel accepted.
 pub(crate) fn told(addresses: &[IpAddr]) -> impl Iterator<Item = &IpAddr> {
     let is_one = |address: &&IpAddr| address.to_canonical() == **address;
     addresses.iter().filter(is_one)
 }
 
-/// See [`told`].
+/// Formats an allocation's addresses as strings, skipping IPv4-mapped IPv6 addresses as [`told`]
+/// does.
 pub(crate) fn addresses(addresses: &[IpAddr]) -> Vec<String> {
     told(addresses).map(ToString::to_string).collect()
 }
 
-/// Whom a sandbox is for.
+/// Converts a pod's namespace, name and UID to their API message.
 pub(crate) fn pod(pod: &PodIdentity) -> v1::PodIdentity {
     v1::PodIdentity {
         namespace: pod.namespace.to_string(),

@@ -1,8 +1,9 @@
-//! Every call enters here. This module identifies and authorises the caller, opens the span, keeps the deadline and counts the
-//! result.
+//! The entry point for every gRPC call. It identifies and authorises the caller, opens a tracing
+//! span, enforces the deadline and records metrics.
 //!
-//! ADD and DEL are answered here directly, because tonic's layers cost more than the allocation. So are the nodes' watches of the
-//! network and of Services. Every other call goes to tonic.
+//! ADD and DEL are handled here directly, because tonic's layers would cost more than the
+//! allocation itself. The nodes' watches of the network and of Services are also handled here. All
+//! other calls are passed to tonic.
 
 use super::admin::{ANSWER_FLOWS, EXPORT_FLOWS};
 use super::authorisation::{self, Row};
@@ -40,27 +41,30 @@ const ALLOCATE: &str = "/berth.v1.Allocator/Allocate";
 const STATUS: &str = "/berth.v1.Allocator/Status";
 const RELEASE: &str = "/berth.v1.Allocator/Release";
 
-/// The entry of one listener.
+/// Dispatches the gRPC calls that arrive on one listener.
 pub struct Entry {
-    /// Who calls on a clear-text listener; with TLS the certificate says it.
+    /// The identity given to all callers on a listener without TLS. With TLS, the identity comes
+    /// from the client certificate.
     pub without_certificate: Caller,
-    /// Where calls are counted.
+    /// The metrics in which each call is recorded.
     pub calls: Calls,
-    /// The listener's services.
+    /// The tonic services that this listener offers.
     pub routes: Routes,
-    /// Only on the clients' listener.
+    /// The service that handles ADD and DEL. Only set on the listener for clients.
     pub allocator: Option<AllocatorService>,
-    /// The low-priority threads; only on the clients' listener.
+    /// The low-priority threads that run expensive queries. Only set on the listener for clients.
     pub queries: Option<Queries>,
-    /// The nodes' stream; only on the clients' listener.
+    /// The stream from which nodes learn where addresses are. Only set on the listener for clients.
     pub network: Option<Network>,
-    /// The nodes' stream of Services, which runs on `network`'s thread; only on the clients' listener.
+    /// The stream from which nodes learn about Kubernetes Services. It runs on the thread of
+    /// `network`. Only set on the listener for clients.
     pub services: Option<Services>,
-    /// Its thread serves the nodes' calls about NetworkPolicies; only on the clients' listener.
+    /// The NetworkPolicy service, whose own thread handles the nodes' calls about policies. Only
+    /// set on the listener for clients.
     pub policies: Option<NetworkPolicies>,
 }
 
-/// A call that was let in.
+/// A call whose caller has been authorised, with everything needed to send its reply.
 struct Call {
     entry: Arc<Entry>,
     row: &'static Row,
@@ -72,7 +76,8 @@ struct Call {
 }
 
 impl Entry {
-    /// Answers one call, in a task of its own. `caller` is whose the connection is, or why it is nobody's.
+    /// Authorises one call, and spawns a task that handles it. `caller` is the identity of the
+    /// connection's client, or the reason why it could not be identified.
     pub fn serve(
         self: &Arc<Self>,
         caller: &Result<Caller, String>,
@@ -119,8 +124,10 @@ impl Entry {
         }
     }
 
-    /// A node without an agent has no session that could show its certificate. Its plugin connects anew for each ADD, and
-    /// STATUS shows a renewal on a node that starts no pods.
+    /// Called for the first call on a connection, to record the certificate of a node without an
+    /// agent. Such a node has no session that would reveal its certificate. Its CNI plugin opens a
+    /// new connection for each ADD, and STATUS calls reveal a renewed certificate even if no pods
+    /// start.
     pub fn first_call(&self, caller: &Caller, method: &str) {
         if let Some(allocator) = &self.allocator
             && (method.starts_with(ALLOCATE) || method == STATUS)
@@ -131,7 +138,8 @@ impl Entry {
 }
 
 impl Call {
-    /// The lookup ends even if its caller goes away, because it may begin a recovery.
+    /// Checks the agent's ledger position against the history, and then starts the call. The check
+    /// runs to completion even if the caller disconnects, because it may start a recovery.
     async fn start_after_lookup(mut self, mut caller: Caller, request: Request<RecvStream>) {
         let method = self.row.method;
         if let Some(check) = &mut self.position
@@ -153,7 +161,8 @@ impl Call {
             runtime.spawn(self.watch(network, caller, request));
             return;
         }
-        // tonic tells a caller that compresses what to do instead.
+        // Leave compressed requests to tonic, which returns an error that tells the caller what to
+        // do instead.
         let is_plain = !request.headers().contains_key("grpc-encoding");
         match (self.row.method, self.entry.allocator.clone()) {
             (ALLOCATE, Some(allocator)) if is_plain => {
@@ -182,7 +191,8 @@ impl Call {
         };
     }
 
-    /// None if there was no answer to send, or nobody to take it.
+    /// Handles a unary call without tonic: decodes the request, runs `handle` and sends its reply.
+    /// Returns `None` if the call failed or the caller has disconnected.
     async fn unary<Q: Message + Default, S: Message, F>(
         mut self,
         mut body: RecvStream,
@@ -225,7 +235,8 @@ impl Call {
         let watcher = self.run(begun).await?;
         let stream = self.begin_response()?;
         let protocol = self.protocol;
-        // The span ends where the answer begins.
+        // End the call's tracing span now, so that it does not cover the whole lifetime of the
+        // stream.
         drop(self);
         network::stream(&network, watcher, closing, protocol, stream).await
     }
@@ -248,7 +259,8 @@ impl Call {
     async fn routed(mut self, request: Request<RecvStream>) -> Option<()> {
         let mut routes = self.entry.routes.clone();
         let work = pin!(async {
-            // A router is always ready.
+            // The router can be called without polling it for readiness, because it is always
+            // ready.
             let Ok(response) = routes
                 .call(request.map(|body| Body::new(Incoming(body))))
                 .await;
@@ -259,12 +271,15 @@ impl Call {
         let (head, body) = self.run(work).await?.into_parts();
         let stream = self.send_head(Response::from_parts(head, ()))?;
         let protocol = self.protocol;
-        // The span ends where the answer begins.
+        // End the call's tracing span now, so that it does not cover the sending of a streamed
+        // reply.
         drop(self);
         protocol.send(body, stream).await
     }
 
-    /// Does the work within both deadlines, counts it, and sends its refusal. Gives it up if the caller goes away.
+    /// Runs `work` until the earlier of the caller's deadline and the method's timeout, and records
+    /// the result in the metrics. If it fails, sends the error and returns `None`. Cancels the work
+    /// if the caller disconnects.
     async fn run<T>(
         &mut self,
         work: Pin<&mut impl Future<Output = Result<T, Status>>>,
@@ -274,7 +289,7 @@ impl Call {
         let limit = self.row.deadline.into_iter().chain(left).min();
         let limit = limit.unwrap_or(Duration::MAX);
         let done = match limit.is_zero() {
-            // Nobody waits for it any more, so it does not begin.
+            // The caller's deadline has already passed, so do not start the work.
             true => None,
             false => tokio::select! {
                 biased;
@@ -307,7 +322,8 @@ async fn request_message<Q: Message + Default>(body: &mut RecvStream) -> Result<
     })
 }
 
-/// Who calls, and the method's row, if they may.
+/// Checks that the caller is identified and that its role may call this method. Returns the caller
+/// and the method's row in the authorisation table.
 pub(super) fn admit(
     caller: &Result<Caller, String>,
     method: &str,
@@ -330,7 +346,8 @@ pub(super) fn admit(
     )))
 }
 
-/// Nothing is known of a call that ran out of time but that it may have been done.
+/// Returns the status for a call that reached the server's timeout. It states that the outcome is
+/// unknown, because the request may still have taken effect.
 pub(super) fn cut_off(deadline: Duration) -> Status {
     let seconds = deadline.as_secs();
     let refused = status::refused(

@@ -1,4 +1,5 @@
-//! Event groups on the wire: rows become sentences that people read, states stay for programs.
+//! Converts history events to API messages. Each changed row is described in a sentence for people,
+//! and address states are also sent as enum values for programs.
 
 pub(crate) mod facts;
 mod rows;
@@ -20,18 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Names of what rows know by number only. What has none here is shown by its number.
+/// The names of the nodes, vSwitches and pools that rows refer to by ID. An object that is missing
+/// here is shown by its ID.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// Also of nodes that are gone, if the history still has them.
+    /// The names of nodes, including removed ones that the history still records.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Also of deleted vSwitches, which old events still name.
+    /// The names of vSwitches, including deleted ones that old events still refer to.
     pub vswitches: BTreeMap<VSwitchId, String>,
-    /// Of those that there are.
+    /// The names of the pools that currently exist.
     pub pools: BTreeMap<NodePoolId, String>,
 }
 
-/// What one row looked like before and after.
+/// A description of one row before and after a change, with the row's kind and key.
 struct Sides {
     kind: &'static str,
     key: String,
@@ -59,7 +61,8 @@ pub(crate) fn group(group: &EventGroup, names: &Names) -> v1::EventGroup {
     }
 }
 
-/// What a group did to the reservation of an address, as a change of that address.
+/// Describes how an event group changed the reservation that covers `address`, in the form of a
+/// change to that address. Returns `None` if it did not change it.
 pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::RowChange> {
     let side = |side: Option<&Reservation>| {
         let Some(one) = side else {
@@ -89,7 +92,7 @@ pub(crate) fn reservation(group: &EventGroup, address: IpAddr) -> Option<v1::Row
     })
 }
 
-/// The wire's number of a state.
+/// Converts an address state to its API enum value.
 pub(crate) fn state(state: &AddressState) -> v1::AddressState {
     use v1::AddressState as Wire;
     match state {
@@ -110,7 +113,8 @@ pub(crate) fn state(state: &AddressState) -> v1::AddressState {
 // === impl Names ===
 
 impl Names {
-    /// The nodes that a group speaks of.
+    /// Returns the IDs of the nodes that an event group refers to, whose names are needed to format
+    /// it.
     pub fn asked(group: &EventGroup) -> BTreeSet<NodeId> {
         let mut ids = BTreeSet::new();
         for change in &group.changes {
@@ -187,7 +191,8 @@ impl Writer<'_> {
 
     fn sides(&self, change: &Change) -> Sides {
         match change {
-            // An address without a row was never used, and is free.
+            // An address without a row has never been used, so it is described on both sides even
+            // if a row is missing.
             Change::Address {
                 address,
                 before,
@@ -379,7 +384,8 @@ impl Writer<'_> {
         }
     }
 
-    /// A row with what can be set of it, where the other side has it otherwise.
+    /// Describes a row before and after a change. Each side is the summary from `row`, followed by
+    /// those `settings` that differ from the other side.
     fn set<T>(
         &self,
         before: &Option<Arc<T>>,
@@ -403,12 +409,12 @@ impl Writer<'_> {
         })
     }
 
-    /// How long it was to that ledger time when this happened.
+    /// Formats the time from this event until the ledger time `until_ms`.
     fn left(&self, until_ms: u64) -> String {
         settings::duration(until_ms.saturating_sub(self.group.ledger_time_ms))
     }
 
-    /// "in use on worker-1, primary 10.0.0.5"
+    /// Describes an ENI, such as "in use on worker-1, primary 10.0.0.5".
     fn eni(&self, row: &Eni) -> String {
         let node = self.node_name(row.node);
         format!("{} on {node}, primary {}", row.state.name(), row.primary)
@@ -419,7 +425,7 @@ impl Writer<'_> {
         known.unwrap_or_else(|| format!("node {id}"))
     }
 
-    /// "bound web/web-0 on worker-1"
+    /// Describes an address state, such as "bound web/web-0 on worker-1".
     fn address(&self, state: Option<&AddressState>) -> String {
         match state {
             None => "never used".into(),
@@ -477,7 +483,7 @@ impl Writer<'_> {
         }
     }
 
-    /// As this group says it, else its number.
+    /// Returns the claim's name if this event group also changes the claim, and otherwise its ID.
     fn claim_name(&self, claim: ClaimId) -> String {
         let mut changes = self.group.changes.iter();
         let name = changes.find_map(|change| match change {
@@ -489,7 +495,8 @@ impl Writer<'_> {
         name.unwrap_or_else(|| claim.to_string())
     }
 
-    /// The pod if this group's allocation says it, else the key.
+    /// Returns the name of the attachment's pod if this event group also changes its allocation,
+    /// and otherwise the attachment key.
     fn holder(&self, key: &Arc<AttachmentKey>) -> String {
         let allocation = self.group.changes.iter().find_map(|change| match change {
             Change::Allocation {

@@ -1,5 +1,6 @@
-//! Lists the pods whose status shows an address that has left them. It compares states, so the kind of proof does not matter, and an
-//! operator that was down misses nothing.
+//! Lists the pods whose Kubernetes status still shows an address that they have lost. It compares
+//! the current states instead of following events, so it does not matter how the address was taken
+//! away, and an operator that was down misses nothing.
 
 use crate::grpc::decode::name;
 use berth_domain::Ledger;
@@ -11,6 +12,7 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use std::net::IpAddr;
 
+/// The maximum number of pods in one reply.
 const PODS_MAX: usize = 1_000;
 
 pub(super) async fn list(
@@ -18,10 +20,12 @@ pub(super) async fn list(
     request: ListFormerHoldersRequest,
 ) -> Result<ListFormerHoldersResponse, Failure> {
     let cluster = name("cluster", &request.cluster, ClusterName::new)?;
-    // The facts are read first, so that the ledger has every bind that they show.
+    // Read the operator's report before the ledger, so that the ledger contains every allocation
+    // that the report shows.
     let stranded = backend.reads.facts().stranded_pods(&cluster);
     let has_stranded = !stranded.is_empty();
-    // A restored ledger may name a holder that the pod has replaced.
+    // Return nothing during a recovery, because a restored ledger may still assign the address to
+    // an earlier pod.
     let copy =
         move |ledger: &Ledger| (has_stranded && !ledger.is_recovering()).then(|| ledger.clone());
     let Some(ledger) = backend.reads.read(copy).await? else {
@@ -48,14 +52,17 @@ fn former_holder(ledger: &Ledger, pod: &NamedPod) -> Option<FormerHolder> {
     })
 }
 
-/// A missing allocation is not enough: the pod may be another plugin's, and then its status makes the audit withhold the address.
+/// Returns true if the pod has lost this address, for example to a pod on another node. A missing
+/// allocation alone does not prove that, because the pod may belong to another plugin. The audit
+/// then blocks the address based on the pod's status.
 fn has_left(ledger: &Ledger, pod: &NamedPod, address: IpAddr) -> bool {
     let own = ledger.pod_allocations(&pod.cluster, &pod.namespace, &pod.name);
     if own.iter().any(|row| row.addresses.contains(&address)) {
         return false;
     }
     if let Some(holder) = ledger.holder(address) {
-        // On the pod's own node, the holder may be this pod without its name, or one whose DEL the agent has not delivered.
+        // Only count an allocation on a different node. One on the pod's own node may be this same
+        // pod recorded without its name, or an old pod whose DEL the agent has not delivered yet.
         let node = ledger.node(holder.node);
         return node.is_some_and(|node| !node.name.is_said(&pod.fact.node));
     }

@@ -1,4 +1,4 @@
-//! The hash of this replica's history at a revision.
+//! Handles the call that returns the hash of this replica's history at a given revision.
 
 use berth_domain::id::Revision;
 use berth_domain::outcome::Refusal;
@@ -19,7 +19,7 @@ pub(super) async fn hash_at(
     };
     let member_id = backend.reads.read_stale(|_, status| status.member).await?;
     let chain = match revision {
-        // Of a cluster in which nothing has happened yet.
+        // Revision 0 is a cluster without any changes yet, which has the default hash.
         Revision(0) => Some(Default::default()),
         revision => history.chain_at(revision).await?,
     };

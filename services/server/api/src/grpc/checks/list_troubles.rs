@@ -1,4 +1,5 @@
-//! Lists the findings that become Kubernetes events. Before 0.5.0, `berthctl check` took its verdict from this list too.
+//! Lists the findings (detected problems) that the operator publishes as Kubernetes events. Before
+//! release 0.5.0, `berthctl check` also based its result on this list.
 
 use crate::grpc::decode::optional_name;
 use berth_conventions::reason::{Reason, Severity};
@@ -13,9 +14,10 @@ use berthd_replica::failure::Failure;
 use berthd_replica::history::blocking;
 use tonic::metadata::MetadataMap;
 
-/// The user agents of the releases that know no severities.
+/// The user agent prefixes of the releases whose clients do not support severities for findings.
 const OLD_CLIENTS: [&str; 4] = ["berth/0.1.", "berth/0.2.", "berth/0.3.", "berth/0.4."];
-/// Their `check` finds these by other calls, as it does the agents' problems.
+/// The findings that the `berthctl check` of old releases already gets through other calls, so that
+/// they must not be listed twice. The same is true for problems reported by agents.
 const FOUND_BY_OLD_CHECK: &[Reason] = &[
     Reason::AddressMissing,
     Reason::ExtraAddress,
@@ -40,7 +42,8 @@ pub(super) async fn list(
     is_old_client: bool,
 ) -> Result<v1::ListTroublesResponse, Failure> {
     let cluster = optional_name("cluster", &request.cluster, ClusterName::new)?;
-    // The operator names its cluster, and a check does not.
+    // A request with a cluster comes from the operator, for which a recent result is enough.
+    // `berthctl check` names no cluster, and needs a fresh one.
     let freshness = if cluster.is_some() {
         Freshness::Recent
     } else {
@@ -66,7 +69,9 @@ pub(super) async fn list(
     })
 }
 
-/// An old `check` fails only for reasons that it knows, and prints only their messages. So it gets every error under such a reason.
+/// Adapts a finding for the `berthctl check` of an old release, or returns `None` to omit it. That
+/// command only fails for reasons it knows, and prints only their messages. So every open error is
+/// sent with the known reason `Relabelled`.
 fn for_old_check(finding: Finding) -> Option<Finding> {
     let is_open_error = finding.severity() == Severity::Error && finding.acknowledgement.is_none();
     let is_found = finding.is_from_agent || FOUND_BY_OLD_CHECK.contains(&finding.reason);

@@ -1,11 +1,12 @@
-//! What a load test asks before it changes anything.
+//! Handles the call with which a load test checks the state of the cluster before it changes
+//! anything.
 
 use berth_proto::v1::GetLoadTestStatusResponse;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 
 pub(super) async fn status(backend: &Backend) -> Result<GetLoadTestStatusResponse, Failure> {
-    // Only the leader has facts.
+    // Require the leader, because only the leader has the operators' reports.
     backend.reads.read(|_| ()).await?;
     let history = backend.reads.history();
     let deleted = history.floor().0.saturating_sub(1);

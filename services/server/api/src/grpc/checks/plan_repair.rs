@@ -1,4 +1,4 @@
-//! Lists the findings that can be repaired now.
+//! Handles the call that lists the inconsistencies in the ledger which can be repaired now.
 
 use super::repair_commands;
 use crate::grpc::decode::number;
@@ -9,12 +9,13 @@ use berthd_facts::Lookup;
 use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 
-/// Findings in one answer, if the caller does not say.
+/// The number of findings in a reply if the request sets no limit.
 const FINDINGS: u32 = 100;
-/// And at most.
+/// The largest limit on the number of findings that a request may set.
 const FINDINGS_MAX: u32 = 500;
 
-/// Frozen on the replica's thread, looked through elsewhere: a million rows take a while.
+/// Returns the repairable problems in the ledger, each with its repair. It scans a snapshot on a
+/// blocking thread, because reading a million rows would delay the raft thread.
 pub(super) async fn plan(
     backend: &Backend,
     request: v1::PlanRepairRequest,

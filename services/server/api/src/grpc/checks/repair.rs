@@ -1,4 +1,4 @@
-//! Repairs one finding.
+//! Handles the call that applies one repair to the ledger.
 
 use super::repair_commands;
 use crate::grpc::decode;

@@ -1,4 +1,5 @@
-//! The repairs, on the wire and as commands. `Repair` accepts no others.
+//! Converts repairs between their API form and ledger commands. The `Repair` call accepts only the
+//! commands listed here.
 
 use crate::grpc::decode::{self, Decoded, invalid};
 use crate::grpc::encode;
@@ -8,7 +9,8 @@ use berth_domain::repair::{EXPIRE_ROWS, Finding};
 use berth_proto::v1;
 use berth_proto::v1::mending::Mending;
 
-/// A finding as it is shown; none = it is mended by nothing that can be asked for.
+/// Converts a repairable problem to its API message. Returns `None` if its repair is not one that
+/// clients can request.
 pub(super) fn finding(finding: &Finding) -> Option<v1::Finding> {
     let mending = match &finding.command {
         Command::Repair(Repair::EndAllocation { key, generation }) => {
@@ -47,7 +49,7 @@ pub(super) fn finding(finding: &Finding) -> Option<v1::Finding> {
     })
 }
 
-/// What is asked for, as a command.
+/// Converts a requested repair to the ledger command that performs it.
 pub(super) fn command(mending: Option<v1::Mending>) -> Decoded<Command> {
     let mending = mending.and_then(|mending| mending.mending);
     let mending = mending.ok_or_else(|| {

@@ -1,4 +1,5 @@
-//! What pods need and nodes can serve, for Kubernetes' scheduler.
+//! Handles the calls that compute, for the Kubernetes scheduler, what a pod needs and what each
+//! node can provide.
 
 use crate::grpc::decode::name;
 use berth_domain::id::{ClusterName, Namespace, NetworkName, PodName};

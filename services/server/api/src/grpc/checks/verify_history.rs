@@ -1,4 +1,4 @@
-//! Reads and verifies this replica's whole history.
+//! Handles the call that reads this replica's whole history and verifies it against the ledger.
 
 use berth_domain::Ledger;
 use berth_domain::id::Revision;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-/// Messages made and not yet sent.
+/// The maximum number of progress messages that are buffered before the client reads them.
 const AHEAD: usize = 4;
 
 type Sender = mpsc::Sender<Result<VerifyHistoryResponse, Failure>>;
@@ -35,7 +35,8 @@ pub(super) async fn verify(
     Ok(responses.boxed())
 }
 
-/// Up to the ledger's revision; the verdict.
+/// Verifies the history up to the ledger's revision, and returns the final result. Sends a progress
+/// message after each batch of events.
 async fn walk(
     ledger: &Ledger,
     history: &Reader,
@@ -51,7 +52,8 @@ async fn walk(
         let groups = history
             .encoded_after(after, until, Query::LIMIT_MAX)
             .await?;
-        // Decoding, hashing and replaying take a processor that the door's thread has not.
+        // Decode, hash and replay on a blocking thread, because this is too much CPU work for the
+        // thread that serves the API.
         let walked = tokio::task::spawn_blocking(move || {
             let followed = groups.iter().try_for_each(|(revision, body)| {
                 let group = Reader::decoded(*revision, body)?;
@@ -74,7 +76,7 @@ async fn walk(
             ..Default::default()
         };
         if sender.send(Ok(progress)).await.is_err() {
-            // Whoever asked has gone.
+            // The client has disconnected, so stop verifying.
             break;
         }
     }
@@ -103,7 +105,8 @@ async fn walk(
     })
 }
 
-/// Why a walk ended early.
+/// The reason why the verification of the history stopped early: either it found an inconsistency,
+/// or it could not read the history.
 enum Wrong {
     Violation(Violation),
     Failure(Failure),

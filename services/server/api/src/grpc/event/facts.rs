@@ -1,4 +1,5 @@
-//! Whom a holding or a changed row is about, as fields for programs.
+//! Extracts the pod, claim, node and vSwitch that a history event is about, as structured fields
+//! for programs.
 
 use super::{Names, node_of};
 use berth_domain::event::EventGroup;
@@ -10,7 +11,8 @@ use berthd_replica::history::vswitch_of;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A holding without its address and times.
+/// Converts the user of an address (a pod, claim, reservation or node) to a `Holding` message. The
+/// caller must fill in the address and the times.
 pub(crate) fn of_holder(holder: &Holder, names: &Names) -> v1::Holding {
     let [cluster, namespace, pod] = holder.names();
     let mut facts = match holder.allocation() {
@@ -68,7 +70,8 @@ fn vswitch_name(names: &Names, id: Option<VSwitchId>) -> String {
         .unwrap_or_default()
 }
 
-/// A row's change without its prose.
+/// Returns the structured fields of a changed row, such as its address, pod and node. The caller
+/// adds the human-readable descriptions.
 pub(super) fn of_change(group: &EventGroup, change: &Change, names: &Names) -> v1::RowChange {
     let facts = match holder(group, change) {
         Some(holder) => of_holder(&holder, names),
@@ -106,7 +109,8 @@ fn address(change: &Change) -> Option<&IpAddr> {
     }
 }
 
-/// A pod comes before a claim, so that the release of a static address names the pod that left.
+/// Returns the pod or claim that a change is about. A pod takes precedence over a claim, so that
+/// the release of a static address names the pod that had it.
 pub(crate) fn holder(group: &EventGroup, change: &Change) -> Option<Holder> {
     let pod = |row: &Arc<Allocation>| {
         Holder::Pod(Arc::clone(row), row.claim.and_then(|id| claim(group, id)))

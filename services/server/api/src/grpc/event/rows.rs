@@ -1,4 +1,4 @@
-//! Describes each kind of row in a sentence.
+//! Describes each kind of ledger row in a short sentence, for the history.
 
 use berth_domain::id::NodeId;
 use berth_domain::row::{
@@ -44,7 +44,7 @@ pub(super) fn vswitch(row: &VSwitch) -> String {
     format!("{}, zone {}", cidrs.join(" "), row.zone)
 }
 
-/// "192.168.50.1 in AS 65000, nodes in AS 65001"
+/// Describes a BGP peer, such as "192.168.50.1 in AS 65000, nodes in AS 65001".
 pub(super) fn bgp_peer(row: &BgpPeer) -> String {
     format!(
         "{} in AS {}, nodes in AS {}",
@@ -62,7 +62,8 @@ pub(super) fn recovery(row: &Recovery) -> String {
     }
 }
 
-/// "shared, 2 vSwitches (1 draining), 0 to 4 idle addresses, 1 ENI blocked"
+/// Describes a node pool, such as "shared, 2 vSwitches (1 draining), 0 to 4 idle addresses, 2 ENIs
+/// blocked".
 pub(super) fn pool(row: &NodePool) -> String {
     let draining = match row.draining.len() {
         0 => String::new(),
@@ -81,7 +82,8 @@ pub(super) fn pool(row: &NodePool) -> String {
     )
 }
 
-/// "priority 10, pods with app=db, 2 vSwitches, fixed addresses"
+/// Describes a PodNetworking rule, such as "priority 10, pods with app=db, 2 vSwitches, fixed
+/// addresses".
 pub(super) fn pod_networking(row: &PodNetworking) -> String {
     let spec = &row.spec;
     let selector = &spec.selector;
@@ -104,7 +106,8 @@ pub(super) fn pod_networking(row: &PodNetworking) -> String {
     parts.join(", ")
 }
 
-/// "3 static address slots for Deployment/web, overflow policy wait, release policy never"
+/// Describes a claim template, such as "3 static address slots for Deployment/web, overflow policy
+/// wait, release policy never".
 pub(super) fn claim_template(row: &ClaimTemplate) -> String {
     let list: Vec<_> = row.ranges.iter().map(ToString::to_string).collect();
     let within = if list.is_empty() { "" } else { ", within " };
@@ -118,7 +121,8 @@ pub(super) fn claim_template(row: &ClaimTemplate) -> String {
     )
 }
 
-/// "for pods app=billing, ports 1024-3039 on n1, announced by n1 n2"
+/// Describes an egress claim, such as "for pods app=billing, ports 1024-3039 on n1, announced by n1
+/// n2".
 pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
     let mut parts = vec![match row.spec.selector.to_string().as_str() {
         _ if row.is_ending => "ending".to_owned(),
@@ -145,7 +149,7 @@ pub(super) fn egress(row: &Egress, name: impl Fn(NodeId) -> String) -> String {
     parts.join(", ")
 }
 
-/// "cloud job create-eni is at step attach, for 10 addresses"
+/// Describes a cloud job, such as "cloud job create-eni is at step attach, for 10 addresses".
 pub(super) fn job(row: &Job) -> String {
     let (work, step) = (row.work.name(), row.step.name());
     let trouble = row.trouble.map(|cause| format!("; {cause}"));
@@ -156,7 +160,7 @@ pub(super) fn job(row: &Job) -> String {
     )
 }
 
-/// "session 7, boot ID 3f2a, open"
+/// Describes an agent's session, such as "session 7, boot ID 3f2a, open".
 pub(super) fn session(row: &Session) -> String {
     let state = if row.expired.is_none() {
         "open"
@@ -173,7 +177,7 @@ pub(super) fn session(row: &Session) -> String {
     text
 }
 
-/// "100 addresses, 10 static addresses"
+/// Describes a namespace's quota, such as "100 addresses, 10 static addresses".
 pub(super) fn quota(row: &Quota) -> String {
     let all = row.addresses.map(|limit| format!("{limit} addresses"));
     let claims = row

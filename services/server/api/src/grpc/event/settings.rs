@@ -1,4 +1,5 @@
-//! Lists a row's settings. An update shows those that changed; a creation or deletion shows all.
+//! Lists the settings of a ledger row for the history. The event for an update shows only the
+//! settings that changed, and a creation or deletion shows all of them.
 
 use super::Names;
 use berth_domain::address::Subnet;
@@ -9,11 +10,11 @@ use berthd_replica::definition::described;
 use std::fmt::Display;
 use std::time::Duration;
 
-/// By name, each with its values.
+/// The settings of a row, each as a name and a list of formatted values.
 #[derive(Default)]
 pub(super) struct Settings(Vec<(&'static str, Vec<String>)>);
 
-/// "90 s" is "1m 30s".
+/// Formats a duration in milliseconds for people. For example, 90,000 becomes "1m 30s".
 pub(super) fn duration(ms: u64) -> String {
     humantime::format_duration(Duration::from_millis(ms)).to_string()
 }
@@ -178,7 +179,8 @@ fn reservation(one: &Reservation) -> String {
     format!("{} ({})", one.range, parts.join("; "))
 }
 
-/// An import may bring thousands of reservations, and a page of events has to fit an answer.
+/// The maximum number of values that are listed for one setting. An import can add thousands of
+/// reservations, and a page of events must still fit into one reply.
 const VALUES_NAMED_MAX: usize = 256;
 
 // === impl Settings ===
@@ -193,7 +195,7 @@ impl Settings {
         self.list(name, [value]);
     }
 
-    /// 0 is as if it were not there.
+    /// Adds a numeric setting. The value 0 is treated as not set.
     fn number(&mut self, name: &'static str, value: u32) {
         self.list(name, (value > 0).then_some(value));
     }
@@ -202,7 +204,8 @@ impl Settings {
         self.one(name, if is_on { "on" } else { "off" });
     }
 
-    /// Those that the other side has otherwise, with the values that are only here; without another side all that are set.
+    /// Formats the settings that differ from `other`, each with the values that `other` lacks. If
+    /// `other` is `None`, formats all settings that have a value.
     pub(super) fn beside(&self, other: Option<&Self>) -> Vec<String> {
         let values_of = |name: &str| {
             let mut all = other?.0.iter();
@@ -221,7 +224,7 @@ impl Settings {
                 .collect();
             match (values.is_empty(), own.is_empty()) {
                 (true, _) => Some(format!("no {name}")),
-                // The other side has more of them.
+                // All values are also on the other side, which lists the additional ones.
                 (false, true) => None,
                 (false, false) if own.len() > VALUES_NAMED_MAX => {
                     let (named, more) = own.split_at(VALUES_NAMED_MAX);
