@@ -1,6 +1,9 @@
-//! The traffic between replicas: one lasting stream to each, a separate listener, and the join of a running cluster.
+//! The traffic between replicas. Each replica keeps one long-lived stream to every other one, and
+//! accepts theirs on a separate listener. This module also lets a new member join a running
+//! cluster.
 //!
-//! Knows nothing of addresses or of what raft's messages say. [`Replica`] is all it needs of what lies behind it.
+//! It does not interpret raft's messages or deal with pod addresses. It reaches the rest of the
+//! server only through the [`Replica`] trait.
 
 mod announce;
 mod dialer;
@@ -42,54 +45,61 @@ use bytes::Bytes;
 use std::time::Duration;
 use tonic::Status;
 
-/// Where another replica is reached.
+/// Identifies another replica, and the endpoint at which it can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub member: MemberId,
-    /// Its name, as a certificate has to say it.
+    /// The replica's name, which its certificate must match.
     pub name: String,
-    /// Its peer endpoint.
+    /// The endpoint on which the replica accepts connections from other replicas.
     pub endpoint: Endpoint,
 }
 
-/// This replica's identity, as it sends it to others.
+/// This replica's identity, which it sends to the other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalMember {
     pub cluster_id: String,
     pub member: MemberId,
-    /// Its store's uuid.
+    /// The UUID of this replica's data directory.
     pub store: [u8; 16],
 }
 
-/// What the peers' service needs of its replica. Calls come on the listener's thread and must not block.
+/// The interface through which the peer service accesses the local replica. Its methods are called
+/// on the listener's thread, so they must not block.
 #[tonic::async_trait]
 pub trait Replica: Send + Sync + 'static {
-    /// The member's name if this id is a member and this its store; else why it is turned away.
+    /// Checks that `member` belongs to the cluster and that `store` is its data directory's UUID.
+    /// Returns the member's name, or the reason for rejecting it.
     fn admit(&self, member: MemberId, store: [u8; 16]) -> Result<String, Rejection>;
 
-    /// Which cluster versions a member's program applies, as it says; refused if the cluster's is not among them.
+    /// Records which cluster versions a member supports. Returns an error if the current cluster
+    /// version is not among them.
     fn applies(&self, member: MemberId, versions: VersionRange) -> Result<(), CannotApply>;
 
-    /// Raft messages of one frame, in order. Dropping them is allowed; raft repeats.
+    /// Delivers the raft messages of one frame, in order. The implementation may drop them, because
+    /// raft retransmits.
     fn receive(&self, from: Greeting, messages: Vec<Bytes>);
 
-    /// How this replica is, for every frame it sends.
+    /// Returns this replica's health data, such as its disk latency, which is sent with every
+    /// frame.
     fn vitals(&self) -> Vitals;
 
-    /// How a member says that it is.
+    /// Records the health data that another member has sent with a frame.
     fn heard(&self, from: MemberId, vitals: Vitals);
 
-    /// A stream to this member broke, or could not be opened.
+    /// Reports that the stream to this member has broken, or could not be opened.
     fn unreachable(&self, to: MemberId);
 
-    /// A member will not hear this replica, or is none by this one's ledger: one of the two was removed, or is behind, and
-    /// the leader knows.
+    /// Reports that this replica and another one disagree about membership: one has rejected the
+    /// other. Either one of them was removed or one is out of date, so the leader has to be asked.
     fn disagrees(&self);
 
-    /// The newest snapshot at or above an index.
+    /// Returns the metadata of the newest snapshot, provided that its log index is at least
+    /// `index`.
     async fn snapshot(&self, index: u64) -> Result<SnapshotMeta, Status>;
 
-    /// Some chunks, for member `to`, of a snapshot that [`Self::snapshot`] named; gone if a newer one took its place.
+    /// Reads the chunks with these numbers from the snapshot that [`Self::snapshot`] returned, to
+    /// send them to member `to`. Fails if a newer snapshot has replaced it.
     async fn snapshot_chunks(
         &self,
         to: MemberId,
@@ -97,23 +107,29 @@ pub trait Replica: Send + Sync + 'static {
         numbers: &[u32],
     ) -> Result<Vec<Bytes>, Status>;
 
-    /// Encoded event groups after a revision, gap-free; none once `until` was reached. Bounded by the callee.
+    /// Returns the next encoded history event groups after revision `after`, without leaving any
+    /// out. Returns an empty list once `until` is reached. The implementation limits how many are
+    /// returned at once.
     async fn history(&self, after: u64, until: u64) -> Result<Vec<(u64, Bytes)>, Status>;
 
-    /// The oldest revision that the history here keeps.
+    /// Returns the oldest revision that this replica's history still contains.
     fn oldest_revision(&self) -> u64;
 
-    /// A new member asks to take part.
+    /// Handles a server's request to join the cluster.
     async fn join(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, Status>;
 }
 
-/// One frame: raft messages of up to 2 MiB each, packed until there is a MiB; snapshots go in chunks of 60 KiB.
+/// The maximum size of a message between replicas. A frame is filled with raft messages of up to 2
+/// MiB each until it reaches 1 MiB. Snapshots are sent in chunks of 60 KiB.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// A link, a snapshot, a history and a few calls: more is a mistake.
+/// The maximum number of concurrent streams on a connection between replicas. Normal use needs only
+/// one for raft messages, one for a snapshot, one for the history, and a few calls.
 pub const STREAMS_PER_CONNECTION: u32 = 16;
-/// A partition that heals without a packet lost at its end would never be noticed without them.
+/// How often a keepalive ping is sent on a connection between replicas. Without pings, a connection
+/// that a network partition has broken might never be detected as dead.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// See [`KEEPALIVE_INTERVAL`]; a stalled disk or a busy core is no dead peer.
+/// How long to wait for the reply to a keepalive ping. It is long enough that a stalled disk or a
+/// busy CPU does not make a replica look dead.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 #[cfg(test)]
 mod tests;

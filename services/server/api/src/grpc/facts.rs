@@ -1,4 +1,6 @@
-//! The facts service: one stream per source. Only the leader accepts facts, because they live in its memory.
+//! The gRPC service through which the operator reports the Kubernetes state (the "facts"), with one
+//! stream per operator. Only the leader accepts these reports, because they are only kept in its
+//! memory.
 
 use crate::grpc::authorisation::Role;
 use crate::grpc::decode;
@@ -17,7 +19,7 @@ pub struct FactsService {
     reads: Reads,
 }
 
-/// One source's stream.
+/// The report stream of one operator.
 struct Source {
     reads: Reads,
     reports: Streaming<FactsReport>,
@@ -57,7 +59,8 @@ impl Facts for FactsService {
                 what: "report a real cluster's Kubernetes objects; use a certificate with the role operator".into(),
             }));
         }
-        // Whoever leads no more must not take facts: the new leader would wait for them.
+        // Confirm the leadership with a quorum first. If a deposed leader accepted the stream, the
+        // new leader would wait for the reports in vain.
         self.reads.read(|_| ()).await?;
         let session = self.reads.facts().begin(begin)?;
         let source = Source {
@@ -88,11 +91,13 @@ impl Facts for FactsService {
 // === impl Source ===
 
 impl Source {
-    /// One report taken in, and its acknowledgement; none = the source ended its stream.
+    /// Receives and applies the next report, and returns its acknowledgement. Returns `None` when
+    /// the operator has ended its stream.
     async fn next(&mut self) -> Result<Option<FactsAck>, Status> {
         let report = tokio::select! {
             report = self.reports.message() => report?,
-            // A source that is silent for half a minute must not learn only then that another leads.
+            // End the stream as soon as this replica loses the leadership. An operator may send
+            // nothing for half a minute, and would otherwise only notice then.
             failure = self.reads.deposed() => return Err(failure.into()),
         };
         let Some(report) = report else {

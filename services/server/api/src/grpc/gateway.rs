@@ -1,4 +1,5 @@
-//! HTTP calls reach the same services as gRPC calls, under the same table of roles.
+//! Passes the console's HTTP calls to the same services as gRPC calls, with the same authorisation
+//! table.
 
 use super::Calls;
 use super::authorisation::find;
@@ -21,14 +22,15 @@ use tonic::{Request, Status};
 const SIGN_IN: &str =
     "run `berthctl console` or `kubectl berth console`, and open the address that it prints";
 
-/// Says who calls over HTTP.
+/// Identifies the caller of an HTTP request, and gives it access to the gRPC services.
 #[derive(Clone)]
 pub struct Gateway {
-    /// The clients' services.
+    /// The gRPC services for clients.
     pub routes: Routes,
-    /// Where calls are counted.
+    /// The metrics in which each call is recorded.
     pub calls: Calls,
-    /// The address of the gRPC listener, if that asks for no certificate.
+    /// The address of the gRPC listener if it does not require client certificates, and `None` if
+    /// it does.
     pub open_at: Option<IpAddr>,
 }
 
@@ -38,7 +40,8 @@ struct Admitted {
 }
 
 impl Gateway {
-    /// The session of a request's sender.
+    /// Identifies the sender of an HTTP request, and returns a console session with its
+    /// permissions.
     pub fn session(&self, request: &Parts) -> Result<Session, Status> {
         let caller = self.caller(request)?;
         let may_call = |method| find(method).is_some_and(|row| row.allows(caller.role));
@@ -53,7 +56,9 @@ impl Gateway {
         })
     }
 
-    /// Without a certificate, only somebody who could ask over gRPC may read: metrics are often open to more people.
+    /// Identifies the caller by its client certificate. Without one, it gets read-only access, and
+    /// only if it could also reach the gRPC listener without a certificate. The HTTP port is often
+    /// open to more people, because it also serves the metrics.
     fn caller(&self, request: &Parts) -> Result<Caller, Status> {
         let connection = request.extensions.get::<ConnectInfo>();
         if let Some(peer) = connection.and_then(|connection| connection.peer.as_ref()) {
@@ -78,7 +83,8 @@ impl Gateway {
     }
 }
 
-/// Whether somebody who has reached one address of this machine reaches a listener at the other.
+/// Returns true if a client that reached this machine at the address `called` could also reach a
+/// listener that is bound to `listener`.
 fn reaches(called: SocketAddr, listener: IpAddr) -> bool {
     let called = called.ip().to_canonical();
     called.is_loopback()
@@ -86,7 +92,9 @@ fn reaches(called: SocketAddr, listener: IpAddr) -> bool {
         || listener == called
 }
 
-/// Any web site can point its own name at this server and read it through a visitor's browser (DNS rebinding).
+/// Returns true if the request addresses this server by IP address or as localhost. Other host
+/// names are refused to prevent DNS rebinding, where a web site points its own name at this server
+/// to read it through a visitor's browser.
 fn names_no_site(request: &Parts) -> bool {
     let header = || {
         request
@@ -128,7 +136,8 @@ impl Backend for Admitted {
         self.gateway
             .calls
             .ended(Some(row.method), answer.as_ref().err(), begun.elapsed());
-        // A follower cannot show a caller's certificate to the leader, but an anonymous read needs none.
+        // Forward an anonymous read to the leader if this replica is a follower. Other calls cannot
+        // be forwarded, because a follower cannot present the caller's certificate.
         match answer
             .as_ref()
             .err()
@@ -145,7 +154,8 @@ impl Admitted {
     async fn here(&self, call: Call) -> Result<Messages, Status> {
         let mut request = Request::new(call.message);
         request.extensions_mut().insert(self.caller.clone());
-        // A router is always ready, and a unary answer is a stream of one message.
+        // The router needs no readiness check. A streaming call also covers unary methods, whose
+        // reply is a stream of one message.
         let answer = Grpc::new(self.gateway.routes.clone())
             .server_streaming(request, call.path, RawCodec)
             .await?;

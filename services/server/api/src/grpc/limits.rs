@@ -1,75 +1,100 @@
-//! Limits for clients, because tonic's defaults bound little.
+//! Size limits and timeouts for client requests. They are needed because tonic's defaults restrict
+//! very little.
 
 use std::time::Duration;
 
-/// The largest request. A GC that names a thousand sandboxes fits; nothing of ours is near it otherwise.
+/// The maximum size of an ordinary request. A GC that lists a thousand sandboxes fits, and other
+/// ordinary requests are much smaller.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
-/// A renewal lists all addresses that its node announces, and refusing it would end the session.
+/// The maximum size of a session renewal. It is larger than for other requests because a renewal
+/// lists all addresses that its node announces, and refusing it would end the session.
 pub const RENEWAL_BYTES_MAX: usize = 256 * 1024;
-/// The largest report of a node: 2,048 sandboxes with long names. In the log it is one entry, which has 1 MiB, and a boot id
-/// for each of them.
+/// The maximum size of a node's report after a recovery, enough for 2,048 sandboxes with long
+/// names. The report becomes one raft entry, which is limited to 1 MiB and adds a boot ID to each
+/// sandbox.
 pub const REPORT_BYTES_MAX: usize = 896 * 1024;
-/// An import, as a request and as a command: it is one entry of the log, which has 1 MiB.
+/// The maximum size of an import, both as a request and as a command. It becomes one raft entry,
+/// which is limited to 1 MiB.
 pub const IMPORT_BYTES_MAX: usize = 896 * 1024;
-/// One fact. Kubernetes keeps no object above 1.5 MiB, labels and annotations included, so each has room: one that is refused would
-/// hold up all others.
+/// The maximum size of one report from the operator about a Kubernetes object. Kubernetes stores no
+/// object above 1.5 MiB, so every object fits. That matters because one refused report would block
+/// all later ones.
 pub const FACT_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// A node's report about NetworkPolicies, with 200 denials and 200 pods.
+/// The maximum size of a node's report about NetworkPolicies, enough for 200 denied connections and
+/// 200 pods.
 pub const POLICY_REPORT_BYTES_MAX: usize = 512 * 1024;
-/// An agent's answer to a query for flows, with 20,000 sums.
+/// The maximum size of an agent's reply to a flow query, enough for 20,000 aggregated records.
 pub const FLOW_ANSWER_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Calls at once on one connection. A load generator has 256 in flight; admission is bounded behind the door as well.
+/// The maximum number of concurrent calls on one connection. The load generator has 256 in flight.
+/// Admission applies its own limit to the total of all connections.
 pub const STREAMS_PER_CONNECTION: u32 = 512;
-/// A request's headers: a trace, a deadline, a user agent.
+/// The maximum size of a request's headers, which normally hold little more than a trace ID, a
+/// deadline and a user agent.
 pub const HEADER_BYTES_MAX: u32 = 8 * 1024;
-/// A connection whose other side is gone is found out after both of these.
+/// How often a keepalive ping is sent to a client. A dead connection is detected after this
+/// interval plus `KEEPALIVE_TIMEOUT`.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
-/// See [`KEEPALIVE_INTERVAL`].
+/// How long to wait for the reply to a keepalive ping before closing the connection.
 pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// For the preface of HTTP/2, after the TLS handshake.
+/// How long a client has to send the HTTP/2 preface after the TLS handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Streams that were reset before they were accepted, or by us (rapid reset, CVE-2023-44487).
+/// The maximum number of streams on a connection that the client resets before they are accepted,
+/// or that the server resets. This protects against the rapid reset attack (CVE-2023-44487).
 pub const RESET_STREAMS_MAX: usize = 20;
-/// A connection without a call for this long is asked to go, and closed if it is still there as much later.
+/// A connection that has had no call for this long is asked to close. If it is still open after the
+/// same time again, the server closes it.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// An answer of which its caller reads nothing for this long is cut off. A person may be reading it in a pager.
+/// A reply is aborted if the client reads none of it for this long. The time is generous because a
+/// person may be reading the output in a pager.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(300);
-/// A connection is asked to come again after this time, so that its whole chain of certificates is verified anew.
-/// What is under way on it is answered first.
+/// After this time a client is asked to reconnect, so that its whole certificate chain is verified
+/// again. Calls in progress are completed first.
 pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3600);
 
-/// Shortest and longest `deadline_ms`. A shorter one cannot be kept; longer than two minutes no runtime waits.
+/// The allowed range of a request's `deadline_ms`. A shorter deadline cannot be met, and no
+/// container runtime waits longer than two minutes.
 pub const DEADLINE_MS: std::ops::RangeInclusive<u64> = 1_000..=120_000;
-/// Of an ADD that names no deadline: the default of `berth-cni`.
+/// The deadline for an ADD that does not specify one. It equals the default of `berth-cni`.
 pub const ALLOCATE_DEADLINE_MS: u64 = 30_000;
-/// Of a DEL that names no deadline.
+/// The deadline for a DEL that does not specify one, and for every GC.
 pub const RELEASE_DEADLINE_MS: u64 = 10_000;
-/// Rows on a page if the caller does not say.
+/// The number of rows in a page if the request does not specify a page size.
 pub const PAGE_SIZE: usize = 100;
-/// Rows on a page at most: a page is made in one go on the replica's thread.
+/// The largest page size that a request may specify. It is small because each page is built in a
+/// single query on the raft thread.
 pub const PAGE_SIZE_MAX: usize = 500;
-/// Ranges that one vSwitch leaves out.
+/// The maximum number of address ranges in one list, such as a vSwitch's exclusions.
 pub const EXCLUSIONS_MAX: usize = 256;
-/// One address per family.
+/// The maximum number of addresses for one interface: one per IP family.
 pub const ADDRESSES_MAX: usize = 2;
-/// Sandboxes that a GC names as valid; Kubernetes has 110 to a few hundred pods on a node.
+/// The maximum number of sandboxes that a GC may list as still valid. A Kubernetes node runs
+/// between 110 and a few hundred pods.
 pub const VALID_ATTACHMENTS_MAX: usize = 1024;
-/// Sandboxes that an agent misses at once: what fits a message.
+/// The maximum number of sandboxes that an agent may report as absent in one renewal, chosen so
+/// that they fit into the message.
 pub const ABSENT_MAX: usize = 250;
-/// Sandboxes in which an agent sees other addresses than it gave them; see sessions.proto.
+/// The maximum number of sandboxes with unexpected addresses that are accepted from one renewal. It
+/// is documented in sessions.proto.
 pub const DIFFERENCES_MAX: usize = 250;
-/// ENIs that an agent does not find.
+/// The maximum number of ENIs that an agent may report as missing from its node in one renewal.
 pub const MISSING_ENIS_MAX: usize = 20;
-/// Addresses that it names of one of them.
+/// The maximum number of missing addresses, and of unexpected ones, that an agent may report for
+/// one sandbox.
 pub const DIFFERING_ADDRESSES_MAX: usize = 4;
-/// Addresses that a shim names of its node's link.
+/// The maximum number of addresses of the node's own interface that are accepted from a CNI
+/// plugin's request.
 pub const LINK_ADDRESSES_MAX: usize = 16;
-/// A day: a longer rest is a mistake in the unit.
+/// The longest cooling period (the delay before a released address is reused) that can be set: one
+/// day. A larger value is most likely in the wrong unit.
 pub const COOLING_MS_MAX: u64 = 86_400_000;
-/// If the request does not say.
+/// The cooling period of a vSwitch if the request does not specify one. A released address is not
+/// reused for this long.
 pub const COOLING_MS: u64 = 30_000;
-/// A warm address is nobody else's: more than a node's largest type has room for is a mistake.
+/// The maximum number of warm (pre-allocated) addresses for one node. Other nodes cannot use these,
+/// so a number above the capacity of the largest instance type must be a mistake.
 pub const WARM_TARGET_MAX: u32 = 1_000;
+/// The maximum number of vSwitches in one list, such as that of a node pool.
 pub const POOL_VSWITCHES_MAX: usize = 64;
-/// Moments are ms since 1970; this is the year 2100, so that seconds or ns given by mistake are found out.
+/// The latest time that a request may contain: the start of the year 2100, in milliseconds since
+/// the Unix epoch. It catches times that were sent in the wrong unit, such as nanoseconds.
 pub const WALL_MS_MAX: u64 = 4_102_444_800_000;

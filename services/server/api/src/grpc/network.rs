@@ -1,4 +1,5 @@
-//! `Network.Watch` and `Services.Watch`, directly on HTTP/2: tonic would encode each update again for every watcher.
+//! Implements the streams `Network.Watch` and `Services.Watch` directly on HTTP/2. With tonic, each
+//! update would be encoded again for every watcher.
 
 use super::allocator::own_node;
 use super::decode::name;
@@ -17,21 +18,23 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// The method's path.
+/// The gRPC path of the stream from which nodes learn where addresses are.
 pub const WATCH: &str = "/berth.v1.Network/Watch";
-/// The method's path.
+/// The gRPC path of the stream from which nodes learn about Kubernetes Services.
 pub const WATCH_SERVICES: &str = "/berth.v1.Services/Watch";
 
-/// A caller that takes nothing for this long loses its stream, and with it the messages that the server keeps for it.
+/// A stream is cancelled if its client accepts no data for this long. This frees the messages that
+/// the server has buffered for it.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// In the extensions of a node's watch. Its sender is dropped when the connection is to close, which it cannot while a stream
-/// is open.
+/// Signals a node's watch stream that its connection is about to close. It is stored in the
+/// request's extensions, and its sender is dropped as the signal. The stream must then end, because
+/// an open stream keeps the connection from closing.
 #[derive(Clone)]
 pub struct Closing(pub watch::Receiver<()>);
 
 impl Closing {
-    /// Takes it from a watch that tonic serves.
+    /// Takes the signal out of the extensions of a watch request that tonic handles.
     pub(super) fn of<T>(request: &mut tonic::Request<T>) -> Result<Self, tonic::Status> {
         let closing = request.extensions_mut().remove();
         closing.ok_or_else(|| {
@@ -39,7 +42,8 @@ impl Closing {
         })
     }
 
-    /// Waits until the connection is to close, and returns what ends the stream.
+    /// Waits until the connection is about to close, and returns the error with which the stream
+    /// should end.
     pub(super) async fn closed(&mut self) -> Failure {
         drop(self.0.changed().await);
         Failure::Unavailable {
@@ -62,7 +66,8 @@ impl Watcher {
     }
 }
 
-/// Checks the request. A node watches only as itself.
+/// Validates a `Network.Watch` request, and starts the watch. A node may only watch under its own
+/// name.
 pub(super) async fn begin(
     network: &Network,
     caller: &Caller,
@@ -81,7 +86,8 @@ pub(super) async fn begin(
         .map(Watcher::Network)
 }
 
-/// The same for Services.
+/// Validates a `Services.Watch` request, and starts the watch. A node may only watch under its own
+/// name.
 pub(super) async fn begin_services(
     services: &Services,
     caller: &Caller,
@@ -92,7 +98,8 @@ pub(super) async fn begin_services(
     services.watch(node).await.map(Watcher::Services)
 }
 
-/// Streams until the caller goes away, or this replica ends the stream with the reason.
+/// Sends the watcher's updates to the client until the client disconnects. If this replica has to
+/// end the stream first, it sends the reason as the gRPC status.
 pub(super) async fn stream(
     network: &Network,
     mut watcher: Watcher,
@@ -111,7 +118,8 @@ pub(super) async fn stream(
     protocol.end(&mut stream, failure.into())
 }
 
-/// None if nobody is there to hear why it ended.
+/// Sends updates until the watcher fails, and returns that failure. Returns `None` if the client
+/// has disconnected or stopped reading.
 async fn send(watcher: &mut Watcher, stream: &mut SendStream<Bytes>) -> Option<Failure> {
     loop {
         let messages = tokio::select! {

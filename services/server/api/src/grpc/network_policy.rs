@@ -1,4 +1,5 @@
-//! The service for NetworkPolicies. The entry runs the nodes' calls on the policies' thread, and the others on the query threads.
+//! The gRPC service for NetworkPolicies. The nodes' calls run on the dedicated policy thread, and
+//! administrators' calls on the query threads.
 
 use super::allocator::own_node;
 use super::decode::{self, Decoded, name, optional_name};
@@ -11,17 +12,20 @@ use berthd_watch::network_policy::{NetworkPolicies, Target, TraceQuery};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status};
 
-/// The path of the nodes' stream.
+/// The gRPC path of the stream from which nodes get their NetworkPolicy rules.
 pub const WATCH_POLICIES: &str = "/berth.v1.NetworkPolicies/Watch";
 pub(super) const REPORT_POLICIES: &str = "/berth.v1.NetworkPolicies/Report";
 
-/// See network_policy.proto.
+/// The maximum number of denied connections, and of unenforced pods, accepted from one report. It
+/// is documented in network_policy.proto.
 const ENTRIES_MAX: usize = 200;
-/// Kubernetes allows an event's message 1,024 bytes.
+/// The length at which a text from a node's report is truncated. It becomes part of a Kubernetes
+/// event's message, which is limited to 1,024 bytes.
 const TEXT_BYTES_MAX: usize = 600;
+/// The length at which the protocol name of a denied connection is truncated.
 const PROTOCOL_BYTES_MAX: usize = 16;
 
-/// Serves `berth.v1.NetworkPolicies`; only the leader answers.
+/// Implements the gRPC service `berth.v1.NetworkPolicies`. Its calls only succeed on the leader.
 #[derive(Clone)]
 pub struct NetworkPoliciesService(pub NetworkPolicies);
 
@@ -80,7 +84,8 @@ impl network_policies_server::NetworkPolicies for NetworkPoliciesService {
     }
 }
 
-/// One bad entry must not lose the others, so it is left out.
+/// Validates and truncates a node's report. Invalid entries are dropped, so that one of them does
+/// not cause the whole report to be lost.
 fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
     let denial = |denial: Denial| {
         let address = |text| Some(decode::address("denial", text).ok()?.to_string());
@@ -124,7 +129,8 @@ fn checked(report: PolicyReport, node: &NodeName) -> PolicyReport {
     }
 }
 
-/// The texts end up on terminals and in events.
+/// Truncates a text from a node and replaces its control characters, because it will be shown on
+/// terminals and in events.
 fn printable(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
 }
@@ -144,7 +150,8 @@ fn query(request: TraceRequest) -> Decoded<TraceQuery> {
     })
 }
 
-/// None unless the text is "NAMESPACE/svc/NAME", "svc/NAMESPACE/NAME", or a Service's name in the cluster's DNS.
+/// Parses a reference to a Service: "NAMESPACE/svc/NAME", "svc/NAMESPACE/NAME", or its cluster DNS
+/// name. Returns `None` if the text has none of these forms.
 fn service(text: &str) -> Option<Decoded<Target>> {
     let text = text.to_ascii_lowercase();
     let is_kind = |word: &str| ["svc", "service", "services"].contains(&word);

@@ -1,4 +1,5 @@
-//! The peers' gRPC service: exchange, snapshots, history, join.
+//! The gRPC service that replicas call on each other, to exchange raft messages, fetch snapshots
+//! and history, and join the cluster.
 
 use super::principal::Caller;
 use crate::peer::{LocalMember, MESSAGE_BYTES_MAX, Replica, exchange};
@@ -10,24 +11,29 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
 
-/// One per listener; clones share the replica.
+/// Implements the gRPC service for other replicas. There is one per listener, and its clones share
+/// the same local replica.
 #[derive(Clone)]
 pub struct PeerService {
     local_member: LocalMember,
     replica: Arc<dyn Replica>,
 }
 
-/// Event groups of one message: far below the message limit even at the longest reasons.
+/// The maximum number of history event groups in one message. This stays far below the message size
+/// limit, even if all have the longest possible reason text.
 const HISTORY_GROUPS_PER_PART: usize = 512;
-/// Snapshot chunks that are read together. A chunk has a few KiB, and costs less than its way through three threads.
+/// The number of snapshot chunks that are read from disk together. A chunk is only a few KiB, so
+/// reading it costs less than passing the request through three threads.
 const CHUNKS_PER_READ: usize = 32;
-/// The disk works on the next read while one is sent.
+/// The number of concurrent snapshot reads, so that the disk can read the next batch while one is
+/// being sent.
 const READS_IN_FLIGHT: usize = 2;
 
 // === impl PeerService ===
 
 impl PeerService {
-    /// Over this replica, with its limits.
+    /// Creates the tonic server for this replica, with the message size limits for traffic between
+    /// replicas.
     pub fn server(local_member: LocalMember, replica: Arc<dyn Replica>) -> PeerServer<Self> {
         PeerServer::new(Self {
             local_member,
@@ -130,7 +136,8 @@ impl Peer for PeerService {
             }
         });
         let parts = parts.map_ok(|groups| {
-            // A part names its first revision only: one that was skipped begins another.
+            // Start a new message at each gap in the revisions, because a message only carries the
+            // revision of its first event group.
             let parts: Vec<_> = groups
                 .chunk_by(|(one, _), (next, _)| one + 1 == *next)
                 .flat_map(|run| run.chunks(HISTORY_GROUPS_PER_PART))
@@ -157,7 +164,8 @@ impl Peer for PeerService {
     }
 }
 
-/// Where a stream begins that goes on with a broken one: a newer snapshot has other chunks.
+/// Returns the chunk at which a snapshot download starts. An interrupted download can only be
+/// resumed for the same snapshot, because a newer one has different chunks.
 fn first_chunk(request: &FetchSnapshotRequest, meta: &SnapshotMeta) -> Result<u32, Status> {
     let first = request.first_chunk;
     if first > 0 && meta.index != request.index {

@@ -1,4 +1,5 @@
-//! The header in which agents say which ledger they have served, and servers which one they are.
+//! Handles the ledger position header. An agent sends the last ledger position it has seen with
+//! each call, and the server replies with its own. This reveals when the servers have lost data.
 
 use super::allocator::own_node;
 use super::authorisation::Role;
@@ -15,14 +16,16 @@ use std::sync::Arc;
 use tonic::Status;
 
 const REPORT: &str = "/berth.v1.Recovery/NodeReport";
-/// The calls by which a node that is ahead of the ledger gets registered, and reports.
+/// The only calls allowed for a node that has seen changes which the ledger lacks. It needs them to
+/// register and to report its pods.
 const WHILE_AHEAD: [&str; 3] = [
     "/berth.v1.Usage/ReportTerway",
     "/berth.v1.Sessions/Open",
     REPORT,
 ];
 
-/// The position that came with one call.
+/// The ledger position that an agent sent with a call, and the result of comparing it with the
+/// ledger.
 pub(super) struct PositionCheck {
     guard: Arc<LedgerGuard>,
     seen: LedgerPosition,
@@ -30,7 +33,8 @@ pub(super) struct PositionCheck {
 }
 
 impl PositionCheck {
-    /// None if the caller is no agent, or one of an earlier release.
+    /// Reads the agent's ledger position from the request headers. Returns `None` if the caller is
+    /// not an agent, or is too old to send one.
     pub fn of(guard: &Arc<LedgerGuard>, caller: &Caller, headers: &HeaderMap) -> Option<Box<Self>> {
         let seen =
             ledger::read(headers).filter(|_| matches!(caller.role, Role::Node | Role::Local))?;
@@ -45,7 +49,9 @@ impl PositionCheck {
         !self.guard.is_current(&self.seen)
     }
 
-    /// Refuses the call, or notes in `caller` how its node stands.
+    /// Compares the agent's position with the ledger, and sets `caller.is_ahead` if the agent has
+    /// seen changes that the ledger lacks. Returns an error if the call is not allowed in that
+    /// state, or if the node is refused altogether.
     pub async fn look_up(&mut self, caller: &mut Caller, method: &str) -> Result<(), Status> {
         let node = name("node", &self.seen.node, NodeName::said).map_err(Failure::from)?;
         own_node(caller, &node)?;
@@ -62,7 +68,8 @@ impl PositionCheck {
         Ok(())
     }
 
-    /// Adds the header to a successful answer.
+    /// Adds the ledger position header to a successful reply. A node that is ahead of the ledger
+    /// gets its own position back until it has reported its pods.
     pub fn answer(&self, method: &str, headers: &mut HeaderMap) {
         if self.standing == Standing::Ahead && method != REPORT {
             ledger::write(&self.seen, headers);
@@ -75,7 +82,7 @@ impl PositionCheck {
 fn denied(denial: Denial) -> Status {
     let message = denial.to_string();
     match denial {
-        // The client then asks its other endpoints.
+        // Use the code `NotLeader`, which makes the client try its other endpoints.
         Denial::Replaced { .. } => status::from_refusal(&Refusal {
             code: RefusalCode::NotLeader.into(),
             field: REPLACED_FIELD.into(),

@@ -1,4 +1,5 @@
-//! Identifies the caller by its certificate. Without certificates, everybody who reaches the loopback port may call.
+//! Identifies the caller by its client certificate. On a listener without certificates, which is
+//! normally on the loopback address, every client is accepted.
 
 use super::authorisation::Role;
 use berth_client::PeerCertificate;
@@ -8,35 +9,37 @@ use berthd_leader::registration::CertificateNote;
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// A caller, as every handler sees it.
+/// The authenticated client of a call, which is passed to every handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// What it may do.
+    /// The caller's role, which determines the methods that it may call.
     pub role: Role,
-    /// Its own name: "worker-1"; empty for a local one.
+    /// The caller's name without its role, such as "worker-1". Empty for a caller without a
+    /// certificate.
     pub name: Arc<str>,
-    /// As the history keeps it: "node/worker-1", "local".
+    /// The caller's full identity as the history records it, such as "node/worker-1" or "local".
     pub principal: Principal,
-    /// The trace that its request belongs to.
+    /// The ID of the distributed trace that the request belongs to.
     pub trace_id: Option<[u8; 16]>,
-    /// None in clear text.
+    /// The caller's client certificate. `None` if the connection does not use TLS.
     pub certificate: Option<Arc<Certificate>>,
-    /// It is an agent that has seen changes which the ledger lacks.
+    /// True if the caller is an agent that has seen changes which the ledger lacks.
     pub is_ahead: bool,
 }
 
-/// A certificate that names nobody whom we know how to obey.
+/// The reason why a client certificate does not identify a caller with a Berth role.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Not a certificate, or damaged.
+    /// The certificate cannot be parsed.
     #[error("the client certificate cannot be read; issue a new one")]
     Unreadable,
-    /// More than one URI name: which one counts would be a guess.
+    /// The certificate has more than one URI name, so it is unclear which one identifies the
+    /// caller.
     #[error(
         "the client certificate has {0} URI names (SANs); at most one is allowed, so reissue it with one"
     )]
     Ambiguous(usize),
-    /// No name of the form needed.
+    /// The certificate's name does not end in a Berth role and a name.
     #[error(
         "the client certificate's name {0:?} has no Berth role; it must end in node/NAME, admin/NAME, operator/NAME, observer/NAME or member/NAME"
     )]
@@ -46,22 +49,24 @@ pub enum Error {
 // === impl Caller ===
 
 impl Caller {
-    /// Whoever reaches a listener without certificates: loopback, or --insecure-listen.
+    /// Returns the identity of any client on a listener without certificates, which is either on
+    /// the loopback address or allowed by `--insecure-listen`.
     pub fn local() -> Self {
         Self::new(Role::Local, "")
     }
 
-    /// Whoever opens the console of a replica without certificates.
+    /// Returns the read-only identity of a console user on a replica that does not use
+    /// certificates.
     pub(crate) fn anonymous() -> Self {
         Self::new(Role::Observer, "anonymous")
     }
 
-    /// Of a clear-text peer listener.
+    /// Returns the identity of another replica that connects to a peer listener without TLS.
     pub fn unnamed_member() -> Self {
         Self::new(Role::Member, "")
     }
 
-    /// From the certificate that the handshake has verified.
+    /// Identifies the caller from the client certificate that the TLS handshake has verified.
     pub fn from_peer(peer: &PeerCertificate) -> Result<Self, Error> {
         let caller = Self::from_certificate(peer.chain().first().ok_or(Error::Unreadable)?)?;
         let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1_000);
@@ -77,13 +82,15 @@ impl Caller {
         })
     }
 
-    /// The name under which it is revoked. All spellings of a node's name are one node, and so one identity.
+    /// Returns the name under which this caller's revocations are stored. A node's name is
+    /// normalised, so that all its spellings are the same identity.
     pub fn identity(&self) -> Principal {
         let node = self.node().and_then(|node| Identity::name_of_node(&node));
         node.unwrap_or_else(|| self.principal.clone())
     }
 
-    /// What to record of it, if it is a node with a certificate.
+    /// Returns the details needed to record this caller's certificate in the ledger. Returns `None`
+    /// unless the caller is a node with a certificate.
     pub(crate) fn certificate_note(&self, has_session: bool) -> Option<CertificateNote> {
         Some(CertificateNote {
             certificate: Arc::clone(self.certificate.as_ref()?),
@@ -93,14 +100,15 @@ impl Caller {
         })
     }
 
-    /// Its name, if it is a node.
+    /// Returns the caller's node name, or `None` if the caller is not a node.
     fn node(&self) -> Option<NodeName> {
         NodeName::said(&self.name)
             .ok()
             .filter(|_| self.role == Role::Node)
     }
 
-    /// The URI name counts, else the common name.
+    /// Identifies the caller from a DER-encoded certificate. Uses its URI name (SAN) if it has one,
+    /// and otherwise its common name.
     fn from_certificate(der: &[u8]) -> Result<Self, Error> {
         let (_, certificate) = X509Certificate::from_der(der).map_err(|_| Error::Unreadable)?;
         let names = certificate
@@ -121,7 +129,8 @@ impl Caller {
         }
     }
 
-    /// From a name whose last two parts are a role and a name.
+    /// Parses a caller from a name whose last two slash-separated parts are a role and a name, such
+    /// as "node/worker-1".
     pub(crate) fn from_name(text: &str) -> Result<Self, Error> {
         let unknown = || Error::Unknown(text.into());
         let (rest, name) = text.rsplit_once('/').ok_or_else(unknown)?;

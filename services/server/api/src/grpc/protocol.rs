@@ -1,4 +1,5 @@
-//! What gRPC's protocol demands of a server, and the one exception for released clients.
+//! Implements the parts of the gRPC protocol that the server handles itself, such as content types,
+//! deadlines and error details. Berth's released clients get error details in an older format.
 
 use super::limits::STALL_TIMEOUT;
 use berth_client::details;
@@ -12,17 +13,20 @@ use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
-/// What a call's headers say about its answer.
+/// The format and the deadline for a call's reply, as determined from its request headers.
 #[derive(Clone, Copy, Debug)]
 pub struct CallProtocol {
-    /// The details of a refusal are the `Refusal` alone, without a `google.rpc.Status` around it.
+    /// True if an error's details must be a plain `Refusal` message, as Berth's own clients expect,
+    /// instead of one wrapped in a `google.rpc.Status`.
     is_bare: bool,
-    /// Until when the caller waits.
+    /// The time at which the caller stops waiting, from its `grpc-timeout` header.
     pub deadline: Option<Instant>,
 }
 
 impl CallProtocol {
-    /// Berth's client says "berth/"; released replicas and load testers, and programs built on `berth-proto`, say "tonic/".
+    /// Reads a call's deadline and error format from its headers. The plain error format is used
+    /// for two user agents: "berth/" is Berth's client, and "tonic/" covers released replicas, load
+    /// testers and programs built on `berth-proto`.
     pub fn of(headers: &HeaderMap, now: Instant) -> Self {
         let agent = headers.get(header::USER_AGENT);
         let agent = agent.map_or(&[][..], |agent| agent.as_bytes());
@@ -32,7 +36,8 @@ impl CallProtocol {
         }
     }
 
-    /// The HTTP status for what is no gRPC call with protobuf messages. Other clients would take gRPC's 200 for success.
+    /// Returns an HTTP error status if the request is not a gRPC call with protobuf messages. A
+    /// gRPC error would have the HTTP status 200, which other clients would mistake for success.
     pub(crate) fn unsupported<T>(self, request: &Request<T>) -> Option<StatusCode> {
         let is_grpc = match request.headers().get(header::CONTENT_TYPE) {
             None => self.is_bare,
@@ -49,7 +54,8 @@ impl CallProtocol {
         }
     }
 
-    /// Returns at the caller's deadline; never if it has none.
+    /// Waits until the caller's deadline, and then returns a `DEADLINE_EXCEEDED` status. Never
+    /// returns if the call has no deadline.
     pub(crate) async fn expired(self) -> Status {
         match self.deadline {
             Some(deadline) => sleep_until(deadline).await,
@@ -58,19 +64,21 @@ impl CallProtocol {
         deadline_exceeded()
     }
 
-    /// Ends a call that has no answer yet.
+    /// Ends a call with an error status, before any part of its reply has been sent.
     pub fn refuse(self, respond: &mut SendResponse<Bytes>, status: Status) {
         if let Err(error) = respond.send_response(self.status(status).into_http(), true) {
             tracing::debug!(%error, "a caller went away before its refusal");
         }
     }
 
-    /// Ends a stream. None if nobody is there to hear it.
+    /// Ends a streaming reply by sending `status` in the trailers. Returns `None` if the client has
+    /// disconnected.
     pub fn end(self, stream: &mut SendStream<Bytes>, status: Status) -> Option<()> {
         stream.send_trailers(self.trailers(status)).ok()
     }
 
-    /// Sends what one of tonic's services answers.
+    /// Sends the reply body from a tonic service, and converts any error in its trailers to this
+    /// caller's format. Stops at the caller's deadline.
     pub async fn send(self, body: Body, mut stream: SendStream<Bytes>) -> Option<()> {
         let edit = |trailers| match Status::from_header_map(&trailers) {
             Some(status) if status.code() != Code::Ok => self.trailers(from_tonic(status)),
@@ -93,20 +101,22 @@ impl CallProtocol {
 
     fn trailers(self, status: Status) -> HeaderMap {
         let mut trailers = HeaderMap::new();
-        // It cannot fail: message and details are encoded in ASCII.
+        // Adding the headers cannot fail, because the message and the details are encoded as ASCII.
         drop(self.status(status).add_header(&mut trailers));
         trailers
     }
 }
 
-/// It has no `Refusal`, because released clients would then go on trying.
+/// Returns the status for a call whose caller's deadline has passed. It has no `Refusal` details,
+/// because released clients would keep retrying if it had.
 pub(crate) fn deadline_exceeded() -> Status {
     Status::deadline_exceeded(
         "the request timed out before the Berth server finished it; retry with a longer timeout",
     )
 }
 
-/// tonic calls an oversized message out of range; the protocol's code is RESOURCE_EXHAUSTED.
+/// Corrects the status code that tonic uses for an oversized message. tonic returns `OUT_OF_RANGE`,
+/// but the gRPC protocol requires `RESOURCE_EXHAUSTED`.
 pub(crate) fn from_tonic(status: Status) -> Status {
     match status.code() == Code::OutOfRange && status.message().contains("length too large") {
         true => Status::resource_exhausted(format!("{}; send a smaller request", status.message())),
@@ -114,7 +124,8 @@ pub(crate) fn from_tonic(status: Status) -> Status {
     }
 }
 
-/// A number and a unit. A malformed one is as good as none.
+/// Parses the `grpc-timeout` header, which is a number followed by a unit. A malformed value is
+/// ignored.
 fn grpc_timeout(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (count, unit) = text.split_at(text.len().checked_sub(1)?);

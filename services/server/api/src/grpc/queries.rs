@@ -1,4 +1,5 @@
-//! The threads that answer questions about the past and the address space. They give way to those that answer pods.
+//! The threads that run queries about the history and the address space. They have a lower priority
+//! than the threads that allocate addresses to pods.
 
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
@@ -10,12 +11,15 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Added to their nice value.
+/// The amount added to the nice value of the query threads, which lowers their scheduling priority.
 const NICE: i32 = 10;
-/// One extends the index of maps, one walks a ledger, and two read pages. More questions wait, which bounds their memory.
+/// The number of blocking threads for queries: enough for one that extends the index for address
+/// maps, one that scans the ledger, and two that read history pages. Further queries wait, which
+/// limits their memory use.
 const READERS: usize = 4;
 
-/// The threads end when the last clone is dropped.
+/// A handle to the low-priority threads that run queries. The threads stop when the last clone is
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct Queries {
     runtime: Handle,
@@ -23,7 +27,8 @@ pub struct Queries {
 }
 
 impl Queries {
-    /// Starts the first thread. It starts the readers, which inherit its priority.
+    /// Starts the main query thread and lowers its priority. The blocking threads that it starts
+    /// later inherit this priority.
     pub fn start() -> io::Result<Self> {
         let runtime = Builder::new_current_thread()
             .enable_all()
@@ -47,7 +52,8 @@ impl Queries {
         Ok(queries)
     }
 
-    /// Whether the query threads serve this method: "/berth.v1.Admin/WhoHas".
+    /// Returns true if this gRPC method, such as "/berth.v1.Admin/WhoHas", runs on the query
+    /// threads.
     pub(crate) fn is_query(method: &str) -> bool {
         let history = ["ListHistory", "WhoHas", "WatchHistory"];
         let usage = [
@@ -69,12 +75,13 @@ impl Queries {
         }
     }
 
-    /// For those who start tasks there by themselves.
+    /// Returns a handle to the query threads' tokio runtime, for code that spawns its own tasks
+    /// there.
     pub fn runtime(&self) -> Handle {
         self.runtime.clone()
     }
 
-    /// Runs a task there, and whatever it spawns.
+    /// Runs a task on the query threads. Any tasks that it spawns run there too.
     pub fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -82,7 +89,8 @@ impl Queries {
         self.runtime.spawn(task)
     }
 
-    /// Runs the HTTP API's queries on the query threads, including their JSON encoding.
+    /// Wraps the console's router so that its query requests run on the query threads, including
+    /// their JSON encoding.
     pub fn behind(&self, console: axum::Router) -> axum::Router {
         let runtime = self.runtime.clone();
         console.layer(from_fn(move |request: Request, next: Next| {
@@ -96,7 +104,7 @@ impl Queries {
                 {
                     return next.run(request).await;
                 }
-                // A set, because it ends the task if the caller goes away.
+                // Use a `JoinSet`, because dropping it aborts the task if the caller disconnects.
                 let mut task = JoinSet::new();
                 task.spawn_on(next.run(request), &runtime);
                 let answer = task.join_next().await.and_then(Result::ok);

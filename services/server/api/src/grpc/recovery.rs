@@ -1,4 +1,5 @@
-//! The calls for backups, and for the nodes' reports after a recovery. One file per call.
+//! The gRPC service for backups and recoveries, including the nodes' reports of their pods after a
+//! recovery. The larger calls have their own modules.
 
 mod confirm;
 mod copy;
@@ -32,7 +33,8 @@ impl RecoveryService {
     }
 }
 
-/// What came of a word.
+/// Converts the result of a `ConfirmNode` command, from a node's report or an administrator's
+/// confirmation, to its API reply.
 fn confirmed(answer: &Answer) -> Result<ConfirmNodeResponse, Failure> {
     let (adopted, strays, waiting) = match answer.result.clone()? {
         Outcome::Confirmed {
@@ -40,7 +42,7 @@ fn confirmed(answer: &Answer) -> Result<ConfirmNodeResponse, Failure> {
             strays,
             waiting,
         } => (adopted, strays, waiting),
-        // The ledger answers this command so and not otherwise.
+        // This case cannot occur, because the ledger always answers this command with `Confirmed`.
         _ => (0, 0, 0),
     };
     Ok(ConfirmNodeResponse {

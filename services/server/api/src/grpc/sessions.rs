@@ -1,4 +1,5 @@
-//! The session calls of node agents. It decodes them, limits them to the caller's own node, and passes them to `NodeSessions`.
+//! The gRPC service for the sessions of node agents. It decodes each call, checks that the caller
+//! acts only for its own node, and passes the call on to `NodeSessions`.
 
 mod fences;
 pub(super) mod network;
@@ -28,12 +29,14 @@ use berthd_replica::request::Carrier;
 use std::net::IpAddr;
 use tonic::{Request, Response, Status};
 
-/// Lent addresses that come back at once; an agent says the others again.
+/// The maximum number of lent addresses that an agent can return in one renewal. It returns any
+/// others with a later renewal.
 const RETURNED_MAX: usize = 2 * LENT_SETS_MAX as usize;
 
-/// Binds that an agent keeps open, or sees: more pods than a node can have.
+/// The maximum number of allocations in each list of a renewal. It is higher than the number of
+/// pods that a node can have.
 const OPEN_MAX: usize = 1_000;
-/// A namespace, a slash and a name.
+/// The maximum length of a pod's full name: a namespace, a slash and a name.
 const POD_BYTES_MAX: usize = 63 + 1 + 253;
 
 #[derive(Clone)]
@@ -116,7 +119,8 @@ impl Sessions for SessionsService {
         let (node, epoch) = (renewal.node.clone(), renewal.epoch);
         let mut renewed = self.backend.sessions.renew(renewal).await?;
         if let Some(note) = caller.certificate_note(true) {
-            // A renewal must not wait for the log.
+            // Record the certificate in a background task, because a renewal must not wait for the
+            // raft log.
             tokio::spawn(self.backend.registration.clone().record_certificate(note));
         }
         for set in &mut renewed.lent.sets {
@@ -205,7 +209,8 @@ fn unshaped(pods: UnshapedPods) -> Unshaped {
     }
 }
 
-/// An hour at most; see the option's bounds.
+/// Converts a session time to the `u32` used in the API. The configured times are at most an hour,
+/// so they always fit.
 fn milliseconds(ms: u64) -> u32 {
     u32::try_from(ms).unwrap_or(u32::MAX)
 }
@@ -285,7 +290,8 @@ fn renewal(
     })
 }
 
-/// What is not understood is left out: no session ends because of what people alone read.
+/// Decodes an agent's reports of sandboxes with unexpected addresses. Invalid entries are dropped,
+/// because these reports are only diagnostic and must not end a session.
 fn seen(differences: Vec<AddressDifference>) -> Vec<Seen> {
     let one = |said: AddressDifference| {
         Some(Seen {
@@ -319,7 +325,8 @@ fn differing(texts: &[String]) -> Vec<IpAddr> {
     parsed.take(limits::DIFFERING_ADDRESSES_MAX).collect()
 }
 
-/// How long the shim would have waited is over.
+/// Decodes an agent's report of an ADD that it handled on its own. The ADD's original deadline no
+/// longer applies, so it is replaced by the longest one allowed.
 fn given(caller: &Caller, request: ReportBindRequest) -> Decoded<GivenBind> {
     let missing = || decode::invalid("request", format_args!("is missing"));
     let asked = request.request.ok_or_else(missing)?;
@@ -350,7 +357,8 @@ fn lending(lent: &Lent) -> Lending {
                     namespace: namespace.clone(),
                     pods: match pods {
                         Pods::All => Vec::new(),
-                        // On the wire no name means every pod.
+                        // Omit a namespace without any pod names, because an empty list means "all
+                        // pods" in the API message.
                         Pods::Named(names) if names.is_empty() => return None,
                         Pods::Named(names) => names.iter().cloned().collect(),
                     },
@@ -362,7 +370,8 @@ fn lending(lent: &Lent) -> Lending {
     }
 }
 
-/// No claim has it, so it is never fenced.
+/// Encodes a set of addresses that is lent to an agent. Lent addresses never have a claim, so they
+/// get the fencing mode of dynamic addresses.
 fn v1_set(set: &LentSet, carrier: Option<&Carrier>) -> berth_proto::v1::LentSet {
     berth_proto::v1::LentSet {
         addresses: assigned(&set.addresses, set.eni.as_ref(), carrier, &set.vswitch),
@@ -371,7 +380,7 @@ fn v1_set(set: &LentSet, carrier: Option<&Carrier>) -> berth_proto::v1::LentSet 
     }
 }
 
-/// What an agent needs to look for it.
+/// Encodes an allocation with the details that an agent needs to find its sandbox on the node.
 fn doubted(row: &Allocation) -> NodeAllocation {
     NodeAllocation {
         attachment: Some(encode::attachment(&row.key)),

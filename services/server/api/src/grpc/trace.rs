@@ -1,4 +1,5 @@
-//! Which trace a request belongs to: `traceparent` of W3C Trace Context.
+//! Connects a call to its caller's distributed trace, using the `traceparent` header of W3C Trace
+//! Context.
 
 use super::principal::Caller;
 use berth_domain::row::Allocation;
@@ -9,15 +10,16 @@ use berthd_replica::spans;
 use http::HeaderMap;
 use tracing::Span;
 
-/// The header in which CNI shims and agents pass on their own `TRACEPARENT`.
+/// The header in which CNI plugins and agents pass on their `TRACEPARENT`.
 const HEADER: &str = "traceparent";
 
-/// The caller's span, if it named one that is well-formed; a malformed one is as good as none.
+/// Returns the caller's span from the `traceparent` header. Returns `None` if the header is missing
+/// or malformed.
 pub(crate) fn parent(headers: &HeaderMap) -> Option<SpanParent> {
     remote_parent(headers.get(HEADER)?.to_str().ok()?)
 }
 
-/// One request's span; its children go down to the raft commit.
+/// Creates the tracing span for one call. Its child spans cover the work down to the raft commit.
 pub(crate) fn span(method: &'static str, caller: &Caller, parent: Option<&SpanParent>) -> Span {
     let span = spans::call(method, &caller.principal);
     if let Some(parent) = parent
@@ -29,7 +31,7 @@ pub(crate) fn span(method: &'static str, caller: &Caller, parent: Option<&SpanPa
     span
 }
 
-/// Names the pod, its sandbox and its node in the call's span.
+/// Records the ADD's pod, container and node as attributes of the call's span.
 pub(super) fn describe_add(span: &Span, request: &AllocateRequest) {
     if let Some(pod) = &request.pod {
         let pod = Pod {
@@ -45,7 +47,8 @@ pub(super) fn describe_add(span: &Span, request: &AllocateRequest) {
     attributes::node(span, &request.node);
 }
 
-/// A DEL names only a sandbox, so its pod is that of the allocation.
+/// Records the pod and the addresses of a DEL as attributes of its span. They come from the
+/// allocation, because a DEL only names the sandbox.
 pub(super) fn describe_del(span: &Span, allocation: &Allocation) {
     let pod = Pod {
         namespace: allocation.pod.namespace.as_str(),

@@ -1,4 +1,5 @@
-//! An administrator confirms a node that cannot report by itself.
+//! Handles the call with which an administrator confirms, during a recovery, a node that cannot
+//! report its pods itself.
 
 use super::{RecoveryService, confirmed};
 use crate::grpc::decode::{self, invalid, name};

@@ -1,4 +1,5 @@
-//! Makes the copy of the claims and settings, unless the caller's is current or newer.
+//! Builds the copy of the ledger's claims and settings that the operator stores in Kubernetes. No
+//! copy is sent if the stored one is up to date or newer than the ledger.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClusterName, Revision};
@@ -27,7 +28,8 @@ pub(super) async fn copy(
             && stored.shared_with == shared_with;
         let is_unchanged =
             may_stay && !ledger.may_copy_differ_since(Revision(request.checked_revision));
-        // A ledger gets its founding time with its first revision.
+        // Send no copy if the stored one is newer or unchanged. Also send none at revision 0,
+        // because a ledger only gets its creation time with its first revision.
         if first.is_behind || is_unchanged || first.revision == 0 {
             return vec![first];
         }
@@ -52,7 +54,9 @@ pub(super) async fn copy(
     })
 }
 
-/// Names a user of the ledger that one Kubernetes cluster cannot vouch for.
+/// Describes what else uses this ledger besides a single Kubernetes cluster: a machine without an
+/// agent, or further clusters. One cluster's operator cannot account for those. Returns `None` if
+/// there is nothing else.
 fn shared_with(ledger: &Ledger, with_facts: &BTreeSet<ClusterName>) -> Option<String> {
     let mut clusters = BTreeSet::from_iter(with_facts);
     for node in ledger.nodes().filter(|node| !node.zone.is_load_test()) {

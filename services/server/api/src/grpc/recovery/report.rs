@@ -1,4 +1,4 @@
-//! A node reports all its living sandboxes.
+//! Handles the call with which a node reports all its running sandboxes after a recovery.
 
 use super::{RecoveryService, confirmed};
 use crate::grpc::allocator::own_node;
@@ -31,7 +31,8 @@ pub(super) async fn report(
     confirmed(&service.backend.sessions.report_node(report).await?)
 }
 
-/// Public for the simulation, whose agents send what the real ones do.
+/// Decodes a node's report of its running sandboxes. This is public for the simulator, whose agents
+/// send the same messages as real ones.
 pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> Decoded<Report> {
     let mut report = Report {
         principal,
@@ -41,7 +42,8 @@ pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> De
         live: Vec::new(),
         is_ahead: false,
         unrecorded: Unrecorded::default(),
-        // The first renewal tells the agent what is wrong with it.
+        // Ignore an invalid endpoint here. The reply to the agent's first session renewal tells it
+        // what is wrong.
         endpoint: request.endpoint.and_then(|said| endpoint(&said).ok()),
     };
     let boot = name("boot_id", &request.boot_id, BootId::new)?;
@@ -65,7 +67,8 @@ pub fn decode_report(principal: Principal, request: v1::NodeReportRequest) -> De
     Ok(report)
 }
 
-/// What is not understood is left out: the pod must be reported all the same.
+/// Decodes what the agent remembers about a sandbox's allocation. Parts that do not parse are left
+/// out, because the pod must be reported in any case.
 fn bind(sandbox: &v1::LiveSandbox) -> ReportedBind {
     let claim = decode::claim_name("live.claim", &sandbox.claim).ok();
     let subnets = sandbox

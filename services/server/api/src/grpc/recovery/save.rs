@@ -1,4 +1,4 @@
-//! Streams a backup while it is made.
+//! Handles the call that creates a backup, and streams it to the client while it is being made.
 
 use crate::grpc::principal::Caller;
 use berth_domain::invariant;
@@ -17,7 +17,8 @@ pub(super) async fn save(
     caller: &Caller,
 ) -> Result<BoxStream<'static, Result<SaveSnapshotResponse, Status>>, Failure> {
     let (ledger, with_facts) = backend.reads.freeze().await?;
-    // It changes nothing that the history keeps, so the log has to say who asked.
+    // Log who requested the backup, because it does not change the ledger and so leaves no entry in
+    // the history.
     info!(principal = %caller.principal, revision = ledger.revision().0, "creating a backup as requested");
     let member = backend.reads.read_stale(|_, status| status.member).await?;
     let frozen = ledger.clone();
@@ -29,7 +30,8 @@ pub(super) async fn save(
         history: backend.reads.history().clone(),
         is_compact: false,
     });
-    // The check is part of the stream, so the call is answered before a large ledger has been checked.
+    // Send the result of the invariant check as part of the stream, so that the reply starts before
+    // a large ledger has been checked.
     let warnings = stream::once(async {
         let violations = checked
             .await

@@ -1,4 +1,5 @@
-//! The last recovery as administrators see it. Runs on the replica's thread, so it is short and bounded.
+//! Describes the most recent recovery for administrators. This runs on the raft thread, so it must
+//! do a small, bounded amount of work.
 
 use crate::grpc::encode;
 use berth_domain::Ledger;
@@ -6,7 +7,8 @@ use berth_domain::id::NodeId;
 use berth_domain::row::{Node, Recovery, Stray, UNKNOWN_NODES};
 use berth_proto::v1;
 
-/// Rows of each list in one answer: whoever waits for more nodes than this begins with these.
+/// The maximum number of entries in each list of the reply. If a recovery waits for more nodes,
+/// only the first ones are listed.
 const SHOWN_MAX: usize = 1_000;
 
 pub(super) fn of(ledger: &Ledger) -> v1::GetRecoveryResponse {
@@ -51,8 +53,9 @@ fn waiting(ledger: &Ledger, node: &Node) -> v1::WaitingNode {
     }
 }
 
-/// Silence does not show that an agent is dead. The backup cannot say whether a node has got one since, so in a cluster with agents
-/// every node may have one.
+/// Returns true if any node in the cluster has had an agent. In that case every node may have one
+/// by now, even if the backup does not show it. A missing report does not prove that an agent is
+/// dead, so no manual confirmation is suggested.
 fn has_agents(ledger: &Ledger) -> bool {
     ledger.sessions_from(NodeId(0)).next().is_some()
 }

@@ -1,4 +1,5 @@
-//! Decodes an agent's report about fences, and encodes its orders.
+//! Decodes an agent's report about the sandboxes and addresses that it blocks (fencing), and
+//! encodes the instructions to block them.
 
 use crate::grpc::encode;
 use berth_domain::address::parse;
@@ -8,10 +9,13 @@ use berth_proto::v1;
 use berthd_allocator::sessions::FenceReport;
 use berthd_leader::sessions::BlockOrder;
 
-/// The networks go into the node's row. Further ones are handed over as with fencing `manual`.
+/// The maximum number of tunnelled networks accepted from one node, because they are stored in the
+/// node's ledger row. Addresses in any further networks are handed over as with the fencing mode
+/// `manual`.
 const TUNNELLED_MAX: usize = 64;
 
-/// What is malformed confirms nothing, and must not fail the renewal.
+/// Decodes an agent's fencing report. Malformed entries are dropped, so they confirm nothing, but
+/// they do not make the renewal fail.
 pub(super) fn report(report: Option<v1::FenceReport>) -> FenceReport {
     let is_too_old = report.is_none();
     let report = report.unwrap_or_default();

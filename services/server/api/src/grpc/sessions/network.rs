@@ -1,4 +1,5 @@
-//! Decodes what a renewal says about its node's network. Nothing in it fails the renewal.
+//! Decodes the parts of a session renewal that describe the node's network. Invalid data here never
+//! makes the renewal fail.
 
 use crate::grpc::decode::{self, Decoded};
 use berth_domain::address::parse;
@@ -10,17 +11,26 @@ use berthd_allocator::sessions::{NetworkProblem, OutsideReport, Probe};
 use ipnet::IpNet;
 use std::net::IpAddr;
 
-/// See sessions.proto.
+/// The maximum number of network problems accepted from one renewal. It is documented in
+/// sessions.proto.
 const PROBLEMS_MAX: usize = 20;
-/// Kubernetes allows an event 128 bytes of reason and 1,024 of message.
+/// The maximum length of a problem's reason. It becomes the reason of a Kubernetes event, which is
+/// limited to 128 bytes.
 const REASON_BYTES_MAX: usize = 64;
+/// The maximum length of a problem's message. It becomes part of a Kubernetes event's message,
+/// which is limited to 1,024 bytes.
 const MESSAGE_BYTES_MAX: usize = 900;
-/// Its message also lists addresses.
+/// The maximum length of the cause of a failed address probe. It is shorter than other messages,
+/// because the event that shows it also lists addresses.
 const CAUSE_BYTES_MAX: usize = 500;
-/// Of each list in an `OutsideReport`: enough for 2,000 dual-stack pods on one node.
+/// The maximum length of each list of addresses in an `OutsideReport`. It is enough for 2,000
+/// dual-stack pods on one node.
 const PREFIXES_MAX: usize = 4_096;
+/// The maximum number of networks, and of MAC addresses, accepted in a node's endpoint.
 const NETWORKS_MAX: usize = 32;
+/// The maximum number of BGP sessions accepted from one node's report.
 const BGP_SESSIONS_MAX: usize = 256;
+/// The length at which the name of a BGP peer or a router is truncated.
 const NAME_BYTES_MAX: usize = 253;
 
 pub(in crate::grpc) fn endpoint(reported: &v1::NodeEndpoint) -> Decoded<NodeEndpoint> {
@@ -57,7 +67,8 @@ pub(super) fn problems(reported: &[v1::NetworkProblem]) -> Vec<NetworkProblem> {
                 reason
             },
             message: plain(&problem.message, MESSAGE_BYTES_MAX),
-            // What is no node's name has no live agent, and would never be shown.
+            // Drop a problem whose peer is not a valid node name. Such a peer has no running agent,
+            // so the problem would never be shown.
             peer: decode::optional_name("peer", &problem.peer, NodeName::said).ok()?,
         })
     };
@@ -115,7 +126,8 @@ fn prefixes(texts: &[String]) -> impl Iterator<Item = IpNet> {
         .filter_map(|text| parse::network(text).ok())
 }
 
-/// The texts end up on terminals and in events, so they lose their control characters, and are cut to length.
+/// Truncates a text from a node and replaces its control characters, because it will be shown on
+/// terminals and in events.
 fn plain(text: &str, bytes_max: usize) -> String {
     text[..text.floor_char_boundary(bytes_max)].replace(char::is_control, " ")
 }

@@ -1,11 +1,13 @@
-//! A node's registration, which its agent keeps for servers that lose it.
+//! Encodes and decodes a node's registration. The agent stores it, so that the node can be
+//! registered again if the servers lose their data.
 
 use berth_domain::command::RegisterNode;
 use berth_domain::id::{InstanceType, NodeIdentity, NodeName, Zone};
 use berth_domain::row::Node;
 use berth_proto::v1::{NodeRegistration, OpenSessionRequest};
 
-/// None for a node in a pool: a node's own word must not get it ENIs.
+/// Encodes the registration for the node's agent to store. Returns `None` for a node in a pool,
+/// because a node must not be able to obtain ENIs based only on its own report.
 pub(super) fn encode(node: &Node) -> Option<NodeRegistration> {
     node.pool.is_none().then(|| NodeRegistration {
         identity: node.identity.to_string(),
@@ -15,7 +17,8 @@ pub(super) fn encode(node: &Node) -> Option<NodeRegistration> {
     })
 }
 
-/// An invalid one counts as none, because a registered node does not need it.
+/// Decodes the registration that an agent has stored. An invalid one is ignored rather than
+/// refused, because a node that is still registered does not need it.
 pub(super) fn decode(request: &OpenSessionRequest) -> Option<RegisterNode> {
     let remembered = request.registration.as_ref()?;
     Some(RegisterNode {
