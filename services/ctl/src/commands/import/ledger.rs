@@ -1,4 +1,5 @@
-//! Reads what Berth has, and brings a plan into it: the vSwitch first, then the pods' addresses.
+//! Reads Berth's current state for an import, and applies an import plan: first the vSwitch, and
+//! then the pods' addresses.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,22 +19,25 @@ use crate::error::Error;
 use crate::output::view::takeover::Kind;
 use crate::session::{PAGE_SIZE, Session};
 
-/// Calls under way at once. The leader packs them into few log entries.
+/// The maximum number of concurrent requests that adopt addresses. The leader batches them into a
+/// few Raft log entries.
 const CALLS_MAX: usize = 128;
-/// Nodes join once there is a vSwitch, and their agents ask every five seconds.
+/// How long to wait for the pods' nodes to join Berth. Nodes can only join once a vSwitch exists,
+/// and their agents retry every five seconds.
 const JOIN_WITHIN: Duration = Duration::from_secs(30);
+/// The interval between checks of whether the nodes have joined.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
-/// Berth, as one import uses it.
+/// The connection to Berth's ledger that one import uses, with the import's options.
 pub(super) struct Ledger<'a> {
     pub session: &'a Session,
     pub options: &'a Options,
-    /// For the history.
+    /// The reason that is recorded in the history for the import's changes.
     pub reason: &'static str,
 }
 
 impl Ledger<'_> {
-    /// For a dry run; none = no server can be reached.
+    /// Reads Berth's current state for a dry run. Returns `None` if no server is reachable.
     pub(super) async fn read_if_there(&self) -> Result<Option<Known>, Error> {
         match self.read().await {
             Err(Error::Call(CallError::Unreachable { .. })) => Ok(None),
@@ -80,7 +84,9 @@ impl Ledger<'_> {
         Ok(known)
     }
 
-    /// Creates the vSwitch, or adds the exclusions that it lacks, and waits for the pods' nodes. A refusal becomes a finding.
+    /// Creates the plan's vSwitch, or adds the missing exclusions to an existing one, and then
+    /// waits for the pods' nodes to join. If the server refuses, that is recorded in the plan as a
+    /// conflict.
     pub(super) async fn prepare(&self, plan: &mut Plan, known: &Known) -> Result<(), Error> {
         match self.prepare_vswitch(plan, known).await {
             Err(error @ CallError::Refused(_)) => {
@@ -110,7 +116,8 @@ impl Ledger<'_> {
         if plan.withheld().is_empty() {
             return Ok(());
         }
-        // Other hosts may have the addresses outside the ranges, so no claim may take one before the first ADD.
+        // Register each network's ranges now rather than at its first ADD. Other hosts may use the
+        // addresses outside these ranges, so no claim may take one in the meantime.
         for (network, ranges) in &plan.network_ranges {
             let request = v1::SetNetworkRangesRequest {
                 change: self.change(),
@@ -149,7 +156,8 @@ impl Ledger<'_> {
         if !plan.follows_definitions {
             return Ok(());
         }
-        // With this tag, the servers grow the vSwitch when a definition's range grows.
+        // This tag makes the servers enlarge the vSwitch when the range in a
+        // NetworkAttachmentDefinition grows.
         let request = v1::SetTagsRequest {
             change: self.change(),
             vswitch: plan.vswitch.clone(),
@@ -210,7 +218,8 @@ impl Ledger<'_> {
         }
     }
 
-    /// Adopts the plan's attachments. Those that Berth refuses stay in it, each with a finding.
+    /// Allocates the addresses of the plan's attachments to their pods. An attachment that the
+    /// server refuses stays in the plan, and a conflict is recorded for it.
     pub(super) async fn adopt(&self, plan: &mut Plan) -> Result<(), Error> {
         let bar = bar(plan);
         let mut waiting = std::mem::take(&mut plan.attachments).into_iter();
@@ -271,6 +280,6 @@ fn bar(plan: &Plan) -> ProgressBar {
     let count: usize = plan.attachments.iter().map(|one| one.addresses.len()).sum();
     let style = ProgressStyle::with_template("{msg} {bar:40} {pos} of {len} addresses, {eta} left");
     let bar = ProgressBar::new(count as u64).with_message(plan.vswitch.clone());
-    // The template is a constant that is known to parse.
+    // The fallback style is never needed, because the template is a valid constant.
     bar.with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }

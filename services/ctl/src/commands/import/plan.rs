@@ -1,4 +1,5 @@
-//! What is to be imported of one subnet, and what stands in the way. Pure.
+//! Plans the import of one subnet: which addresses to adopt, and which conflicts prevent that. This
+//! module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -9,26 +10,27 @@ use berth_proto::v1;
 use crate::kubernetes::objects::Pod;
 use crate::output::view::takeover::{Finding, Kind, SubnetReport, Takeover};
 
-/// The network of attachments whose container is not known. No runtime has it, so no runtime's GC frees their addresses.
+/// The network name used for imported attachments whose container ID is unknown. No container
+/// runtime has a network with this name, so no CNI garbage collection will free their addresses.
 pub(super) const IMPORTED: &str = "imported";
 
-/// What Berth has now; nothing, if it is not installed.
+/// The vSwitches and assigned addresses that Berth already has. Empty if Berth is not installed.
 #[derive(Debug, Default)]
 pub(super) struct Known {
     pub vswitches: Vec<v1::VSwitch>,
     pub holders: BTreeMap<IpAddr, Holder>,
 }
 
-/// Who has an address in Berth.
+/// The pod or claim to which Berth has assigned an address.
 #[derive(Clone, Debug)]
 pub(super) struct Holder {
-    /// "pod shop/web-0", "claim default/shop/db-0"
+    /// A description for messages, such as "pod shop/web-0" or "claim default/shop/db-0".
     pub name: String,
-    /// Of the pod; empty for a claim.
+    /// The pod's UID, or an empty string for a claim.
     pub uid: String,
 }
 
-/// One interface of a running pod.
+/// One interface of a running pod, with the addresses to import for it.
 #[derive(Clone, Debug)]
 pub(super) struct Attachment {
     pub network: String,
@@ -36,39 +38,45 @@ pub(super) struct Attachment {
     pub interface: String,
     pub pod: v1::PodIdentity,
     pub node: String,
-    /// IPv4 first.
+    /// The interface's addresses, with IPv4 first.
     pub addresses: Vec<IpAddr>,
-    /// Whereabouts' `network_name`: equal addresses are duplicates only within one.
+    /// The address space that the addresses belong to, which is Whereabouts' `network_name`. Equal
+    /// addresses are only duplicates within the same space.
     pub space: String,
-    /// Its pod is deleted, and may show an address that it has given back.
+    /// True if the pod is terminating. It may then still show an address that it has already
+    /// released.
     pub is_terminating: bool,
 }
 
-/// One vSwitch, and the addresses that pods have in it.
+/// The plan for importing one vSwitch and the addresses that pods have in it.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub vswitch: String,
-    /// One for each family, IPv4 first.
+    /// The vSwitch's subnets, one per address family, with IPv4 first.
     pub subnets: Vec<Subnet>,
     pub exclusions: Vec<AddressRange>,
-    /// What its definitions keep from pods. The vSwitch does not exclude it, so that an edit of them can free it.
+    /// The parts of the subnets that the NetworkAttachmentDefinitions do not allow pods to use.
+    /// They do not become exclusions of the vSwitch, so that editing a definition can make them
+    /// available later.
     pub outside_ranges: Vec<AddressRange>,
-    /// The name and the ranges of each CNI network that still uses Whereabouts.
+    /// The name and the address ranges of each CNI network that still uses Whereabouts.
     pub network_ranges: Vec<(String, Vec<AddressRange>)>,
-    /// A new vSwitch is to grow with its definitions' ranges.
+    /// True if a newly created vSwitch should grow when the ranges of its
+    /// NetworkAttachmentDefinitions grow.
     pub follows_definitions: bool,
-    /// Its definitions, as "NAMESPACE/NAME".
+    /// The NetworkAttachmentDefinitions that use this vSwitch, as "NAMESPACE/NAME".
     pub networks: Vec<String>,
-    /// After [`Plan::check`], only those that can be adopted and are not yet.
+    /// The pod interfaces to import. After [`Plan::check`], only those remain that can be adopted
+    /// and have not been yet.
     pub attachments: Vec<Attachment>,
-    /// Addresses that Berth has for their pods.
+    /// The number of addresses that Berth has already assigned to their pods.
     pub adopted: usize,
     pub findings: Vec<Finding>,
-    /// No vSwitch can stand for it.
+    /// True if no vSwitch can represent this subnet, so that nothing can be imported.
     pub is_impossible: bool,
 }
 
-/// IPv4 first.
+/// Returns a vSwitch's subnets, with IPv4 first.
 pub(super) fn subnets_of(row: &v1::VSwitch) -> Vec<Subnet> {
     let subnet = |(cidr, gateway): (&String, &String)| {
         let (cidr, gateway) = (parse::network(cidr).ok()?, parse::address(gateway).ok());
@@ -81,7 +89,7 @@ pub(super) fn subnets_of(row: &v1::VSwitch) -> Vec<Subnet> {
     families.into_iter().filter_map(subnet).collect()
 }
 
-/// With its reservations.
+/// Returns the ranges of a vSwitch that pods cannot get: its exclusions and its reservations.
 pub(super) fn exclusions_of(row: &v1::VSwitch) -> Vec<AddressRange> {
     let texts = row
         .exclusions
@@ -105,7 +113,8 @@ pub(super) fn overlap(some: &[Subnet], others: &[Subnet]) -> bool {
         .any(|one| others.iter().any(|other| span(one).overlaps(&span(other))))
 }
 
-/// Two different gateways of one subnet.
+/// Compares two lists of subnets pairwise. Returns both gateways if a subnet has a different
+/// gateway in each list.
 pub(super) fn other_gateway(some: &[Subnet], others: &[Subnet]) -> Option<(IpAddr, IpAddr)> {
     let same = some
         .iter()
@@ -120,7 +129,7 @@ pub(super) fn cidrs(subnets: &[Subnet]) -> Vec<String> {
 }
 
 impl Known {
-    /// Whether Berth has this address for this very pod.
+    /// Returns true if Berth has assigned `address` to the pod with exactly this UID.
     pub(super) fn has(&self, pod: &v1::PodIdentity, address: IpAddr) -> bool {
         self.holders
             .get(&address)
@@ -129,8 +138,9 @@ impl Known {
 }
 
 impl Attachment {
-    /// Kubernetes does not tell a sandbox's id. The pod's uid stands in for it, with the first address, because one interface may
-    /// have addresses of several vSwitches.
+    /// Creates an attachment for a pod whose container ID is unknown, since Kubernetes does not
+    /// expose it. The ID is made from the pod's UID and the first address, because one interface
+    /// may have addresses from several vSwitches.
     pub(super) fn without_container(pod: &Pod, interface: &str, addresses: Vec<IpAddr>) -> Self {
         let identity = pod.identity();
         Self {
@@ -145,7 +155,7 @@ impl Attachment {
         }
     }
 
-    /// "pod shop/web-0 (net1)"
+    /// Returns a description for messages, such as "pod shop/web-0 (net1)".
     pub(super) fn name(&self) -> String {
         format!(
             "pod {}/{} ({})",
@@ -163,13 +173,15 @@ impl Plan {
         });
     }
 
-    /// No vSwitch can stand for it, for this reason.
+    /// Marks the plan as impossible to import, and records `message` as the conflict that prevents
+    /// it.
     pub(super) fn refuse(&mut self, message: String) {
         self.is_impossible = true;
         self.note(Kind::Conflict, None, message);
     }
 
-    /// What its definitions keep from pods, and a vSwitch would give out.
+    /// Returns the addresses that the NetworkAttachmentDefinitions keep from pods, but that a
+    /// vSwitch would otherwise assign.
     pub(super) fn withheld(&self) -> Vec<AddressRange> {
         let subnets = self.subnets.iter();
         let special = subnets.flat_map(|one| one.excluded_by_rule(NetworkKind::Routed));
@@ -180,7 +192,8 @@ impl Plan {
         self.findings.iter().any(Finding::is_blocking)
     }
 
-    /// Compares subnet and attachments with each other, and with what Berth has.
+    /// Checks the subnet and the attachments for conflicts with each other and with Berth's current
+    /// state. Keeps only the attachments that still need to be adopted.
     pub(super) fn check(&mut self, known: &Known) {
         let mut excluded = self.find_vswitch(known);
         excluded.extend(&self.exclusions);
@@ -219,7 +232,9 @@ impl Plan {
         }
     }
 
-    /// Takes the vSwitch with these CIDRs if Berth has one; what that excludes.
+    /// Switches the plan to the existing vSwitch with the same CIDRs, if there is one, and returns
+    /// that vSwitch's excluded ranges. Records a conflict if an existing vSwitch is incompatible
+    /// with the plan.
     fn find_vswitch(&mut self, known: &Known) -> Vec<AddressRange> {
         let mut rows = known.vswitches.iter();
         let Some(row) = rows.find(|row| overlap(&subnets_of(row), &self.subnets)) else {
@@ -254,7 +269,9 @@ impl Plan {
         exclusions_of(row)
     }
 
-    /// False if Berth has it already, never gives it out, or cannot take it; the last two are noted.
+    /// Returns true if the attachment's addresses should be adopted. Returns false if Berth already
+    /// has them, would never assign them, or cannot adopt them. The last two cases are recorded in
+    /// the plan's `findings`.
     fn needs_adoption(
         &mut self,
         attachment: &Attachment,
@@ -337,7 +354,8 @@ impl Takeover {
         self.findings.sort();
     }
 
-    /// Of a dry run; `is_alone` if no Berth was asked.
+    /// Builds the report of a dry run. `is_alone` is true if no Berth server was reachable, so that
+    /// only Kubernetes was checked.
     pub(super) fn of_audit(plans: Vec<Plan>, findings: Vec<Finding>, is_alone: bool) -> Self {
         let mut report = Self {
             dry_run: true,

@@ -1,4 +1,5 @@
-//! `berthctl import pods`
+//! Implements `berthctl import pods`, which adopts the addresses that Kubernetes shows for running
+//! pods, whichever IP address manager assigned them.
 
 use berth_address::{AddressRange, Subnet, merge, parse};
 use clap::Args;
@@ -23,14 +24,17 @@ Examples:
 Berth cannot stop the old IPAM from assigning addresses. So cordon the nodes, import, switch the network to Berth, import again, and uncordon.
 The exit status is 1 if there is a duplicate or a conflict.";
 
-/// Each round adopts the pods that started during the one before. After so many, the old IPAM has not been stopped.
+/// The maximum number of import rounds. Each round adopts the pods that started during the previous
+/// one. If new pods still appear after this many rounds, the old IP address manager has not been
+/// stopped.
 const ROUNDS_MAX: usize = 4;
 
 /// Import the addresses that pods got from any other IPAM, as reported by Kubernetes
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Pods {
-    /// The subnet; give it twice for dual stack. Its vSwitch is created if needed [default: the subnets of all vSwitches]
+    /// The subnet; give it twice for dual stack. Its vSwitch is created if needed [default: the
+    /// subnets of all vSwitches]
     #[arg(long = "cidr", value_name = "CIDR", value_delimiter = ',', value_parser = subnet)]
     subnets: Vec<Subnet>,
     /// The name of a new vSwitch
@@ -44,7 +48,8 @@ pub struct Pods {
     /// The gateway of a new vSwitch; give it twice for dual stack [default: none]
     #[arg(long = "gateway", value_name = "ADDRESS", requires = "subnets", value_parser = parse::address)]
     gateways: Vec<IpAddr>,
-    /// An address, range or CIDR that pods must never get, such as the nodes' tunnel addresses; may be repeated
+    /// An address, range or CIDR that pods must never get, such as the nodes' tunnel addresses; may
+    /// be repeated
     #[arg(long = "exclude", value_name = "RANGE", requires = "subnets")]
     exclusions: Vec<String>,
     /// Only interfaces of this NetworkAttachmentDefinition [default: all interfaces]
@@ -63,7 +68,7 @@ fn subnet(text: &str) -> Result<Subnet, parse::Error> {
 }
 
 impl Pods {
-    /// Adopts until a look at the pods finds nothing new.
+    /// Lists the pods and adopts their addresses, and repeats this until a round finds no new ones.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let ledger = Ledger {
             session,
@@ -99,7 +104,7 @@ impl Pods {
         Ok(Box::new(Takeover::of_audit(plans, findings, is_alone)))
     }
 
-    /// One for each subnet, and the findings that belong to none.
+    /// Returns an import plan for each subnet, and the problems that do not belong to any subnet.
     fn plans(&self, known: &Known) -> Result<(Vec<Plan>, Vec<Finding>), Error> {
         let mut plans = self.subnets(known)?;
         let mut findings = Vec::new();
@@ -167,7 +172,8 @@ impl Pods {
             .collect())
     }
 
-    /// IPv4 first.
+    /// Returns the subnets given with `--cidr`, with IPv4 first, and assigns each `--gateway` to
+    /// the subnet that contains it.
     fn with_gateways(&self) -> Result<Vec<Subnet>, Error> {
         let mut subnets = self.subnets.clone();
         subnets.sort_by_key(Subnet::family);

@@ -1,6 +1,8 @@
-//! `berthctl import terway`
+//! Implements `berthctl import terway`, which migrates nodes from the Terway CNI plugin to Berth.
 //!
-//! For each node: check, create Berth's objects, make Terway let go, and only then adopt. The servers read the ENIs, and hear the node's agent.
+//! For each node, the import checks for conflicts, creates Berth's objects, stops Terway from
+//! managing the node, and only then adopts the node's ENIs. The servers read the ENIs from the
+//! cloud themselves, and get a report from the node's agent.
 
 mod annotations;
 mod config;
@@ -43,10 +45,12 @@ pub struct Terway {
     /// Only this node; may be repeated [default: all]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Change nothing, and list every conflict, every setting without an equivalent, and every pod that needs a restart or could not start again
+    /// Change nothing, and list every conflict, every setting without an equivalent, and every pod
+    /// that needs a restart or could not start again
     #[arg(long)]
     dry_run: bool,
-    /// Stop Terway on each node just before its import, with the label k8s.aliyun.com/ignore-by-terway
+    /// Stop Terway on each node just before its import, with the label
+    /// k8s.aliyun.com/ignore-by-terway
     #[arg(long)]
     stop_terway: bool,
     /// The namespace of Terway's ConfigMap eni-config
@@ -62,12 +66,14 @@ struct Import<'a> {
     hand_over: HandOver<'a>,
     survey: Survey,
     report: TerwayImport,
-    /// In a dry run, one node of each pool, zone and instance type.
+    /// In a dry run, the import request of one representative node for each combination of pool,
+    /// zone and instance type.
     samples: BTreeMap<[String; 3], ImportEnisRequest>,
 }
 
 impl Terway {
-    /// Imports the nodes, and with the last one the fixed addresses that are on no node.
+    /// Imports the selected nodes. Once no node uses Terway any more, it also imports the fixed
+    /// addresses whose ENIs are not attached to a node.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let kubectl = Kubectl::new(None);
         let survey = Survey::read(&kubectl, self.terway_namespace.trim())?;
@@ -108,7 +114,8 @@ impl Import<'_> {
         let mut plan = Plan::of_node(&self.survey, node);
         let mut answer = self.ask(&plan, true).await?;
         if answer.was_registered && answer.enis == 0 && !answer.terway_runs {
-            // These were about adopting its pods.
+            // The node has already been imported, so drop the conflicts. They only concerned the
+            // adoption of its pods.
             plan.findings.retain(|one| one.kind != Kind::Conflict);
         }
         if !self.options.dry_run {
@@ -175,7 +182,7 @@ impl Import<'_> {
             .await?;
         }
         self.hand_over.release_node(&self.survey, &plan.name)?;
-        // Pods may have come and gone until Terway stopped.
+        // Build the plan again, because pods may have started or ended before Terway stopped.
         let answer = self.commit(&Plan::of_node(&self.survey, node)).await?;
         Ok((
             if answer.applied {
@@ -187,7 +194,9 @@ impl Import<'_> {
         ))
     }
 
-    /// While Terway has nodes, their pods may come back there.
+    /// Imports the fixed addresses whose ENIs are not attached to any node. This happens only after
+    /// the last node, because their pods could otherwise restart on a node that Terway still
+    /// manages.
     async fn detached(&mut self, is_last: bool) -> Result<(), Error> {
         let mut plan = Plan::of_detached(&self.survey);
         if plan.pod_enis.is_empty() || !is_last {
@@ -218,7 +227,8 @@ impl Import<'_> {
         Ok(answer)
     }
 
-    /// A refusal becomes a conflict.
+    /// Sends the plan's import request to the server. If the server refuses it, the error is
+    /// returned as a conflict in the response.
     async fn ask(&self, plan: &Plan, dry_run: bool) -> Result<ImportEnisResponse, Error> {
         let request = ImportEnisRequest {
             dry_run,

@@ -1,4 +1,5 @@
-//! The files of `host-local`: one for each address, named by it, with the container's id and the interface in it.
+//! Reads the data directory of the `host-local` CNI plugin. It has one file per address, named
+//! after the address and containing the container ID and the interface name.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -13,23 +14,27 @@ use serde::Deserialize;
 
 use super::{live_addresses, machine};
 
-/// What its files had no line for once.
+/// The interface to assume if a file has no interface line, which older versions of host-local did
+/// not write.
 const INTERFACE_DEFAULT: &str = "eth0";
-/// A pod that is being started has its address, and no process yet.
+/// The age below which an address file is assumed to be in use even if no process has the address.
+/// A pod that is still starting has its address before it has a process.
 const YOUNG: Duration = Duration::from_secs(60);
 
-/// One interface of a container, with what host-local has given it.
+/// One interface of a container, with the addresses that host-local has assigned to it.
 pub(super) struct Attachment {
     pub(super) network: String,
     pub(super) container_id: String,
     pub(super) interface: String,
-    /// IPv4 first.
+    /// The interface's addresses, with IPv4 first.
     pub(super) addresses: Vec<String>,
-    /// As the runtime's cache has it; empty if that knows nothing.
+    /// The pod that the container belongs to, from the container runtime's CNI result cache. Empty
+    /// if the cache has no entry.
     pub(super) pod: PodIdentity,
-    /// Why its container is no more; none = it lives, or nobody can say.
+    /// The evidence that the container no longer exists. `None` if it is still running, or if that
+    /// cannot be determined.
     pub(super) gone: Option<&'static str>,
-    /// A process has one of its addresses.
+    /// True if a running process has one of the addresses in its network namespace.
     pub(super) stands: bool,
 }
 
@@ -38,7 +43,8 @@ struct Entry {
     written: SystemTime,
 }
 
-/// All of a network's; those that are no addresses (`lock`, `last_reserved_ip.0`) are host-local's own affair.
+/// Reads all attachments from the host-local directory of one network. Files that are not named
+/// after an address, such as `lock` and `last_reserved_ip.0`, are ignored.
 pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<Attachment>> {
     let directory = directory.canonicalize()?;
     let named = directory.file_name().unwrap_or_default().to_string_lossy();
@@ -85,7 +91,8 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
                 "the container that had this address ended before the machine's last boot",
             );
         }
-        // Where no process can be seen with any of them, nothing is known of this one either.
+        // Conclude that an address is unused only if at least one of the network's addresses is
+        // visibly in use. Otherwise we may simply be unable to see the pods' processes.
         let is_known = some_are_live && !entries.iter().any(is_young);
         is_known.then_some("no process on this machine uses this address any more")
     };
@@ -105,7 +112,8 @@ pub(super) fn read(directory: &Path, network: Option<&str>) -> io::Result<Vec<At
     Ok(attachments.collect())
 }
 
-/// What libcni keeps of each ADD, beside host-local's own folder.
+/// The cache entry that libcni stores for each ADD, in the `results` directory next to host-local's
+/// data.
 #[derive(Deserialize)]
 struct Cached {
     #[serde(rename = "cniArgs", default)]
@@ -131,7 +139,7 @@ fn pod(directory: &Path, name: &str) -> PodIdentity {
 // === impl Attachment ===
 
 impl Attachment {
-    /// "shop/web-0", if the runtime's cache says it.
+    /// Returns the pod's name, such as "shop/web-0", if the container runtime's cache contains it.
     pub(super) fn pod_name(&self) -> Option<String> {
         let PodIdentity {
             namespace, name, ..

@@ -1,10 +1,12 @@
-//! Which addresses processes of this machine have, each in its own network namespace: so a pod is seen, whatever runtime started it.
+//! Finds the IP addresses in the network namespaces of all processes on this machine. This detects
+//! running pods regardless of which container runtime started them.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// All that can be seen; without root that is little, or nothing.
+/// Returns the addresses in all network namespaces that this process can inspect. Without root
+/// privileges, that may be few or none.
 pub(super) fn addresses() -> BTreeSet<IpAddr> {
     let mut namespaces = HashSet::new();
     let mut found = BTreeSet::new();
@@ -16,7 +18,7 @@ pub(super) fn addresses() -> BTreeSet<IpAddr> {
         if !namespaces.insert(namespace) {
             continue;
         }
-        // A process that ends meanwhile has no files any more.
+        // Ignore read errors, because the files disappear if the process exits in the meantime.
         let text = |name: &str| fs::read_to_string(path.join(name)).unwrap_or_default();
         found.extend(ipv4(&text("net/fib_trie")).map(IpAddr::V4));
         found.extend(ipv6(&text("net/if_inet6")).map(IpAddr::V6));
@@ -24,14 +26,16 @@ pub(super) fn addresses() -> BTreeSet<IpAddr> {
     found
 }
 
-/// An address of an interface is a line with it, and `/32 host LOCAL` below.
+/// Extracts the local addresses from `/proc/PID/net/fib_trie`. Each appears on a line that is
+/// followed by `/32 host LOCAL`.
 fn ipv4(trie: &str) -> impl Iterator<Item = Ipv4Addr> {
     let lines = trie.lines().zip(trie.lines().skip(1));
     let own = lines.filter(|(_, below)| below.trim() == "/32 host LOCAL");
     own.filter_map(|(line, _)| line.trim().strip_prefix("|-- ")?.parse().ok())
 }
 
-/// Each line begins with 32 hex digits.
+/// Extracts the addresses from `/proc/PID/net/if_inet6`. Each line starts with an address written
+/// as 32 hex digits.
 fn ipv6(table: &str) -> impl Iterator<Item = Ipv6Addr> {
     let digits = table.lines().filter_map(|line| line.get(..32));
     digits.filter_map(|digits| u128::from_str_radix(digits, 16).ok().map(Ipv6Addr::from))

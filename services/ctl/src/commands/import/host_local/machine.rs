@@ -1,4 +1,4 @@
-//! Which node this machine is.
+//! Determines this machine's node name and boot ID.
 
 use std::{fs, io};
 
@@ -11,15 +11,16 @@ const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 const UPTIME_FILE: &str = "/proc/uptime";
 
-/// This machine since it was started.
+/// Identifies this machine and its current boot.
 pub(super) struct Machine {
-    /// Its name as a node.
+    /// The machine's node name.
     pub(super) node: String,
-    /// The id that the kernel gave this boot.
+    /// The kernel's ID for the current boot.
     pub(super) boot_id: String,
 }
 
-/// The clock by which the runtime's calls of one boot are told apart, ms.
+/// Returns the milliseconds since this machine booted. The servers use this clock to order the CNI
+/// calls made during one boot.
 pub(super) fn boot_time_ms() -> Result<u64, Error> {
     let text = read(UPTIME_FILE)?;
     let seconds = text
@@ -53,7 +54,9 @@ impl Machine {
         })
     }
 
-    /// A word from another boot would mean that the node was started again, and end what all of its pods have.
+    /// Fails if Berth has allocations on this node from a different boot. A request with a new boot
+    /// ID would tell the servers that the node has rebooted, and they would release the addresses
+    /// of all its pods.
     pub(super) async fn must_be_the_node(&self, session: &Session) -> Result<(), Error> {
         let request = v1::ListAllocationsRequest {
             node: self.node.clone(),

@@ -1,4 +1,5 @@
-//! The pods' annotations that Terway honours and Berth does not, each with what to set instead. Pure.
+//! Finds the pod annotations that Terway honours but Berth does not, and explains what to configure
+//! instead. This module does no I/O.
 
 use berth_conventions::annotations::{
     BANDWIDTH, TERWAY_BANDWIDTH, TERWAY_NETWORKS, TERWAY_REQUEST, TERWAY_RESERVATION,
@@ -9,14 +10,16 @@ use super::context::texts;
 use super::survey::{Survey, annotation, path};
 use crate::kubernetes::json::items;
 
-/// Terway's webhook writes it, together with the annotation of the pod's networks.
+/// The annotation that names the PodNetworking which matched the pod. Terway's webhook writes it
+/// together with the `pod-networks` annotation.
 const MATCHED_RULE: &str = "k8s.aliyun.com/pod-networking";
 
 fn sentence(pod: &Value, key: &str, effect: &str) -> String {
     format!("pod {}: the annotation {key} {effect}", path(pod))
 }
 
-/// Of those that choose its address.
+/// Returns a message if the pod has a Terway annotation that affects its address, and that Berth
+/// would not honour.
 pub fn not_honoured(pod: &Value) -> Option<String> {
     let has = |key| !annotation(pod, key).is_empty();
     if has(TERWAY_REQUEST) {
@@ -42,7 +45,8 @@ pub fn not_honoured(pod: &Value) -> Option<String> {
     }
 }
 
-/// " (vSwitchOptions: vsw-a) (securityGroupIDs: sg-a, sg-b)"
+/// Formats the vSwitches and security groups from the pod's `pod-networks` annotation for a
+/// message, such as " (vSwitchOptions: vsw-a) (securityGroupIDs: sg-a, sg-b)".
 fn fields(pod: &Value) -> String {
     let networks: Value =
         serde_json::from_str(annotation(pod, TERWAY_NETWORKS)).unwrap_or_default();
@@ -58,7 +62,7 @@ fn fields(pod: &Value) -> String {
         .collect()
 }
 
-/// Of those that limit its bandwidth.
+/// Returns a message if the pod has a bandwidth annotation that would have no effect with Berth.
 pub fn bandwidth(survey: &Survey, pod: &Value, has_own_eni: bool) -> Option<String> {
     let has = |key: &&str| !annotation(pod, key).is_empty();
     let deprecated = TERWAY_BANDWIDTH.into_iter().find(has);

@@ -1,4 +1,5 @@
-//! Turns a node's `eni-config` into a NodePool, and says what becomes of every other key. Pure.
+//! Converts a node's Terway configuration (`eni-config`) to a Berth NodePool, and explains what
+//! happens to each key that does not carry over. This module does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -10,17 +11,21 @@ use super::survey::{ENI_CONFIG, Survey, label};
 use crate::kubernetes::json::{items, name, text};
 use crate::output::view::terway::{Finding, Kind};
 
-/// Names a ConfigMap whose `eni_conf` changes the cluster's for this node.
+/// The node label that names a ConfigMap whose `eni_conf` overrides the cluster-wide Terway
+/// configuration for that node.
 const CONFIG_LABEL: &str = "terway-config";
 const EXCLUSIVE_LABEL: &str = "k8s.aliyun.com/exclusive-mode-eni-type";
-/// Berth's pods reach it through their node by default.
+/// The address of the NodeLocal DNS cache. It needs no extra setting, because Berth's pods reach it
+/// through their node by default.
 const NODE_LOCAL_DNS: &str = "169.254.20.10/32";
-/// The keys without a [`pool_flag`] that shape the pool, or whose values Berth finds by itself.
+/// The Terway keys that need no advice even though they have no [`pool_flag`]. They are either used
+/// to build the pool, or Berth determines their values by itself.
 const CARRIED_OVER: &str = "vswitches vswitch_selection_policy enable_eni_trunking ip_stack region_id service_cidr version cniversion name type";
 
 #[derive(Debug, Default)]
 pub struct Config {
-    /// "terway", with an ending for each kind of node that differs.
+    /// The name of the Berth pool for the node. It is "terway", plus suffixes if the node has its
+    /// own configuration or uses exclusive ENIs.
     pool: String,
     pub is_exclusive: bool,
     data: Value,
@@ -28,7 +33,8 @@ pub struct Config {
     plugins: Vec<Value>,
 }
 
-/// A NodePool object. Its `vSwitchOptions` are still the cloud's ids.
+/// A NodePool object to create. Its `vSwitchOptions` still contain cloud IDs rather than Berth's
+/// vSwitch names.
 #[derive(Debug)]
 pub struct Pool {
     pub name: String,
@@ -44,7 +50,8 @@ fn parse(data: &Value, key: &str) -> Result<Value, String> {
     Ok(keys.into())
 }
 
-/// RFC 7386, as Terway applies a node's ConfigMap. A removed key stays as null.
+/// Applies a JSON merge patch (RFC 7386), as Terway does with a node's own ConfigMap. Unlike in the
+/// RFC, a removed key is kept with the value null.
 fn merge(base: &mut Value, patch: &Value) {
     match patch.as_object().filter(|_| base.is_object()) {
         Some(keys) => keys
@@ -109,7 +116,8 @@ impl Config {
         self.daemon["ip_stack"] == "dual"
     }
 
-    /// As the NodePool object and as the API name it.
+    /// Returns the node's ENI mode in two spellings: that of the NodePool object, and that of the
+    /// API.
     pub fn mode(&self) -> (&'static str, &'static str) {
         match (
             self.is_exclusive,
@@ -121,7 +129,7 @@ impl Config {
         }
     }
 
-    /// Whether Cilium's programs carry the pods' packets.
+    /// Returns true if Terway uses Cilium's eBPF programs to forward the pods' packets.
     pub fn has_ebpf(&self) -> bool {
         self.plugins.iter().any(|plugin| {
             !["", "veth"].contains(&text(&plugin["eniip_virtual_type"]).to_lowercase().as_str())
@@ -138,21 +146,24 @@ impl Config {
     }
 
     pub fn pool(&self) -> Pool {
-        // Should Terway come back to a node, it leaves Berth's ENIs alone.
+        // Tag Berth's ENIs as excluded from Terway, so that Terway leaves them alone if it ever
+        // runs on the node again.
         let mut tags = json!({"terway.alibabacloud.com/excluded": "true"});
         for (key, value) in
             entries(&self.daemon["eni_tags"]).chain(entries(&self.daemon["eni_tag_filter"]))
         {
             tags[key] = value.clone();
         }
-        // Terway's "ordered" takes the vSwitch with most free addresses.
+        // Map every policy other than "random" to "most", because Terway's "ordered" also picks the
+        // vSwitch with the most free addresses.
         let is_random = ["", "random"].contains(&text(&self.daemon["vswitch_selection_policy"]));
         let choice = if is_random { "random" } else { "most" };
         let mut spec = json!({"mode": self.mode().0, "vSwitchOptions": self.vswitches(), "vSwitchSelectionPolicy": choice, "eniTags": tags});
         if !self.security_groups().is_empty() {
             spec["securityGroupIDs"] = self.security_groups().into();
         }
-        // Terway keeps nothing warm on an exclusive node.
+        // Copy the settings for warm (pre-allocated) addresses, except on a node with exclusive
+        // ENIs, where Terway does not use them.
         for (key, value) in entries(&self.daemon).filter(|_| !self.is_exclusive) {
             if let Some(field) = pool_field(key) {
                 spec[field] = value.clone();
@@ -167,7 +178,8 @@ impl Config {
         }
     }
 
-    /// They show only the values that the chart needs, because some others are secret.
+    /// Returns advice and conflicts for the Terway settings that do not carry over. The messages
+    /// include only the values needed for Berth's Helm chart, because other values may be secret.
     pub fn findings(&self) -> Vec<Finding> {
         let (own, chained): (Vec<_>, Vec<_>) = self
             .plugins
@@ -205,7 +217,7 @@ impl Config {
     }
 }
 
-/// None = Berth does the same.
+/// Returns the advice for a Terway setting, or `None` if Berth already behaves the same way.
 fn advice(key: &str, value: &Value) -> Option<String> {
     match key {
         "resource_group_id" => Some(format!(

@@ -1,4 +1,5 @@
-//! Rules and pods as the servers need them, to tell where each pod gets its next address. Pure.
+//! Converts Terway's PodNetworking rules and the pods to API messages. The servers need them to
+//! predict where each pod will get its next address. This module does no I/O.
 
 use berth_proto::v1::{ImportContextRequest, NamespaceFact, PodFact, SetPodNetworkingRequest};
 use serde_json::Value;
@@ -6,7 +7,8 @@ use serde_json::Value;
 use super::survey::{Survey, namespace};
 use crate::kubernetes::json::{items, name, text};
 
-/// Berth's object of the same name counts before Terway's, as it does for the operator.
+/// Converts each of Terway's PodNetworking rules to an API request. If Berth has a PodNetworking
+/// with the same name, that one is used instead, as the operator also does.
 pub fn rules(survey: &Survey) -> Vec<SetPodNetworkingRequest> {
     let originals = survey.pod_networkings.iter();
     originals
@@ -51,7 +53,7 @@ fn rule(object: &Value) -> SetPodNetworkingRequest {
     }
 }
 
-/// As `kubectl --selector` takes it.
+/// Converts a label selector object to the string form that `kubectl --selector` accepts.
 fn selector(object: &Value) -> Option<String> {
     object.as_object()?;
     let labels = pairs(&object["matchLabels"]).map(|(key, value)| format!("{key}={value}"));
@@ -70,7 +72,7 @@ fn selector(object: &Value) -> Option<String> {
     Some(Vec::from_iter(labels.chain(expressions)).join(","))
 }
 
-/// Adds a pod, and its namespace.
+/// Adds `pod` to the import's `context`, and its namespace too if that is not there yet.
 pub fn add_pod(context: &mut ImportContextRequest, survey: &Survey, pod: &Value) {
     let metadata = &pod["metadata"];
     let owner = items(&metadata["ownerReferences"]).find(|one| one["controller"] == true);

@@ -1,4 +1,5 @@
-//! Everything that the import changes before and after it adopts ENIs.
+//! Makes the changes to Kubernetes and Berth that are needed before and after a node's ENIs are
+//! adopted from Terway.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,9 @@ use crate::kubernetes::json::{items, name, text};
 use crate::kubernetes::kubectl::Kubectl;
 use crate::session::Session;
 
+/// How long to wait for Terway to stop, or for Berth to apply a new object.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// The interval between checks while waiting for Terway or Berth.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct HandOver<'a> {
@@ -24,7 +27,8 @@ pub struct HandOver<'a> {
     pub session: &'a Session,
 }
 
-/// Between two looks at something that another program has to do.
+/// A timer for polling until another program has done something. It holds the time at which the
+/// wait began.
 pub struct Wait(Instant);
 
 impl Wait {
@@ -42,7 +46,8 @@ impl Wait {
 }
 
 impl HandOver<'_> {
-    /// Creates the VSwitches, the rules and the NodePool that Berth lacks. Those that it has stay as they are.
+    /// Creates the VSwitches, PodNetworking rules and NodePool that the plan needs and Berth does
+    /// not have yet. Existing ones are left unchanged.
     pub async fn create_objects(&self, plan: &Plan, pool: Option<&Pool>) -> Result<(), Error> {
         for id in &plan.request.planned_vswitches {
             let mut spec = json!({"cloudID": id});
@@ -66,7 +71,9 @@ impl HandOver<'_> {
             .await
     }
 
-    /// The operator would apply its copies only at its next try, and a pod that starts before that would get the pool's vSwitch and groups.
+    /// Creates the missing PodNetworking rules directly through the API. The operator would only
+    /// apply its copies of them at its next retry, and a pod that started before then would get the
+    /// pool's vSwitch and security groups instead.
     async fn create_rules(&self, plan: &Plan) -> Result<(), Error> {
         let client = self.session.client();
         let known = client
@@ -138,7 +145,8 @@ impl HandOver<'_> {
         }
     }
 
-    /// Stops Terway's daemon, and keeps it away.
+    /// Labels the node so that Terway's daemon stops and is not scheduled there again. Also sets
+    /// the node's pool label if `pool` is given.
     pub fn label(&self, node: &str, pool: Option<&Pool>) -> Result<(), Error> {
         let (ignore, pool) = (
             format!("{IGNORE_LABEL}=true"),
@@ -149,13 +157,16 @@ impl HandOver<'_> {
         self.kubectl.run(&arguments).map(drop)
     }
 
-    /// With central IPAM the controller manages a node's ENIs as long as its object exists, whatever the label says. It removes the
-    /// finalizer when it has stopped, and deletes no ENI.
+    /// Deletes Terway's own Node object for `node`. With central IPAM, Terway's controller manages
+    /// the node's ENIs as long as this object exists, regardless of labels. The controller removes
+    /// the finalizer once it has stopped managing them, and deletes no ENIs.
     pub fn release_node(&self, survey: &Survey, node: &str) -> Result<(), Error> {
         self.delete("nodes", &[node], !survey.has_controller())
     }
 
-    /// The controller is stopped. By the finalizers it would delete the ENIs when it starts again.
+    /// Deletes Terway's PodENI and NetworkInterface objects for adopted ENIs, after removing their
+    /// finalizers. Terway's controller is stopped at this point, and the finalizers would make it
+    /// delete the ENIs when it starts again.
     pub fn forget_pod_enis(&self, objects: &[Value]) -> Result<(), Error> {
         for object in objects {
             for eni in
@@ -178,7 +189,8 @@ impl HandOver<'_> {
             .kubectl
             .run(&[&[verb, kind.as_str()], object, options].concat())
         {
-            // Older releases of Terway lack some kinds.
+            // Ignore an object or kind that does not exist. Older Terway releases lack some of
+            // these kinds.
             Err(Error::Kubectl { reason, .. })
                 if reason.contains("(NotFound)")
                     || reason.contains("doesn't have a resource type") =>

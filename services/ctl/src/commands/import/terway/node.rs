@@ -1,4 +1,5 @@
-//! What Kubernetes says of one node's import. Pure.
+//! Plans the import of one node from Terway, using only the data read from Kubernetes. This module
+//! does no I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,23 +18,28 @@ use crate::output::view::terway::{Finding, Kind};
 
 /// The label that chooses a node's pool.
 pub const POOL_LABEL: &str = "berth.io/pool";
-/// Berth's shortest, and that of Terway's reservations.
+/// The shortest time for which an imported fixed address is kept after its pod is gone. It is both
+/// Berth's minimum and the time that Terway's `pod-ip-reservation` uses.
 const TTL_MIN: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub struct Plan {
-    /// The node's, or a word for the detached ENIs.
+    /// The node's name, or "(detached)" for the plan that imports the ENIs that are not attached to
+    /// a node.
     pub name: String,
     pub request: ImportEnisRequest,
-    /// None = the node's label names another.
+    /// The NodePool to create for the node, or `None` if the node's label already selects a
+    /// different pool.
     pub pool: Option<Pool>,
     pub is_dual_stack: bool,
-    /// Terway must forget these once their ENIs are Berth's.
+    /// Terway's PodENI objects. They must be deleted once Berth has adopted their ENIs.
     pub pod_enis: Vec<Value>,
-    /// They can come up until Terway has stopped, and count in a repeat too.
+    /// The conflicts that concern PodENI objects. They are kept separate, because they can appear
+    /// until Terway has stopped, and still apply when an import is repeated.
     pub pod_eni_conflicts: Vec<String>,
     pub findings: Vec<Finding>,
-    /// By the configuration. The node's agent knows better.
+    /// The pods that need a restart according to Terway's configuration. This is only used if there
+    /// is no report from the node's agent, which is more accurate.
     restarts: Vec<String>,
     has_ebpf: bool,
 }
@@ -122,7 +128,8 @@ impl Plan {
         plan
     }
 
-    /// The fixed addresses whose pods do not run.
+    /// Plans the import of the fixed addresses whose pods are not running, so that their ENIs are
+    /// not attached to a node.
     pub fn of_detached(survey: &Survey) -> Self {
         let mut plan = Self {
             name: "(detached)".into(),
@@ -144,7 +151,8 @@ impl Plan {
         plan
     }
 
-    /// Lets a dry run count on a node that it has not imported.
+    /// Adds `node` and its pool to the request's context, so that a dry run can treat the node as
+    /// already imported.
     pub fn assume(&mut self, node: &ImportEnisRequest) {
         let context = self.request.context.get_or_insert_default();
         context.nodes.extend(node.node.clone());
@@ -214,7 +222,7 @@ impl Plan {
                 conflicts.push(format!("pod {pod} has several ENIs, and Berth adopts only that of eth0; delete the pod and its PodENI"));
             } else if kind["type"] == "Fixed" {
                 let both = ["ipv4", "ipv6"].map(|family| text(&allocation[family]).to_owned());
-                // Terway too keeps the address if it cannot read the time.
+                // If the TTL cannot be parsed, keep the address indefinitely, as Terway does.
                 let ttl = humantime::parse_duration(text(&kind["releaseAfter"]))
                     .ok()
                     .filter(|_| kind["releaseStrategy"] == "TTL");
@@ -240,7 +248,7 @@ impl Plan {
         !answer.conflicts.is_empty() || self.findings.iter().any(|one| one.kind == Kind::Conflict)
     }
 
-    /// Its own, and the servers'.
+    /// Returns the plan's own problems and notes, combined with those in the server's `answer`.
     pub fn findings_with(&self, answer: &ImportEnisResponse) -> Vec<Finding> {
         let mut found = self.findings.clone();
         let mut add = |kind, message: &str| found.push(Finding::new(kind, &self.name, message));

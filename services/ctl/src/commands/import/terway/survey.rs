@@ -1,4 +1,4 @@
-//! Everything that the import reads from Kubernetes.
+//! Reads all the Kubernetes objects that the import from Terway needs.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
@@ -14,11 +14,12 @@ use crate::kubernetes::kubectl::Kubectl;
 use crate::kubernetes::objects::list;
 use crate::output::view::terway::{Finding, Kind};
 
-/// Terway's DaemonSet and controllers leave a node with this label.
+/// The node label that makes Terway's DaemonSet and controllers ignore a node.
 pub const IGNORE_LABEL: &str = "k8s.aliyun.com/ignore-by-terway";
 pub const ENI_CONFIG: &str = "eni-config";
 const API: &str = "/apis/network.alibabacloud.com/v1beta1";
 const CONTROLLER: &str = "terway-controlplane";
+/// How long after its last renewal a Lease of Terway's controller counts as held.
 const LEASE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
@@ -30,11 +31,13 @@ pub struct Survey {
     pub pods: Vec<Value>,
     pub pod_enis: Vec<Value>,
     pub pod_networkings: Vec<Value>,
-    /// The operator's copies of those.
+    /// Berth's own PodNetworking objects, including the copies of Terway's that the operator
+    /// creates.
     pub copies: Vec<Value>,
     pub leases: Vec<Value>,
     pub has_windows: bool,
-    /// Berth's conflist is known to have a plugin for the bandwidth annotations.
+    /// True if Berth's CNI conflist is known to include a plugin that enforces the bandwidth
+    /// annotations.
     pub shapes_bandwidth: bool,
 }
 
@@ -50,7 +53,7 @@ pub fn namespace(object: &Value) -> &str {
     text(&object["metadata"]["namespace"])
 }
 
-/// "NAMESPACE/NAME"
+/// Returns the object's name in the form "NAMESPACE/NAME".
 pub fn path(object: &Value) -> String {
     format!("{}/{}", namespace(object), name(object))
 }
@@ -63,7 +66,8 @@ fn all(kubectl: &Kubectl, path: &str) -> Result<Vec<Value>, Error> {
     Ok(list(kubectl, path)?.unwrap_or_default())
 }
 
-/// By the operator's record; none = that cannot be read.
+/// Checks whether Berth's CNI conflist, as stored in the `berth-node` ConfigMap, includes a
+/// bandwidth plugin. Returns `None` if the conflist cannot be read.
 fn shapes_bandwidth(kubectl: &Kubectl) -> Option<bool> {
     let url = "/api/v1/configmaps?fieldSelector=metadata.name=berth-node";
     let list: Value = serde_json::from_slice(&kubectl.run(&["get", "--raw", url]).ok()?).ok()?;
@@ -119,7 +123,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Reads again what may have changed for one node.
+    /// Reads the pods on `node` again, as well as Terway's PodENIs and Leases, since they may have
+    /// changed.
     pub fn refresh(&mut self, kubectl: &Kubectl, node: &str) -> Result<(), Error> {
         let pods = kubectl.json(&[
             "get",
@@ -149,7 +154,8 @@ impl Survey {
         Ok(())
     }
 
-    /// No names = all.
+    /// Returns the nodes with the given `names`, or all nodes if `names` is empty. Fails if a name
+    /// is unknown.
     pub fn select(&self, names: &[String]) -> Result<Vec<Value>, Error> {
         let is_it = |node: &Value, said: &String| name(node).eq_ignore_ascii_case(said.trim());
         if let Some(unknown) = names
@@ -172,14 +178,15 @@ impl Survey {
             .filter(|pod| !matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed"))
     }
 
-    /// Those that have an address of their own.
+    /// Returns the unfinished pods on `node` that do not use the host network.
     pub fn pods_on(&self, node: &str) -> impl Iterator<Item = &Value> {
         self.running().filter(move |pod| {
             pod["spec"]["nodeName"] == node && pod["spec"]["hostNetwork"] != true
         })
     }
 
-    /// Also one that has crashed, and will start again.
+    /// Returns true if Terway's daemon has a pod on `node`. A pod that has crashed and will be
+    /// restarted counts too.
     pub fn has_daemon(&self, node: &str) -> bool {
         let is_daemon =
             |pod: &Value| ["terway", "terway-eni", "terway-eniip"].contains(&label(pod, "app"));
@@ -187,7 +194,8 @@ impl Survey {
             .any(|pod| pod["spec"]["nodeName"] == node && is_daemon(pod))
     }
 
-    /// One that runs outside the cluster shows only by its lease.
+    /// Returns true if Terway's controller is running. A controller that runs outside the cluster
+    /// can only be detected by its Lease.
     pub fn has_controller(&self) -> bool {
         !self.leases.is_empty()
             || self
@@ -195,7 +203,7 @@ impl Survey {
                 .any(|pod| label(pod, "k8s-app") == CONTROLLER)
     }
 
-    /// Those that are about no single node.
+    /// Returns the problems with Terway's settings that do not concern a particular node.
     pub fn findings(&self) -> BTreeSet<Finding> {
         let mut found = Vec::new();
         for rule in self.pod_networkings.iter().map(name) {
@@ -211,7 +219,8 @@ impl Survey {
             .filter(|pod| pod["spec"]["nodeName"].is_null());
         found.extend(unplaced.filter_map(|pod| annotations::bandwidth(self, pod, false)));
         found.extend(self.running().filter_map(annotations::not_honoured));
-        // Its conflicts count only for the nodes that they block.
+        // Take only the advice on settings from the cluster-wide configuration. Its conflicts are
+        // reported for each node that they block.
         let config = Config::of(self, &Value::Null)
             .unwrap_or_default()
             .findings();
