@@ -1,4 +1,4 @@
-//! Cloud calls that are under way.
+//! Implements `berthctl job`, which lists the cloud API operations that are in progress.
 
 mod list;
 
@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with jobs.
+/// The subcommands of `berthctl job`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),

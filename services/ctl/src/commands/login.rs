@@ -1,4 +1,5 @@
-//! `berthctl login`: an administrator's certificate, by the rights that they have in Kubernetes.
+//! Implements `berthctl login`, which obtains an administrator's certificate for Berth using the
+//! user's Kubernetes permissions.
 
 use std::time::Duration;
 
@@ -28,14 +29,17 @@ saved certificate unless you name other files.";
 
 /// The signer name of the CertificateSigningRequests that the operator signs.
 const SIGNER: &str = "berth.io/client";
-/// Kubernetes takes no request for less.
+/// The shortest certificate lifetime that Kubernetes accepts in a signing request.
 const SHORTEST: Duration = Duration::from_secs(600);
-/// The operator signs none for longer.
+/// The longest certificate lifetime that the operator will sign.
 const LONGEST: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// The operator takes a second.
+/// How long to wait for the operator to sign an approved request. Signing normally takes about a
+/// second.
 const SIGNED_WITHIN: Duration = Duration::from_secs(60);
-/// Somebody has to be asked first.
+/// How long to wait for the certificate if the user cannot approve the request, and must ask
+/// another person to do so.
 const APPROVED_WITHIN: Duration = Duration::from_secs(900);
+/// The interval between checks of whether the certificate has been signed.
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// Get an administrator's certificate using your Kubernetes permissions; runs `kubectl`
@@ -56,7 +60,7 @@ pub struct Login {
 // === impl Login ===
 
 impl Login {
-    /// Asks Kubernetes alone; no server needs to run.
+    /// Requests a certificate through Kubernetes and saves it. No Berth server needs to be running.
     pub async fn run(self) -> Result<Box<dyn Document>, Error> {
         let kubectl = Kubectl::new(self.context);
         let files = Files::of_user()?;
@@ -92,7 +96,8 @@ impl Login {
     }
 }
 
-/// Berth's namespace, and who signs the servers' certificates.
+/// Returns Berth's namespace and the certificate of the CA that signs the servers' certificates.
+/// Both come from the `berth-ca` ConfigMap.
 fn authority(kubectl: &Kubectl, namespace: Option<&str>) -> Result<(String, String), Error> {
     let found = match namespace {
         Some(namespace) => {
@@ -142,7 +147,8 @@ fn request(user: &str, key: &KeyPair, lives: Duration) -> Result<Value, Error> {
     }))
 }
 
-/// Waits for the operator.
+/// Waits up to `patience` for the operator to sign the request `name`, and returns the certificate
+/// in PEM form.
 async fn signed(kubectl: &Kubectl, name: &str, patience: Duration) -> Result<String, Error> {
     let give_up = tokio::time::Instant::now() + patience;
     loop {
@@ -180,7 +186,8 @@ async fn signed(kubectl: &Kubectl, name: &str, patience: Duration) -> Result<Str
     }
 }
 
-/// A certificate from a wrong clock must not replace one that works.
+/// Fails if the new certificate is not valid at the current time. A certificate that was issued
+/// with a wrong clock must not replace one that works.
 fn check_dates(certificate: &str) -> Result<(), Error> {
     if let Ok((_, pem)) = x509_parser::pem::parse_x509_pem(certificate.as_bytes())
         && let Ok(parsed) = pem.parse_x509()

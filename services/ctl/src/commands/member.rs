@@ -1,4 +1,4 @@
-//! Who takes part in the cluster.
+//! Implements `berthctl member`, which manages the servers that form the Raft cluster.
 
 mod add;
 mod list;
@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be asked of members.
+/// The subcommands of `berthctl member`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),

@@ -1,4 +1,4 @@
-//! Machines that pods run on.
+//! Implements `berthctl node`, which manages the machines that pods run on.
 
 pub mod list;
 mod register;
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with nodes.
+/// The subcommands of `berthctl node`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Register(register::Register),

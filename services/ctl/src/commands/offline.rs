@@ -1,4 +1,5 @@
-//! What only the server's program can do, because it reads and writes data directories: it is run in our place.
+//! Delegates commands to the `berthd` binary if they must read or write a server's data directory,
+//! which berthctl cannot do itself.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
@@ -8,10 +9,11 @@ use crate::error::Error;
 use crate::output::{Document, Format};
 use crate::session::Session;
 
-/// Becomes `berthd VERB ARGUMENTS`; comes back only if that cannot be run.
+/// Replaces this process with `berthd VERB ARGUMENTS`. Returns only on failure.
 ///
 /// # Errors
-/// `NoServer`.
+/// Returns `NoServer` if `berthd` cannot be executed. Also fails if `berthd` does not support the
+/// chosen output format.
 pub fn run<const N: usize>(
     session: &Session,
     verb: [&str; N],

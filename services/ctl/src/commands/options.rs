@@ -1,4 +1,4 @@
-//! Options that several commands share.
+//! Command-line options that several berthctl commands share.
 
 pub mod boolean;
 pub mod change;

@@ -1,7 +1,9 @@
-//! `berthctl import whereabouts`
+//! Implements `berthctl import whereabouts`, which migrates networks from the Whereabouts IPAM
+//! plugin to Berth.
 //!
-//! Whereabouts must not give out an address after Berth has read its pools. So the import freezes the pools, reads everything
-//! again, and only then adopts. New pods of these networks wait until their definitions name Berth.
+//! Whereabouts must not assign an address after Berth has read its pools. So the import first
+//! freezes the pools, then reads everything again, and only then adopts the addresses. New pods on
+//! these networks cannot start until their NetworkAttachmentDefinitions are switched to Berth.
 
 mod audit;
 mod definition;
@@ -40,7 +42,8 @@ be repeated. The exit status is 1 if there is a duplicate or a conflict.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Whereabouts {
-    /// Only this NetworkAttachmentDefinition, and those that share its addresses; may be repeated [default: all]
+    /// Only this NetworkAttachmentDefinition, and those that share its addresses; may be repeated
+    /// [default: all]
     #[arg(
         long = "network",
         value_name = "[NAMESPACE/]NAME",
@@ -54,22 +57,26 @@ pub struct Whereabouts {
     pub(super) options: Options,
 }
 
-/// Everything that is read from Kubernetes.
+/// The Kubernetes objects that the import from Whereabouts reads.
 struct Survey {
     definitions: Vec<Definition>,
     records: Records,
     pods: Vec<Pod>,
-    /// Of objects that cannot be read.
+    /// The problems with objects that could not be parsed.
     findings: Vec<Finding>,
 }
 
-/// Each group of definitions with its plan, and the findings that belong to none.
+/// The import plan for each group of NetworkAttachmentDefinitions, and the problems that do not
+/// belong to any group.
 type Plans = (Vec<(Group, Plan)>, Vec<Finding>);
 
 impl Whereabouts {
-    /// Prepares Berth, freezes Whereabouts, adopts, and switches if asked.
+    /// Runs the import. It creates the vSwitches, freezes Whereabouts, adopts the pods' addresses,
+    /// and switches the networks to Berth if `--switch` was given.
     pub async fn run(mut self, session: &Session) -> Result<Box<dyn Document>, Error> {
-        // As for a vSwitch that a definition creates. In a zone, the pod network would fall back to it when its own is full.
+        // Create the vSwitches without a zone by default, like those that a
+        // NetworkAttachmentDefinition creates. If a vSwitch had a zone, the primary pod network
+        // would fall back to it when its own subnets are full.
         if self.options.zone == "default" {
             self.options.zone.clear();
         }
@@ -109,7 +116,7 @@ impl Whereabouts {
         Ok(Box::new(report))
     }
 
-    /// Reads the frozen pools and the pods anew, and adopts what they have.
+    /// Reads Whereabouts' frozen pools and the pods again, and adopts their addresses.
     async fn finish(
         &self,
         ledger: &Ledger<'_>,
@@ -118,7 +125,8 @@ impl Whereabouts {
     ) -> Result<(), Error> {
         let kubectl = Kubectl::new(None);
         let survey = Survey::read(&kubectl)?;
-        // After the pods, so that it has every address that Berth itself gave to one of them.
+        // Read Berth's state after listing the pods, so that it includes every address that Berth
+        // itself has assigned to one of them.
         let known = ledger.read().await?;
         let (mut plans, _) = survey.plans(&self.networks, &known)?;
         for (before, _) in frozen {
@@ -145,7 +153,9 @@ impl Whereabouts {
         Ok(())
     }
 
-    /// Switches the definitions if that is asked for and safe; the subnet's state.
+    /// Switches the group's NetworkAttachmentDefinitions to Berth if that was requested and there
+    /// are no conflicts. Adds any remaining steps for the user to `next`, and returns the subnet's
+    /// state for the report.
     fn conclude(
         &self,
         kubectl: &Kubectl,
@@ -186,7 +196,8 @@ impl Whereabouts {
 }
 
 impl Survey {
-    /// The pods come last, so that the pod of every entry in a pool is listed if it exists.
+    /// Reads the NetworkAttachmentDefinitions, Whereabouts' records and the pods. The pods are read
+    /// last, so that every existing pod that a pool refers to is included.
     fn read(kubectl: &Kubectl) -> Result<Self, Error> {
         let mut findings = Vec::new();
         Ok(Self {

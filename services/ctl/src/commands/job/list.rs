@@ -1,4 +1,4 @@
-//! `berthctl job list`
+//! Implements `berthctl job list`, which lists the cloud API operations that are in progress.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,5 @@
-//! `berthctl member add`
+//! Implements `berthctl member add`, which prints the command that starts a new server and joins it
+//! to the cluster.
 
 use berth_proto::v1;
 use clap::Args;
@@ -19,7 +20,8 @@ use crate::session::Session;
 pub struct Add {
     /// The new member's name, which must be unique
     name: String,
-    /// Keep the new member as a learner, which replicates all data but does not vote, until you run `berthctl member promote`
+    /// Keep the new member as a learner, which replicates all data but does not vote, until you run
+    /// `berthctl member promote`
     #[arg(long)]
     learner: bool,
 }
@@ -27,7 +29,8 @@ pub struct Add {
 // === impl Add ===
 
 impl Add {
-    /// Asks the leader who is there, and whom to join.
+    /// Fetches the member list to check that the name is unused, and returns the instructions for
+    /// joining those members.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let members = session
             .client()

@@ -1,4 +1,4 @@
-//! `berthctl member list`
+//! Implements `berthctl member list`, which lists the servers with their roles and health.
 
 use berth_proto::v1;
 use clap::Args;

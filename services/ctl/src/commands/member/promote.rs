@@ -1,4 +1,4 @@
-//! `berthctl member promote`
+//! Implements `berthctl member promote`, which turns a Raft learner into a voter.
 
 use berth_proto::v1;
 use clap::Args;
@@ -9,7 +9,8 @@ use crate::output::Document;
 use crate::output::view::member::Changed;
 use crate::session::Session;
 
-/// Make a learner that has caught up a voter. Servers started without --learner are promoted automatically
+/// Make a learner that has caught up a voter. Servers started without --learner are promoted
+/// automatically
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl member promote standby-1 --reason 'berth-2 is slow'")]
 pub struct Promote {

@@ -1,4 +1,4 @@
-//! `berthctl member replace`
+//! Implements `berthctl member replace`, which swaps a voting server for a learner in one step.
 
 use berth_proto::v1;
 use clap::Args;
@@ -11,8 +11,9 @@ use crate::session::Session;
 
 /// Replace a member with a learner in one step, so that the number of voters never drops
 ///
-/// Use this for a member that has failed or must move to another machine. Start the new server first, with --learner
-/// (`member add NAME --learner` prints the command), and wait until `member list` shows that it has caught up.
+/// Use this for a member that has failed or must move to another machine. Start the new server
+/// first, with --learner (`member add NAME --learner` prints the command), and wait until
+/// `member list` shows that it has caught up.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl member replace berth-2 --with berth-4 --reason 'its disk is broken'"

@@ -1,4 +1,4 @@
-//! `berthctl node list`
+//! Implements `berthctl node list`, which lists the registered nodes.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl node register`
+//! Implements `berthctl node register`, which adds a node to the ledger or changes its settings.
 
 use berth_proto::v1;
 use clap::Args;
@@ -15,7 +15,8 @@ Examples:
   berthctl node register worker-2 --zone a --identity i-0def --instance-type ecs.g7.4xlarge --warm-target 10
   berthctl node register worker-3 --zone cn-hangzhou-h --identity i-0xyz --instance-type ecs.g7.4xlarge --pool web";
 
-/// Register a node so that its pods can get addresses, or change the given settings of a registered node
+/// Register a node so that its pods can get addresses, or change the given settings of a registered
+/// node
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Register {
@@ -24,7 +25,8 @@ pub struct Register {
     /// The node's zone
     #[arg(long)]
     zone: String,
-    /// The cloud instance ID or machine ID, which distinguishes the node from a re-created one of the same name [default: the node's name]
+    /// The cloud instance ID or machine ID, which distinguishes the node from a re-created one of
+    /// the same name [default: the node's name]
     #[arg(long, value_name = "ID")]
     identity: Option<String>,
     /// The node's instance type, which limits how many addresses it can have [default: no limit]
@@ -33,7 +35,8 @@ pub struct Register {
     /// Register the node even if its instance type supports too few pods; see `berthctl capacity`
     #[arg(long)]
     allow_few_pods: bool,
-    /// The node pool to join. The node's pods then get their addresses from ENIs, and --identity must be the cloud instance ID
+    /// The node pool to join. The node's pods then get their addresses from ENIs, and --identity
+    /// must be the cloud instance ID
     #[arg(
         long,
         value_name = "NAME",

@@ -1,4 +1,4 @@
-//! `berthctl node remove`
+//! Implements `berthctl node remove`, which removes a node from the ledger.
 
 use berth_proto::v1;
 use clap::Args;
@@ -17,7 +17,8 @@ use crate::session::Session;
 pub struct Remove {
     /// The node's name
     name: String,
-    /// Confirm that nothing runs on the node any more, and release its addresses. The history records the confirmation
+    /// Confirm that nothing runs on the node any more, and release its addresses. The history
+    /// records the confirmation
     #[arg(long)]
     confirmed_dead: bool,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! `berthctl node show`
+//! Implements `berthctl node show`, which prints the details of one node.
 
 use berth_proto::v1;
 use clap::Args;
@@ -24,7 +24,7 @@ pub struct Show {
 #[serde(transparent)]
 struct Shown {
     node: v1::Node,
-    /// What its agent says about its network.
+    /// The warnings and notes that the node's agent has reported about its network.
     #[serde(skip)]
     notes: Vec<v1::Trouble>,
 }
@@ -39,7 +39,8 @@ impl Show {
         };
         let node = session.client().get_node(request).await?;
         let mut notes = Vec::new();
-        // Only the leader has them, and the node is worth showing without.
+        // Add the agent's warnings if possible. Only the leader has them, and the node is still
+        // shown if they cannot be fetched.
         if !self.freshness.stale
             && let Ok(listed) = session.client().list_warnings(Default::default()).await
         {

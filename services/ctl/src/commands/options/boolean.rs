@@ -1,4 +1,4 @@
-//! Yes and no as people type them.
+//! Parses the common spellings of a boolean option value, such as "true", "yes", "on" and "1".
 
 pub fn parse(text: &str) -> Result<bool, String> {
     match text.trim().to_lowercase().as_str() {

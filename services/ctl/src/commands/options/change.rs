@@ -1,18 +1,21 @@
-//! What goes with everything that changes something: why, and the id that makes a repeat harmless.
+//! The options of every command that changes something: a reason for the history, and a request ID
+//! that makes a retry safe.
 
 use berth_proto::v1;
 use clap::Args;
 
-/// The longest reason that the servers keep.
+/// The maximum length of a change's reason that the servers store.
 const REASON_BYTES_MAX: usize = 256;
 
-/// Options of every command that changes something.
+/// The `--reason` and `--request-id` options of every command that changes something.
 #[derive(Debug, Clone, Args)]
 pub struct Change {
-    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by" and your user name]
+    /// The reason for the change, up to 256 bytes; recorded in the history [default: "berthctl by"
+    /// and your user name]
     #[arg(long, value_name = "TEXT", value_parser = reason)]
     pub reason: Option<String>,
-    /// An idempotency key, up to 64 bytes: repeating the command with it within 10 minutes returns the first result
+    /// An idempotency key, up to 64 bytes: repeating the command with it within 10 minutes returns
+    /// the first result
     #[arg(long, value_name = "ID")]
     pub request_id: Option<String>,
 }
@@ -20,7 +23,8 @@ pub struct Change {
 // === impl Change ===
 
 impl Change {
-    /// As the wire wants it; an empty request id is filled in by the client.
+    /// Converts the options to the API's `Change` message. If the request ID is empty, the client
+    /// library generates one.
     pub fn to_wire(&self) -> v1::Change {
         v1::Change {
             request_id: self.request_id.clone().unwrap_or_default(),
@@ -28,7 +32,7 @@ impl Change {
         }
     }
 
-    /// The reason given, else "berthctl by NAME".
+    /// Returns the reason given with `--reason`, or else "berthctl by" followed by the user's name.
     pub fn reason_or_default(&self) -> String {
         let user = || std::env::var("USER").or_else(|_| std::env::var("LOGNAME"));
         self.reason

@@ -1,4 +1,4 @@
-//! The option `--description` of vSwitches and claims.
+//! Implements the `--description` option of the commands for vSwitches and claims.
 
 use berth_proto::v1;
 use clap::Args;
@@ -7,9 +7,10 @@ use crate::commands::options::change::Change;
 use crate::error::Error;
 use crate::session::Session;
 
+/// The maximum length of a description that the servers accept.
 const BYTES_MAX: usize = 256;
 
-/// What something is for.
+/// The `--description` option, which records what a vSwitch or claim is for.
 #[derive(Clone, Debug, Args)]
 pub struct Description {
     /// A description, up to 256 bytes, shown by `whohas`; '' removes it
@@ -17,7 +18,8 @@ pub struct Description {
     description: Option<String>,
 }
 
-/// Checked here, because the call that would refuse it comes after the command's own.
+/// Validates a description and normalizes its whitespace. This is checked locally, because the
+/// server would only reject it in a second call, after the command's main change had been made.
 pub(crate) fn text(text: &str) -> Result<String, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     match words.join(" ") {
@@ -31,7 +33,7 @@ pub(crate) fn text(text: &str) -> Result<String, String> {
 }
 
 impl Description {
-    /// Sets it if the option is given; the vSwitch as it is then.
+    /// Sets the vSwitch's description if the option was given, and returns the updated vSwitch.
     pub(crate) async fn of_vswitch(
         self,
         session: &Session,
@@ -49,7 +51,7 @@ impl Description {
         Ok(row)
     }
 
-    /// The same for a claim.
+    /// Sets the claim's description if the option was given, and returns the updated claim.
     pub(crate) async fn of_claim(
         self,
         session: &Session,
@@ -70,7 +72,8 @@ impl Description {
 
 fn request(description: &str, change: &Change) -> v1::SetDescriptionRequest {
     v1::SetDescriptionRequest {
-        // The request id belongs to the command's first call.
+        // Use a new request ID, because the user's ID was already used for the command's first
+        // call.
         change: Some(v1::Change {
             request_id: String::new(),
             ..change.to_wire()

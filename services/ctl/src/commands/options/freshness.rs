@@ -1,12 +1,12 @@
-//! How fresh an answer has to be.
+//! Defines the `--stale` option, which lets a read return data that may be out of date.
 
 use clap::Args;
 
-/// Option of every command that only looks.
+/// The `--stale` option of every read-only command.
 #[derive(Debug, Clone, Copy, Args)]
 pub struct Freshness {
-    /// Read from the first server that responds, even if it is not the leader or there is no quorum. The result reflects the
-    /// revision shown, which may be out of date
+    /// Read from the first server that responds, even if it is not the leader or there is no
+    /// quorum. The result reflects the revision shown, which may be out of date
     #[arg(long)]
     pub stale: bool,
 }

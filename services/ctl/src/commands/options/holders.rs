@@ -1,4 +1,5 @@
-//! The options by which `holdings` and `history` choose addresses and their holders.
+//! The filter options that `berthctl holdings` and `berthctl history` share, which select addresses
+//! and the pods or claims that hold them.
 
 use berth_proto::v1;
 use clap::Args;
@@ -21,7 +22,8 @@ pub struct Holders {
     /// Only these pods, as NAME or NAMESPACE/NAME
     #[arg(long, alias = "name", value_name = "PATTERN", value_parser = not_empty)]
     pod: Option<String>,
-    /// Only this workload's pods, as NAME or NAMESPACE/NAME. A pod without a recorded owner is recognised by its name
+    /// Only this workload's pods, as NAME or NAMESPACE/NAME. A pod without a recorded owner is
+    /// recognised by its name
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
     workload: Option<String>,
     /// Only this node
@@ -54,7 +56,7 @@ impl Holders {
     }
 }
 
-/// Returns the request for all holdings that match.
+/// Builds a `ListHoldings` request with the conditions in `filter`.
 pub fn holdings_request(filter: v1::HolderFilter) -> v1::ListHoldingsRequest {
     v1::ListHoldingsRequest {
         address: filter.address,
@@ -69,7 +71,8 @@ pub fn holdings_request(filter: v1::HolderFilter) -> v1::ListHoldingsRequest {
     }
 }
 
-/// Makes the argument ADDRESS_OR_POD the value of `--pod` or `--ip`.
+/// Stores the positional ADDRESS_OR_POD argument as the value of `--pod` or `--ip`, depending on
+/// its form. Fails if that option was also given.
 pub fn place_subject(
     subject: Option<String>,
     pod: &mut Option<String>,
@@ -88,7 +91,8 @@ pub fn place_subject(
     }
 }
 
-/// A script's unset variable must not turn a filter off.
+/// Rejects an empty option value, so that an unset variable in a script cannot silently disable a
+/// filter.
 pub fn not_empty(text: &str) -> Result<String, &'static str> {
     match text.trim() {
         "" => Err("the value is empty; give a name, or omit the option"),

@@ -1,11 +1,12 @@
-//! `--peer`: the other end of a connection that a node has masqueraded.
+//! Parses the `--peer` option, which gives the destination of a connection that a node has
+//! masqueraded.
 
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use berth_address::parse;
 
-/// An address, a port, or both.
+/// The destination of a connection as given with `--peer`: an address, a port, or both.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     pub address: Option<IpAddr>,

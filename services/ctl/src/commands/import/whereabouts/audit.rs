@@ -1,6 +1,8 @@
-//! Compares pools and reservations with what the pods really have. Pure.
+//! Compares Whereabouts' pools and reservations with the addresses that the pods actually have.
+//! This module does no I/O.
 //!
-//! A pod's status decides. A pool adds the sandbox's id, and the addresses of pods that do not show theirs yet.
+//! A pod's status is authoritative. The pools only contribute the sandbox ID, and the addresses of
+//! pods that do not show theirs yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -12,14 +14,15 @@ use crate::commands::import::plan::{Attachment, Known, Plan};
 use crate::kubernetes::objects::{Interface, Pod};
 use crate::output::view::takeover::Kind;
 
-/// Ends a finding about Whereabouts' own records.
+/// The closing sentence of each message about an inconsistency in Whereabouts' own records.
 pub(super) const PODS_DECIDE: &str =
     "the import uses the addresses that the pods report, so no action is needed";
 
-/// By "NAMESPACE/NAME". A pod whose status cannot be read shows nothing, so its entries in pools are adopted.
+/// Maps "NAMESPACE/NAME" to each pod and its interfaces. A pod whose status cannot be parsed has no
+/// interfaces, so the addresses that the pools record for it are adopted.
 pub(super) struct Pods<'a>(BTreeMap<String, (&'a Pod, Vec<Interface>)>);
 
-/// One address of a pool.
+/// An address that is recorded in a Whereabouts pool.
 #[derive(Clone, Copy)]
 struct Recorded<'a> {
     address: IpAddr,
@@ -28,10 +31,11 @@ struct Recorded<'a> {
     definition: &'a Definition,
 }
 
-/// What the pods' statuses have shown.
+/// The interfaces and addresses that appear in the pods' statuses.
 #[derive(Default)]
 struct Shown<'a> {
-    /// By pod and interface: whether a pool or Berth confirms its addresses.
+    /// Maps each pod and interface name to whether a Whereabouts pool or Berth confirms the
+    /// interface's addresses.
     interfaces: BTreeMap<(&'a str, &'a str), bool>,
     addresses: BTreeSet<IpAddr>,
 }
@@ -43,7 +47,8 @@ impl<'a> Pods<'a> {
     }
 }
 
-/// Adds the group's attachments and findings to its plan.
+/// Compares the pools of one group of NetworkAttachmentDefinitions with the pods. Adds the
+/// attachments to import, and any problems, to `plan`.
 pub(super) fn compare(
     group: &Group,
     (records, pods): (&Records, &Pods),
@@ -98,7 +103,8 @@ pub(super) fn compare(
             plan.attachments.push(attachment);
         }
     }
-    // Whereabouts gives out an address even if only its reservation could be written.
+    // Also consider addresses that only have a reservation, if their pod shows no interfaces yet.
+    // Whereabouts assigns an address even if it could write only the reservation and not the pool.
     only_reserved.retain(|one| {
         let pod = pods.0.get(&one.entry.podref);
         pod.is_some_and(|(_, interfaces)| interfaces.is_empty())
@@ -107,7 +113,8 @@ pub(super) fn compare(
     compare_rest(left.into_values().chain(only_reserved), pods, &shown, plan);
 }
 
-/// None = the interface is of another network, or has no address of its definition.
+/// Builds the attachment to import for a pod's interface. Returns `None` if the interface belongs
+/// to another network, or has no address in its network's subnets.
 fn attachment<'a>(
     group: &'a Group,
     pod: &Pod,
@@ -127,7 +134,9 @@ fn attachment<'a>(
     Some((attachment, definition))
 }
 
-/// With the key that its runtime uses, a DEL or a newer sandbox ends the attachment at once.
+/// Sets the attachment's real network name and container ID from the pool entry, if it has an ID.
+/// With the same key as the container runtime, a DEL or a newer sandbox releases the addresses
+/// immediately.
 fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &Entry) {
     if !entry.id.is_empty() {
         attachment.network.clone_from(&definition.network);
@@ -135,7 +144,8 @@ fn name_sandbox(attachment: &mut Attachment, definition: &Definition, entry: &En
     }
 }
 
-/// Entries that no pod shows are leaks, or belong to sandboxes that are being set up.
+/// Handles the pool entries whose address does not appear in any pod's status. Each is either a
+/// leak, or belongs to a sandbox that is still being set up.
 fn compare_rest<'a>(
     rest: impl Iterator<Item = Recorded<'a>>,
     pods: &Pods,
@@ -192,7 +202,8 @@ fn compare_rest<'a>(
     }
     for attachment in starting.into_values() {
         let (name, address) = (attachment.name(), Some(attachment.addresses[0]));
-        // Its other address is refused by the frozen pool, so this sandbox never starts.
+        // Skip a dual-stack sandbox that has only one of its addresses. The frozen pool refuses the
+        // other one, so this sandbox will never start.
         if attachment.addresses.len() < plan.subnets.len() && !plan.is_impossible {
             plan.note(
                 Kind::Leak,
@@ -214,7 +225,8 @@ fn compare_rest<'a>(
     }
 }
 
-/// Notes where they disagree with the pools; those that no pool has.
+/// Records in `plan` where Whereabouts' reservations disagree with its pools. Returns the reserved
+/// addresses that no pool contains.
 fn compare_reservations<'a>(
     group: &'a Group,
     records: &'a Records,

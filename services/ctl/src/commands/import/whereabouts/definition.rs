@@ -1,4 +1,5 @@
-//! Reads a NetworkAttachmentDefinition as Whereabouts does, and rewrites it for Berth.
+//! Parses a NetworkAttachmentDefinition in the same way as Whereabouts, and rewrites it to use
+//! Berth.
 
 use std::net::IpAddr;
 
@@ -15,34 +16,37 @@ use crate::output::view::takeover::{Finding, Kind};
 
 const PATH: &str = "/apis/k8s.cni.cncf.io/v1/network-attachment-definitions";
 const BERTH: &str = "berth-cni";
-/// On a NetworkAttachmentDefinition: its configuration from before the switch to Berth, for the way back.
+/// On a NetworkAttachmentDefinition: its configuration from before the switch to Berth, for the way
+/// back.
 const ORIGINAL: &str = "berth.io/whereabouts-config";
 
-/// A network that takes its addresses from Whereabouts, or did so.
+/// A NetworkAttachmentDefinition that gets its addresses from Whereabouts, or did so before it was
+/// switched to Berth.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Definition {
-    /// "NAMESPACE/NAME"
+    /// The definition's name, as "NAMESPACE/NAME".
     pub name: String,
-    /// The CNI network's name.
+    /// The network name from the CNI configuration.
     pub network: String,
-    /// `network_name`
+    /// Whereabouts' `network_name` setting, which selects a separate address space.
     pub space: String,
-    /// One for each range, IPv4 first.
+    /// The subnet of each of the definition's ranges, with IPv4 first.
     pub subnets: Vec<Subnet>,
-    /// What Whereabouts may give out.
+    /// The address ranges that Whereabouts may assign to pods.
     pub usable: Vec<AddressRange>,
-    /// The prefix length of `node_slice_size`.
+    /// The prefix length from `node_slice_size`, if Whereabouts gives each node its own slice of
+    /// the range.
     pub slice: Option<u8>,
-    /// Whereabouts writes a reservation for each address.
+    /// True if Whereabouts creates an OverlappingRangeIPReservation for each address.
     pub has_reservations: bool,
-    /// It names Berth already.
+    /// True if the definition already uses Berth as its IPAM plugin.
     pub is_switched: bool,
-    /// Why Berth cannot serve it, and what to do.
+    /// The reason why Berth cannot serve this definition, with advice. `None` if it can.
     pub obstacle: Option<String>,
-    /// What the switch changes about its keys; a sentence each.
+    /// One message for each configuration key whose effect changes with the switch to Berth.
     pub notes: Vec<String>,
     config: Value,
-    /// Where `ipam` is in `config`, as a JSON pointer.
+    /// The JSON pointer to the `ipam` object within `config`.
     pointer: String,
     resource_version: String,
 }
@@ -76,7 +80,8 @@ struct Range {
     exclude: Vec<String>,
 }
 
-/// Those that cannot be read become findings.
+/// Reads all NetworkAttachmentDefinitions that use Whereabouts or used to. One that cannot be
+/// parsed is reported in `findings` instead.
 pub(super) fn read_all(
     kubectl: &Kubectl,
     findings: &mut Vec<Finding>,
@@ -99,7 +104,8 @@ pub(super) fn read_all(
     Ok(definitions)
 }
 
-/// Of the first `ipam` of this type, in a plugin or a list of plugins.
+/// Returns the JSON pointer to the first `ipam` object whose type is `kind`. `config` may be a
+/// single plugin or a list of plugins.
 fn pointer(config: &Value, kind: &str) -> Option<String> {
     let plugins = config["plugins"].as_array().map_or(0, Vec::len);
     let listed = (0..plugins).map(|place| format!("/plugins/{place}/ipam"));
@@ -108,7 +114,8 @@ fn pointer(config: &Value, kind: &str) -> Option<String> {
 }
 
 impl Definition {
-    /// None = it has nothing to do with Whereabouts.
+    /// Parses a NetworkAttachmentDefinition. Returns `None` if it has nothing to do with
+    /// Whereabouts.
     pub(super) fn read(object: &Object<Spec>) -> Result<Option<Self>, String> {
         let config = match serde_json::from_str::<Value>(&object.spec.config) {
             Ok(config) => config,
@@ -177,7 +184,8 @@ impl Definition {
         }))
     }
 
-    /// By "NAMESPACE/NAME", or by its name alone.
+    /// Returns true if `name` refers to this definition, either as "NAMESPACE/NAME" or by its name
+    /// alone.
     pub(super) fn is_named(&self, name: &str) -> bool {
         self.name == name || self.short_name() == name
     }
@@ -194,7 +202,8 @@ impl Definition {
         self.subnets.iter().any(|subnet| subnet.contains(address))
     }
 
-    /// Its ranges, routes and DNS stay, because Berth reads these keys too.
+    /// Returns the definition's `ipam` object, rewritten to use Berth. The ranges, routes and DNS
+    /// settings are kept, because Berth reads the same keys.
     pub(super) fn ipam_for_berth(&self, vswitch: &str) -> Value {
         let written = self.config.pointer(&self.pointer).unwrap_or(&Value::Null);
         let effective = keys::effective(written, &mut Vec::new());
@@ -205,7 +214,8 @@ impl Definition {
         Value::Object(ipam)
     }
 
-    /// Makes it name Berth. Kubernetes refuses that if the definition has changed since it was read.
+    /// Patches the definition to use Berth, and saves its original configuration in an annotation.
+    /// Kubernetes rejects the patch if the definition has changed since it was read.
     pub(super) fn switch(&self, kubectl: &Kubectl, vswitch: &str) -> Result<(), Error> {
         let mut config = self.config.clone();
         if let Some(ipam) = config.pointer_mut(&self.pointer) {
@@ -233,7 +243,8 @@ impl Definition {
 }
 
 impl Ipam {
-    /// Whereabouts ignores these, and `berth-cni` would refuse them after the switch.
+    /// Returns true if a `range_start`, `range_end` or `exclude` has no valid range to apply to.
+    /// Whereabouts ignores such keys, but `berth-cni` would reject them after the switch.
     fn has_stray_limit(&self) -> bool {
         let top = &self.range;
         let has_limits =
@@ -276,7 +287,7 @@ impl Ipam {
         })
     }
 
-    /// The subnets, IPv4 first, and what may be given out of them.
+    /// Returns the configured subnets with IPv4 first, and the ranges in them that may be assigned.
     fn ranges(&self) -> Result<(Vec<Subnet>, Vec<AddressRange>), String> {
         let gateway = optional_address("gateway", &self.gateway)?;
         let first = Some(&self.range).filter(|one| !one.range.is_empty());
@@ -300,7 +311,8 @@ impl Ipam {
     }
 }
 
-/// Why no vSwitch can serve the subnet so.
+/// Returns the reason why a vSwitch cannot represent `subnet` with these `usable` ranges, or `None`
+/// if it can.
 fn beyond_limits(subnet: &Subnet, usable: &[AddressRange]) -> Option<String> {
     let cidr = subnet.cidr;
     let shortest = if cidr.addr().is_ipv4() { 8 } else { 48 };
@@ -323,7 +335,7 @@ fn beyond_limits(subnet: &Subnet, usable: &[AddressRange]) -> Option<String> {
 }
 
 impl Range {
-    /// Start, end and CIDR.
+    /// Returns the range's start address, end address and CIDR, as unparsed strings.
     fn parts(&self) -> (&str, &str, &str) {
         match self.range.split_once('-') {
             Some((first, last)) => (first, last, last),
@@ -338,7 +350,9 @@ impl Range {
             || parse::network(cidr).is_ok_and(|cidr| limits.iter().any(|at| !cidr.contains(at)))
     }
 
-    /// Whereabouts never gives a subnet's first and last address, and ignores limits that lie outside.
+    /// Returns the subnet and its assignable ranges, following Whereabouts' rules. Whereabouts
+    /// never assigns a subnet's first or last address, and ignores a start or end outside the
+    /// subnet.
     fn read(&self) -> Result<(Subnet, Vec<AddressRange>), String> {
         let wrong = |error: parse::Error| format!("range: {error}");
         let (start, end, cidr) = self.parts();
@@ -364,7 +378,7 @@ impl Range {
     }
 }
 
-/// An address, or a CIDR whose host bits do not count.
+/// Parses an `exclude` entry, which is an address or a CIDR. Host bits in a CIDR are ignored.
 fn excluded(text: &str) -> Result<AddressRange, String> {
     let range = match text.contains('/') {
         true => parse::network(text).map(|cidr| {

@@ -1,7 +1,9 @@
-//! Keeps Whereabouts from giving out addresses: an admission policy lets its pools shrink, and refuses new reservations.
+//! Stops Whereabouts from assigning addresses. An admission policy only allows its pools to shrink,
+//! and rejects new reservations.
 //!
-//! Both are needed: Whereabouts ignores a pool's refusal if it can then write the address' reservation.
-//! Editing the definitions would not do, because an ADD that has read the old one may wait minutes for Whereabouts' lock.
+//! Both rules are needed, because Whereabouts ignores a rejected pool update if it can still write
+//! the address's reservation. Editing the NetworkAttachmentDefinitions would not be enough, because
+//! an ADD that has already read the old definition may wait minutes for Whereabouts' lock.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -16,17 +18,24 @@ use crate::kubernetes::kubectl::Kubectl;
 
 /// The label of the admission policies that freeze Whereabouts.
 const LABEL: &str = "berth.io/import";
-/// Each ADD of Whereabouts adds an entry to a pool or changes one; a DEL removes one.
+/// A CEL expression that allows a pool update only if it removes allocations or leaves them
+/// unchanged. In Whereabouts, every ADD adds or changes an allocation, and a DEL removes one.
 const ONLY_SHRINKS: &str = "!has(object.spec.allocations) || size(object.spec.allocations) == 0 || oldObject != null && has(oldObject.spec.allocations) && \
     (size(object.spec.allocations) < size(oldObject.spec.allocations) || object.spec.allocations == oldObject.spec.allocations)";
-/// Each API server reads policies once a second, and a probe reaches only one of them.
+/// How long the admission policy must keep rejecting test writes before it counts as active
+/// everywhere. Each API server reloads policies once a second, and a test write reaches only one of
+/// them.
 const SETTLED_AFTER: Duration = Duration::from_secs(3);
+/// The interval between test writes that check whether the admission policy is active.
 const PROBE_EVERY: Duration = Duration::from_millis(300);
+/// The longest time to wait for the admission policy to become active.
 const IN_EFFECT_WITHIN: Duration = Duration::from_secs(60);
-/// Slices are one for each node, and Kubernetes has no more nodes.
+/// The maximum number of per-node slices of a range that the policy lists. There is one slice per
+/// node, and Kubernetes supports at most 5,000 nodes.
 const SLICES_MAX: usize = 5_000;
 
-/// Of the policy and of its binding.
+/// Returns the name of the admission policy that freezes this plan's pools. The policy's binding
+/// has the same name.
 pub(super) fn policy_name(plan: &Plan) -> String {
     let name = plan.vswitch.to_lowercase();
     format!(
@@ -38,7 +47,8 @@ pub(super) fn policy_name(plan: &Plan) -> String {
     )
 }
 
-/// Returns when Kubernetes refuses new entries in the pools of these groups.
+/// Installs the admission policies, and waits until Kubernetes rejects new allocations in the pools
+/// of all `groups`.
 pub(super) async fn freeze(kubectl: &Kubectl, groups: &[(Group, Plan)]) -> Result<(), Error> {
     let items: Vec<Value> = groups
         .iter()
@@ -74,7 +84,8 @@ fn not_in_effect(why: &str) -> Error {
     )
 }
 
-/// Ok if the policy refuses an entry. It is a dry run, so nothing is stored either way.
+/// Tries to add an allocation to a pool, and returns `Ok` if the admission policy rejects it. The
+/// write is a server-side dry run, so nothing is stored in either case.
 fn probe(kubectl: &Kubectl, group: &Group, plan: &Plan) -> Result<(), Error> {
     let definition = &group.definitions[0];
     let subnet = &definition.subnets[0];
@@ -105,7 +116,7 @@ fn probe(kubectl: &Kubectl, group: &Group, plan: &Plan) -> Result<(), Error> {
     }
 }
 
-/// The policy and its binding.
+/// Builds the ValidatingAdmissionPolicy that freezes the group's pools, and its binding.
 fn objects(group: &Group, plan: &Plan) -> [Value; 2] {
     let name = policy_name(plan);
     let object = |kind: &str, spec: Value| {
@@ -130,7 +141,8 @@ fn objects(group: &Group, plan: &Plan) -> [Value; 2] {
     let policy = json!({
         "matchConstraints": {"resourceRules": rules},
         "matchConditions": [{"name": "subnet", "expression": is_ours}],
-        // Whereabouts would retry at once after Invalid.
+        // Reject with `Forbidden`, because Whereabouts would retry immediately after the default
+        // reason, `Invalid`.
         "validations": [{"expression": format!("{is_pool} && ({ONLY_SHRINKS})"), "message": message, "reason": "Forbidden"}],
     });
     [
@@ -142,7 +154,8 @@ fn objects(group: &Group, plan: &Plan) -> [Value; 2] {
     ]
 }
 
-/// A CEL expression for the group's pools, also those that Whereabouts has yet to create.
+/// Returns a CEL expression that matches the group's pools, including those that Whereabouts has
+/// not created yet.
 fn pools(group: &Group) -> String {
     let mut names: BTreeSet<String> = group.pools.iter().map(|pool| pool.name.clone()).collect();
     let mut slices = BTreeSet::new();
@@ -168,7 +181,8 @@ fn pools(group: &Group) -> String {
     )
 }
 
-/// A CEL expression for the reservations of the group's addresses, which only their names tell. It needs Kubernetes 1.31.
+/// Returns a CEL expression that matches the reservations for the group's addresses. It parses each
+/// reservation's name, which is the only place where the address appears. It needs Kubernetes 1.31.
 fn reservations(group: &Group) -> String {
     let mut tests = BTreeSet::new();
     for definition in &group.definitions {

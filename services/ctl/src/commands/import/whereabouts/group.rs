@@ -1,4 +1,5 @@
-//! Definitions whose subnets overlap become one vSwitch, or none. Pure.
+//! Groups the NetworkAttachmentDefinitions whose subnets overlap. Each group becomes one vSwitch,
+//! unless its definitions conflict. This module does no I/O.
 
 use berth_address::{AddressRange, NetworkKind, Subnet, merge, without};
 
@@ -8,15 +9,16 @@ use crate::commands::import::plan::{Known, Plan, cidrs, exclusions_of, other_gat
 use crate::error::Error;
 use crate::output::view::takeover::Kind;
 
-/// Definitions that share addresses, and their pools.
+/// A set of NetworkAttachmentDefinitions with overlapping subnets, and their Whereabouts pools.
 #[derive(Debug)]
 pub(super) struct Group {
-    /// At least one, by name.
+    /// The group's definitions, sorted by name. There is always at least one.
     pub definitions: Vec<Definition>,
     pub pools: Vec<Pool>,
 }
 
-/// Of the definitions with these names and those that share their addresses; without names, of all.
+/// Groups the definitions in `names`, together with any others that share their addresses. If
+/// `names` is empty, all definitions are grouped.
 pub(super) fn of(
     all: &[Definition],
     names: &[String],
@@ -32,7 +34,8 @@ pub(super) fn of(
             "see `kubectl get net-attach-def --all-namespaces`",
         ));
     }
-    // One that names Berth and has no pool has never used Whereabouts.
+    // Skip a definition that already uses Berth and has no Whereabouts pool, since it has never
+    // used Whereabouts.
     let has_pool = |one: &Definition| {
         records
             .pools
@@ -68,7 +71,8 @@ pub(super) fn of(
     Ok(groups.into_iter().map(group).collect())
 }
 
-/// Splits them into parts such that no two of different parts are related.
+/// Splits the definitions into connected components, so that definitions in different components
+/// are never related.
 fn connected(
     all: Vec<&Definition>,
     are_related: impl Fn(&Definition, &Definition) -> bool,
@@ -83,7 +87,8 @@ fn connected(
     parts
 }
 
-/// A pool of a node's slice has the node's name between `network_name` and range.
+/// Returns true if `pool` belongs to `definition`. The pool for a node's slice is matched by its
+/// name's prefix, because the node's name comes between the `network_name` and the range.
 fn owns(definition: &Definition, pool: &Pool) -> bool {
     let is_slice = definition.slice == Some(pool.subnet.cidr.prefix_len())
         && pool.name.starts_with(&definition.space);
@@ -92,13 +97,15 @@ fn owns(definition: &Definition, pool: &Pool) -> bool {
 }
 
 impl Group {
-    /// The definition whose pool this is. A pool of a range that has changed since counts as the first one's.
+    /// Returns the definition that `pool` belongs to. If none matches, because the range has been
+    /// changed since, the group's first definition is used.
     pub(super) fn owner(&self, pool: &Pool) -> &Definition {
         let owner = self.definitions.iter().find(|one| owns(one, pool));
         owner.unwrap_or(&self.definitions[0])
     }
 
-    /// Its vSwitch, and the findings about its definitions.
+    /// Creates the import plan for this group, with its vSwitch and any problems with its
+    /// definitions. `is_taken` must return true for vSwitch names that are already in use.
     pub(super) fn plan(&self, is_taken: impl Fn(&str) -> bool) -> Plan {
         let first = &self.definitions[0];
         let all = self.definitions.iter().flat_map(|one| &one.subnets);
@@ -160,7 +167,8 @@ impl Group {
         plan
     }
 
-    /// A vSwitch that exists may refuse what Whereabouts has allowed.
+    /// Adds a note to `plan` for each restriction of an existing vSwitch that would forbid
+    /// something that Whereabouts has allowed.
     pub(super) fn note_vswitch_limits(&self, known: &Known, plan: &mut Plan) {
         let Some(row) = known.vswitches.iter().find(|row| row.name == plan.vswitch) else {
             return;
@@ -194,7 +202,7 @@ impl Group {
     }
 }
 
-/// Why one vSwitch cannot serve both.
+/// Returns the reason why a single vSwitch cannot serve both definitions, or `None` if it can.
 fn clash(one: &Definition, other: &Definition) -> Option<String> {
     let (ours, theirs) = (
         cidrs(&one.subnets).join(" and "),

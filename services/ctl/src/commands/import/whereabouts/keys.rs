@@ -1,11 +1,14 @@
-//! Where Whereabouts and `berth-cni` read a configuration differently. Pure.
+//! Handles the differences in how Whereabouts and `berth-cni` read a configuration. This module
+//! does no I/O.
 //!
-//! Whereabouts takes keys in any letter case, and ignores those that it does not know. `berth-cni` would refuse or obey them.
+//! Whereabouts accepts keys in any letter case, and ignores unknown keys. `berth-cni` might reject
+//! those keys, or act on them.
 
 use berth_address::parse;
 use serde_json::{Map, Value};
 
-/// Keys that say how Whereabouts works, and not which address a pod gets.
+/// The keys that configure Whereabouts itself rather than which address a pod gets. They are
+/// dropped in the switch to Berth.
 pub(super) const OWN_KEYS: [&str; 19] = [
     "configuration_path",
     "datastore",
@@ -33,13 +36,17 @@ const RANGE_KEYS: [&str; 4] = ["range", "range_start", "range_end", "exclude"];
 const ROUTE_KEYS: [&str; 7] = ["dst", "gw", "mtu", "advmss", "priority", "table", "scope"];
 const DNS_KEYS: [&str; 4] = ["nameservers", "domain", "search", "options"];
 
-// The limits of `berth-cni`.
+// This list of CNI versions and the three constants below repeat the limits of `berth-cni`.
 const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
+/// The maximum length of a network name that `berth-cni` accepts.
 const NAME_BYTES_MAX: usize = 63;
+/// The maximum number of routes that `berth-cni` accepts in a configuration.
 const ROUTES_MAX: usize = 64;
+/// The maximum number of address ranges that `berth-cni` accepts for a subnet.
 pub(super) const RANGES_MAX: usize = 256;
 
-/// What Whereabouts reads of `ipam`, in the standard spelling. Each key that is left out adds a sentence to `notes`.
+/// Returns the keys of `ipam` that Whereabouts actually reads, in their standard spelling. Adds a
+/// message to `notes` for each key that is dropped.
 pub(super) fn effective(ipam: &Value, notes: &mut Vec<String>) -> Value {
     known(
         ipam,
@@ -84,12 +91,14 @@ fn known(value: &Value, path: &str, keys: &[&str], notes: &mut Vec<String>) -> V
     kept.into()
 }
 
-/// Templates write these for a key that is not set.
+/// Returns true for null, an empty string or an empty list. Templates write these values for keys
+/// that are not set.
 fn is_empty(value: &Value) -> bool {
     value.is_null() || value == "" || value.as_array().is_some_and(Vec::is_empty)
 }
 
-/// How often the configuration names Whereabouts as a type, at any depth and under any spelling of the key.
+/// Counts how often `config` has "whereabouts" as a `type`, at any depth and with the key in any
+/// letter case.
 pub(super) fn uses(config: &Value) -> usize {
     let of_field = |(key, value): (&String, &Value)| {
         usize::from(key.eq_ignore_ascii_case("type") && value == "whereabouts") + uses(value)
@@ -101,7 +110,7 @@ pub(super) fn uses(config: &Value) -> usize {
     }
 }
 
-/// What has another effect after the switch; a sentence each.
+/// Returns a message for each setting that has a different effect after the switch to Berth.
 pub(super) fn changes(plugin: &Value, ipam: &Value) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(path) = ipam["configuration_path"].as_str() {
@@ -113,7 +122,8 @@ pub(super) fn changes(plugin: &Value, ipam: &Value) -> Vec<String> {
     notes
 }
 
-/// Why `berth-cni` would refuse new pods, apart from the ranges.
+/// Returns the reason why `berth-cni` would reject this configuration, or `None` if it would accept
+/// it. The address ranges are checked elsewhere.
 pub(super) fn obstacle(
     config: &Value,
     plugin: &Value,

@@ -1,4 +1,4 @@
-//! Whereabouts' own objects: pools, and reservations.
+//! Reads Whereabouts' own custom resources: its IPPools and OverlappingRangeIPReservations.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,11 +14,11 @@ use crate::output::view::takeover::{Finding, Kind};
 
 pub(super) const GROUP: &str = "whereabouts.cni.cncf.io";
 
-/// Of all namespaces.
+/// Whereabouts' pools and reservations from all namespaces.
 #[derive(Debug, Default)]
 pub(super) struct Records {
     pub pools: Vec<Pool>,
-    /// By name. They have no sandbox.
+    /// The reservations, keyed by object name. Unlike pool entries, they contain no sandbox ID.
     reservations: BTreeMap<String, Entry>,
 }
 
@@ -29,15 +29,15 @@ pub(super) struct Pool {
     pub entries: Vec<(IpAddr, Entry)>,
 }
 
-/// For whom an address is recorded.
+/// The pod and interface to which Whereabouts has allocated an address.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Entry {
-    /// The container id of the pod's sandbox.
+    /// The container ID of the pod's sandbox.
     pub id: String,
-    /// "NAMESPACE/NAME"
+    /// The pod, as "NAMESPACE/NAME".
     pub podref: String,
-    /// Old releases leave it out.
+    /// The interface name. Empty if the entry was written by an old Whereabouts release.
     pub ifname: String,
 }
 
@@ -45,11 +45,12 @@ pub(super) struct Entry {
 #[serde(default)]
 pub(super) struct PoolSpec {
     range: String,
-    /// By decimal offset from the network's address.
+    /// The pool's allocations, keyed by the address's offset from the network address, in decimal.
     allocations: Option<BTreeMap<String, Entry>>,
 }
 
-/// What the names of pools and reservations begin with.
+/// Returns the prefix of the names of Whereabouts' pools and reservations for the `network_name`
+/// `space`.
 pub(super) fn name_prefix(space: &str) -> String {
     match space {
         "" => String::new(),
@@ -57,7 +58,7 @@ pub(super) fn name_prefix(space: &str) -> String {
     }
 }
 
-/// As Whereabouts names the pool of a range.
+/// Returns the name that Whereabouts gives to the pool for `subnet`.
 pub(super) fn pool_name(space: &str, subnet: &Subnet) -> String {
     name_prefix(space) + &subnet.cidr.to_string().replace([':', '/'], "-")
 }
@@ -74,7 +75,8 @@ impl Records {
         Ok(Self::of(pools, reservations.unwrap_or_default(), findings))
     }
 
-    /// What makes no sense becomes a finding. Its pod's address is adopted all the same, from the pod's status.
+    /// Parses the pools and reservations. An invalid pool or entry is skipped and reported in
+    /// `findings`. The affected pod's address is still adopted, from the pod's status.
     pub(super) fn of(
         pools: Vec<Object<PoolSpec>>,
         reservations: Vec<Object<Entry>>,
@@ -127,7 +129,8 @@ impl Records {
         records
     }
 
-    /// The reserved addresses of one `network_name`, each with its pod.
+    /// Returns the reserved addresses for the `network_name` `space`, each with the pod that it is
+    /// reserved for.
     pub(super) fn reservations(&self, space: &str) -> BTreeMap<IpAddr, &Entry> {
         let prefix = name_prefix(space);
         let own = self.reservations.iter().filter_map(|(name, entry)| {
