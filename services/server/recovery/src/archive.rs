@@ -1,6 +1,7 @@
-//! The place where backups are kept: a folder, or a bucket of S3-compatible storage.
+//! The storage for backups: a local folder, or a bucket in S3-compatible storage.
 //!
-//! Knows nothing of when a backup is made. Its calls block on the disk, so they run on a thread that serves nobody.
+//! This module does not decide when backups are made. Its functions block on disk IO, so they must
+//! run on a thread that serves no requests.
 
 mod name;
 mod s3;
@@ -18,21 +19,21 @@ use std::str::FromStr;
 
 const SCHEME: &str = "s3://";
 
-/// A place as people write it: `/var/backups/berth` or `s3://BUCKET/PREFIX`.
+/// The location of backups, parsed from text such as `/var/backups/berth` or `s3://BUCKET/PREFIX`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Location {
-    /// On this machine, or mounted here.
+    /// A folder on this machine, which may be a mounted file system.
     Path(PathBuf),
-    /// In S3-compatible storage.
+    /// A bucket and key prefix in S3-compatible storage.
     S3 {
-        /// The bucket that has the backups.
+        /// The name of the bucket that holds the backups.
         bucket: String,
-        /// Without a slash at either end; may be empty.
+        /// The key or key prefix, without a leading or trailing slash. It may be empty.
         key: String,
     },
 }
 
-/// An open [`Location`].
+/// A backup [`Location`] that has been opened for listing, reading, storing and deleting backups.
 #[derive(Debug)]
 pub struct Archive(Kind);
 
@@ -42,28 +43,28 @@ enum Kind {
     Bucket(Bucket),
 }
 
-/// Why the place cannot be used.
+/// An error in accessing the storage for backups.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file or folder.
+    /// An operation on a local file or folder failed.
     #[error("cannot {action} {} ({cause}); check the path, its permissions and the free space", path.display())]
     Disk {
-        /// What was tried.
+        /// The operation that failed, for example "create".
         action: &'static str,
-        /// The file or folder that failed.
+        /// The file or folder on which the operation failed.
         path: PathBuf,
-        /// Why it failed.
+        /// The underlying IO error.
         cause: io::Error,
     },
-    /// The environment has no keys.
+    /// The S3 credentials are not set in the environment.
     #[error("S3 credentials are missing: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")]
     NoKeys,
-    /// The storage refused, or did not answer.
+    /// The S3 server rejected a request or did not answer, or the S3 settings are invalid.
     #[error(
         "the S3 request failed: {0}; check that the bucket exists, and that AWS_ENDPOINT_URL, AWS_REGION and the credentials are correct"
     )]
     S3(String),
-    /// The storage returned other bytes than it was given.
+    /// A backup that was read back after its upload differs from the file that was sent.
     #[error("the backup {0} read back from S3 does not match what was uploaded; check the storage")]
     Changed(String),
 }
@@ -105,7 +106,7 @@ impl fmt::Display for Location {
     }
 }
 
-/// Copies one object into a new file.
+/// Downloads an S3 object into a new file at `into`, which only its owner can read.
 pub(crate) async fn download(bucket: &str, key: &str, into: &Path) -> Result<(), Error> {
     let (prefix, name) = key.rsplit_once('/').unwrap_or(("", key));
     let mut options = File::options();
@@ -122,7 +123,8 @@ pub(crate) async fn download(bucket: &str, key: &str, into: &Path) -> Result<(),
 // === impl Archive ===
 
 impl Archive {
-    /// Checks the settings, and touches neither disk nor network.
+    /// Opens a backup location. This only validates the settings, and accesses neither the disk nor
+    /// the network.
     pub fn open(location: &Location) -> Result<Self, Error> {
         Ok(Self(match location {
             Location::Path(path) => Kind::Folder(path.clone()),
@@ -130,7 +132,8 @@ impl Archive {
         }))
     }
 
-    /// The folder, if it is one. A backup is written there first, so that a rename completes it.
+    /// Returns the folder if backups are stored locally, and `None` for S3. A new backup is written
+    /// in that folder, so that a rename can complete it.
     pub fn folder(&self) -> Option<&Path> {
         match &self.0 {
             Kind::Folder(path) => Some(path),
@@ -138,7 +141,7 @@ impl Archive {
         }
     }
 
-    /// The scheduled backups, oldest first. Other files are left out.
+    /// Lists the scheduled backups, oldest first. Files with other names are ignored.
     pub async fn list(&self) -> Result<Vec<Name>, Error> {
         let files = match &self.0 {
             Kind::Folder(path) => files_in(path).map_err(Error::disk("list", path))?,
@@ -149,7 +152,8 @@ impl Archive {
         Ok(names)
     }
 
-    /// Stores a complete file under this name, whole or not at all. The file may be gone afterwards.
+    /// Stores a finished backup file under `name`, atomically. For a local folder, the file is
+    /// moved, so it no longer exists at its old path.
     pub async fn put(&self, file: &Path, name: &Name) -> Result<(), Error> {
         match &self.0 {
             Kind::Folder(path) => fs::rename(file, path.join(name.to_string()))
@@ -159,7 +163,7 @@ impl Archive {
         }
     }
 
-    /// Reads a backup up to where its history begins.
+    /// Reads the first part of a backup: its header and ledger, up to where the history begins.
     pub async fn ledger_part(&self, name: &Name) -> Result<LedgerPart, Error> {
         let mut part = LedgerPart::default();
         match &self.0 {
@@ -183,7 +187,7 @@ impl Archive {
         Ok(part)
     }
 
-    /// Deletes one backup.
+    /// Deletes the backup with the given name.
     pub async fn delete(&self, name: &Name) -> Result<(), Error> {
         match &self.0 {
             Kind::Folder(path) => {
@@ -203,7 +207,7 @@ fn files_in(folder: &Path) -> io::Result<Vec<String>> {
 // === impl Error ===
 
 impl Error {
-    /// For `map_err`.
+    /// Returns a closure for `map_err` that converts an IO error on `path` into `Error::Disk`.
     pub fn disk(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |cause| Self::Disk {
             action,

@@ -1,8 +1,9 @@
-//! Where backups are kept, and the offline commands that create a cluster from one or from a surviving member.
+//! Stores backups, and implements the offline commands that create a new cluster from a backup or
+//! from a surviving member's data.
 //!
-//! Knows nothing of a running server.
+//! This crate knows nothing of a running server.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output is closed. Use `berth_conventions::output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod archive;

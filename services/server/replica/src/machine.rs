@@ -1,4 +1,5 @@
-//! The ledger as raft's state machine: bytes in, answers and event groups out.
+//! Adapts the ledger to raft's state machine interface. It takes encoded log entries, and returns
+//! the commands' answers and event groups.
 
 mod apply;
 mod decoding;
@@ -8,5 +9,5 @@ pub(crate) use apply::restored;
 pub use apply::{Effect, LedgerMachine, Restored};
 pub use berth_raft::status::Status as ReplicaStatus;
 
-/// A running replica of the ledger.
+/// A handle to the running raft replica whose state machine is the ledger.
 pub type Handle = berth_raft::driver::handle::Handle<LedgerMachine>;

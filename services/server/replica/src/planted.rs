@@ -1,75 +1,95 @@
-//! Deliberate bugs and removed safeguards, which prove that the simulation and the fault tests find such defects. They exist only
-//! with the feature `planted`, which no shipped program has.
+//! Deliberate bugs and disabled safeguards, used to prove that the simulation and the fault tests
+//! detect such defects. They exist only with the `planted` feature, which no released program has.
 //!
-//! The simulation plants one in the thread that runs a seed. `berthd-planted` has those that `BERTH_PLANTED` names.
+//! The simulation enables one bug for the thread that runs a seed. The `berthd-planted` program
+//! enables those listed in the `BERTH_PLANTED` environment variable.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("the feature `planted` takes safeguards out: it must never be in a release build");
 
-/// One known way to build the server wrong.
+/// A deliberate bug that a test can enable in the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Planted {
-    /// What is under way when the leadership is lost is said not to have happened.
+    /// When the leadership is lost, commands in flight are reported as having had no effect,
+    /// although their outcome is unknown.
     UnknownIsFailure,
-    /// A snapshot does not wait for the history that it covers, so the log is compacted past it.
+    /// A snapshot does not wait for the history to be durable, so the log can be compacted before
+    /// its events are stored.
     SnapshotBeforeHistory,
-    /// A read that is to be linearizable is answered from whatever state the replica has.
+    /// A read that should be linearizable is answered from the replica's local state, which may be
+    /// stale.
     StaleRead,
-    /// An address stays promised although the journal would not take its bind.
+    /// An address that was set aside for an ADD is not returned to the free pool when the journal
+    /// rejects the ADD's command.
     PromiseKept,
-    /// An ADD of an earlier boot takes effect after a newer boot has spoken.
+    /// An ADD from an earlier boot of a node is accepted even after a newer boot has made a
+    /// request.
     OldBootsHeard,
-    /// A static address without a pod is put on no ENI.
+    /// A static address that has no pod is never placed on an ENI.
     NeverParked,
-    /// A follower acknowledges before its disk has it.
+    /// A follower acknowledges log entries before they are durable on its disk.
     AcknowledgeEarly,
-    /// A leader answers reads without asking a quorum.
+    /// A leader answers reads without confirming its leadership with a quorum.
     ReadAlone,
-    /// The same, and also when it has been stopped for a while.
+    /// A leader answers reads without confirming its leadership with a quorum, even after its
+    /// process has been stalled.
     ReadAloneAfterPause,
-    /// A leader counts what it has itself as committed.
+    /// A leader treats entries as committed once they are on its own disk, without waiting for a
+    /// quorum.
     CommitAlone,
-    /// Any store may speak for any member.
+    /// Raft messages with a member's id are accepted even if they come from a different data
+    /// directory than the registered one.
     TrustAnyStore,
-    /// A member that lacks what it acknowledged goes on.
+    /// A member keeps running although its disk has lost entries that it once acknowledged.
     IgnoreRollback,
-    /// The log's writes are not synced.
+    /// Writes to the raft log are not synced to disk.
     NoBarrier,
-    /// A failed sync is not heeded.
+    /// A failed disk sync is ignored.
     IgnoreSyncErrors,
-    /// Nobody looks how full the disk is, and nothing is kept free on it.
+    /// The server neither checks the free disk space nor reserves any.
     NoWatermark,
-    /// Ledger time follows the wall clock.
+    /// The ledger's internal clock, which drives expiries, follows jumps of the wall clock.
     WallClock,
-    /// An ADD that is repeated binds once more.
+    /// A repeated ADD is not recognized as a repeat, and binds an address again.
     ForgetRepeats,
-    /// A leader keeps the lead however slow its disk is.
+    /// A leader never transfers its leadership, however slow its disk is.
     BearSlowDisk,
-    /// After a recovery the ledger gives out before the nodes have said what lives there.
+    /// After a recovery, the ledger assigns addresses before the nodes have reported their running
+    /// pods.
     GrantsAfterRestore,
-    /// A leader without facts does not tell nodes which of their peers' addresses the ledger has released.
+    /// A leader that lacks the operator's reports does not notify nodes when an address allowed by
+    /// their NetworkPolicies has been released.
     ReleasedKeepsRights,
-    /// A node does not hear of addresses that rest on its ENIs.
+    /// A node's actor is not notified of addresses on its ENIs that are in the cooling period
+    /// before reuse.
     RestsUnheard,
-    /// A leader acknowledges the renewal of a session without asking a quorum whether it still leads.
+    /// A leader acknowledges the renewal of a session without confirming its leadership with a
+    /// quorum.
     RenewedAlone,
-    /// A deleted Node proves that its pods are gone, although its agent lives and has blocked nothing.
+    /// A deleted Node object counts as proof that its pods are gone, although the node's agent is
+    /// still running and has not blocked them.
     AgentOverruled,
-    /// Fencing by the overlay moves an address before the other nodes have confirmed it.
+    /// Fencing through the overlay network moves an address before the other nodes have confirmed
+    /// the fence.
     FenceUnconfirmed,
-    /// Fencing by the overlay takes every node whose agent and kubelet are silent for switched off.
+    /// Fencing through the overlay network ignores probes, and treats any node whose agent and
+    /// kubelet do not report as powered off.
     ProbesIgnored,
-    /// A deleted or tainted Node proves that its pods are gone, although its machine answers probes.
+    /// A deleted or tainted Node object counts as proof that its pods are gone, although the
+    /// machine still answers probes.
     HungNodeBelieved,
-    /// A pod that names a VM instance as its owner counts as the target of a migration.
+    /// Any pod that names a VM instance as its owner is accepted as the target of a live migration.
     MigrationUnproven,
-    /// A migration's address stays with the sandbox that the guest has left.
+    /// After a live migration, the address stays with the sandbox that the VM has left.
     GuestNotFollowed,
-    /// A new leader frees withheld addresses before it has heard from their nodes.
+    /// A new leader frees addresses that were withheld because something else uses them, without
+    /// waiting for the nodes' reports.
     WithheldForgotten,
-    /// Servers serve a node whatever ledger it has served before.
+    /// The servers accept a node's calls even if the node has already seen a newer or different
+    /// ledger.
     PositionIgnored,
-    /// No defect: the server of a later release, which applies one cluster version more, to rehearse an upgrade.
+    /// Not a bug: makes the server act as a later release that supports one more cluster version,
+    /// so that tests can rehearse an upgrade.
     NextVersion,
 }
 
@@ -89,7 +109,7 @@ pub use named::{database, mutant};
 #[cfg(feature = "planted")]
 pub use set::plant;
 
-/// Whether this thread's servers, or this process, have this defect.
+/// Returns true if the given deliberate bug is enabled for this thread or for the whole process.
 #[cfg(feature = "planted")]
 pub fn has(planted: Planted) -> bool {
     set::has(planted) || named().contains(&planted)

@@ -1,4 +1,4 @@
-//! Callers' requests for a node, and their answers: ADD, DEL and GC.
+//! The server's internal types for the CNI requests ADD, DEL and GC, and for their results.
 
 mod carrier;
 mod link;
@@ -21,152 +21,167 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::Span;
 
-/// The answer of an ADD.
+/// The result of an ADD.
 pub type Allocating = Result<Allocated, Failure>;
-/// The answer of the ADDs of several interfaces, in their order.
+/// The result of an ADD for several interfaces, with one item per interface in the requested order.
 pub type AllocatingAll = Result<Vec<Allocated>, Failure>;
-/// The answer of a DEL.
+/// The result of a CNI DEL request.
 pub type Releasing = Result<Released, Failure>;
-/// The answer of a GC.
+/// The result of a CNI GC request.
 pub type Collecting = Result<Collected, Failure>;
 
-/// A caller that waits for its answer.
+/// A caller that waits for a result: the channel for the reply, and the request's tracing span.
 #[derive(Debug)]
 pub struct Caller<T> {
     pub span: Span,
     pub reply: Reply<T>,
 }
 
-/// A caller's request, on its way to its node.
+/// A CNI request and its caller, as it is passed to the actor that manages the node.
 #[derive(Debug)]
 pub enum Request {
-    /// A CNI ADD: a sandbox needs addresses.
+    /// A CNI ADD, which requests addresses for a sandbox.
     Add {
         request: Arc<Allocate>,
         caller: Caller<Allocating>,
     },
-    /// The ADDs of several interfaces of one pod, at least one.
+    /// The ADDs for several interfaces of one pod, handled together. The list is never empty.
     AddAll {
         requests: Vec<Allocate>,
         caller: Caller<AllocatingAll>,
     },
-    /// A CNI DEL: a sandbox has ended.
+    /// A CNI DEL, which releases the addresses of a sandbox that has ended.
     Del {
         request: Release,
         caller: Caller<Releasing>,
     },
-    /// A CNI GC: the runtime lists the sandboxes that still exist.
+    /// A CNI GC, which lists the sandboxes that still exist so that the others can be released.
     Gc {
         request: Collect,
         caller: Caller<Collecting>,
     },
 }
 
-/// The ADD: addresses for an attachment.
+/// A CNI ADD request, which asks for addresses for one interface of a sandbox.
 #[derive(Clone, Debug)]
 pub struct Allocate {
     pub principal: Principal,
     pub trace_id: Option<[u8; 16]>,
-    /// The attachment that needs addresses.
+    /// Identifies the attachment (cluster, network, sandbox and interface) that needs addresses.
     pub key: AttachmentKey,
     pub pod: PodIdentity,
-    /// The node's registered name.
+    /// The name under which the pod's node is registered.
     pub node: NodeName,
     pub boot: BootId,
     pub machine: Option<MachineId>,
-    /// When the shim started, boot-time clock, ms.
+    /// The time at which the runtime started `berth-cni` for this call, in milliseconds since the
+    /// node booted.
     pub invoked_at_ms: u64,
-    /// From which vSwitch; none = one of the node's zone.
+    /// The vSwitch to allocate from. With `None`, the server chooses one in the node's zone.
     pub vswitch: Option<VSwitchName>,
-    /// Specific addresses, at most one per family; empty = any.
+    /// The specific addresses requested, at most one per family. If empty, any address will do.
     pub requested: Vec<IpAddr>,
-    /// How long the caller still waits, ms from now.
+    /// How much longer the caller will wait for the answer, in milliseconds.
     pub deadline_ms: u64,
-    /// The session of the node's agent; none = the shim asks by itself.
+    /// The session of the node's agent, or `None` if `berth-cni` calls the server directly.
     pub session: Option<SessionEpoch>,
-    /// Lent addresses that the agent keeps for it, one per family; empty = none.
+    /// The addresses that the agent has set aside for this ADD, one per family, from those lent to
+    /// its node. Empty if it offers none.
     pub offered: Vec<IpAddr>,
-    /// The pod's `berth.io/` annotations, if the runtime passes them.
+    /// The pod's `berth.io/` annotations, if the container runtime passes them to the plugin.
     pub annotations: Option<BTreeMap<String, String>>,
-    /// The plugin that sets the interface up; none = the caller does not know it.
+    /// How the main CNI plugin, which creates the interface, uses the address. `None` if the caller
+    /// does not know.
     pub plugin: Option<MainPlugin>,
-    /// What its network's configuration says beyond the vSwitch; none = nothing.
+    /// The subnets, ranges and other address settings from the network's CNI configuration, if it
+    /// has any.
     pub definition: Option<Arc<Definition>>,
 }
 
-/// How the main CNI plugin uses an address.
+/// Describes how the main CNI plugin, which creates the pod's interface, uses the assigned address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MainPlugin {
-    /// The pods of one node may have addresses of several subnets.
+    /// True if the plugin routes between subnets, so that the pods on one node may have addresses
+    /// from different subnets.
     pub routes_subnets: bool,
-    /// It is the gateway of its pods' link, with the subnet's first address if no other is said.
+    /// True if the plugin acts as the gateway on its pods' link. It then takes the subnet's first
+    /// address, unless another gateway is configured.
     pub is_gateway: bool,
-    /// The node's own on that link.
+    /// The node's own addresses on the pods' link.
     pub addresses: Vec<IpAddr>,
 }
 
-/// What the attachment holds.
+/// The result of a successful ADD: the assigned addresses, and what the node needs to configure
+/// them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Allocated {
-    /// The allocation as the ledger has it.
+    /// The allocation's row in the ledger.
     pub allocation: Arc<Allocation>,
-    /// Its vSwitch: prefix lengths and gateways.
+    /// The vSwitch that the addresses belong to, which gives their prefix lengths and gateways.
     pub vswitch: Arc<VSwitch>,
-    /// The claim's name if the addresses are static.
+    /// The name of the claim, if the addresses are static.
     pub claim: Option<ClaimName>,
-    /// The claim's hand-over number for this bind; 0 = it has none.
+    /// A counter that grows each time the claim's address passes to a new pod, or 0 if there is
+    /// none.
     pub handover: u32,
-    /// False if a repeat found what an earlier call made.
+    /// True if this call created the allocation, and false if it repeated an earlier ADD.
     pub created: bool,
-    /// The revision at which it became true.
+    /// The ledger revision at which this result took effect.
     pub revision: Revision,
-    /// None on a routed network.
+    /// The ENI that carries the addresses, or `None` on a routed network without ENIs.
     pub carrier: Option<Carrier>,
 }
 
-/// The DEL of one sandbox's interface.
+/// A CNI DEL request, which releases the addresses of a sandbox's interface.
 #[derive(Clone, Debug)]
 pub struct Release {
     pub principal: Principal,
     pub trace_id: Option<[u8; 16]>,
-    /// The attachments to release.
+    /// Identifies the sandbox, and the interface if it is known, whose addresses are to be
+    /// released.
     pub named: Named,
-    /// The caller's node. It may be missing or unknown.
+    /// The name of the caller's node. It may be absent, or name a node that is not registered.
     pub node: Option<NodeName>,
-    /// Also look on other nodes, in case this one was renamed. Not set for a caller that is a node itself.
+    /// If true, also searches other nodes for the sandbox, in case the node was renamed. Never set
+    /// if the caller is authenticated as a node.
     pub anywhere: bool,
     pub boot: BootId,
     pub machine: Option<MachineId>,
-    /// When the shim started, boot-time clock, ms.
+    /// The time at which the runtime started `berth-cni` for this call, in milliseconds since the
+    /// node booted.
     pub invoked_at_ms: u64,
-    /// Only this bind; none = key and `invoked_at_ms` decide.
+    /// If set, only the allocation with this generation is released. Otherwise, the attachment's
+    /// key and `invoked_at_ms` select it.
     pub generation: Option<Generation>,
-    /// How long the caller still waits, ms from now.
+    /// How much longer the caller will wait for the answer, in milliseconds.
     pub deadline_ms: u64,
-    /// The node's agent has seen the addresses gone from the pod's network namespace, in this session.
+    /// Set to the agent's session if the agent has confirmed that the addresses are gone from the
+    /// pod's network namespace.
     pub link_gone: Option<SessionEpoch>,
-    /// The node's agent gives it back unused, in this session.
+    /// Set if the agent returns the address unused because another host already has it. Holds the
+    /// agent's session and that host.
     pub stranger: Option<(SessionEpoch, Stranger)>,
 }
 
-/// A host that Berth does not know, with an address that Berth had given.
+/// A host unknown to Berth that was found using an address that Berth had just assigned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stranger {
     pub address: IpAddr,
-    /// Who answers for it on the node's link.
+    /// The MAC address of the host that answered for the address on the node's link.
     pub host: EthernetAddress,
 }
 
-/// What a DEL did.
+/// The result of a CNI DEL request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Released {
-    /// The revision at which it became true.
+    /// The ledger revision at which this result took effect.
     pub revision: Revision,
-    /// False if there was nothing to release.
+    /// True if an allocation was released, and false if there was nothing to release.
     pub released: bool,
 }
 
-/// The GC: this node's attachments of one network that are not listed end.
+/// A CNI GC request. It releases this node's attachments to one network, except those listed in
+/// `valid`.
 #[derive(Clone, Debug)]
 pub struct Collect {
     pub principal: Principal,
@@ -176,20 +191,22 @@ pub struct Collect {
     pub node: NodeName,
     pub boot: BootId,
     pub machine: Option<MachineId>,
-    /// When the shim started; what was bound by a later ADD of the same boot stays.
+    /// The time at which the runtime started `berth-cni` for this call, in milliseconds since the
+    /// node booted. Allocations made by later ADDs of the same boot are kept.
     pub invoked_at_ms: u64,
-    /// These stay.
+    /// The attachments that still exist and must be kept, as pairs of sandbox id and interface
+    /// name.
     pub valid: BTreeSet<(ContainerId, InterfaceName)>,
-    /// How long the caller still waits, ms from now.
+    /// How much longer the caller will wait for the answer, in milliseconds.
     pub deadline_ms: u64,
 }
 
-/// What a GC did.
+/// The result of a CNI GC request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collected {
-    /// The revision at which it became true.
+    /// The ledger revision at which this result took effect.
     pub revision: Revision,
-    /// How many attachments ended.
+    /// The number of attachments that were released.
     pub released: u32,
 }
 
@@ -212,8 +229,8 @@ pub fn proposal(
 // === impl Allocate ===
 
 impl Allocate {
-    /// Digest of what is asked for: a repeat with another digest is refused. Its layout is fixed for ever,
-    /// because it is kept with the allocation.
+    /// Returns a hash of the request's parameters. A repeated ADD with a different hash is refused.
+    /// The hashed layout must never change, because the hash is stored with the allocation.
     pub fn parameters(&self) -> [u8; 16] {
         let mut digest = blake3::Hasher::new();
         let vswitch = self.vswitch.as_ref().map_or(&[][..], VSwitchName::as_bytes);
@@ -225,7 +242,8 @@ impl Allocate {
             pod.uid.as_bytes(),
             vswitch,
         ] {
-            // No name holds a line end, so two lists of names never give one text.
+            // Separate the names with newlines. Names cannot contain one, so different lists of
+            // names never produce the same input.
             digest.update(text).update(b"\n");
         }
         for address in &self.requested {
@@ -250,7 +268,7 @@ impl Request {
     }
 }
 
-/// What a DEL's answer says to its caller.
+/// Converts the ledger's answer to a release command into the result of the DEL.
 pub fn released(answer: &Answer) -> Releasing {
     use berth_domain::outcome::Outcome;
     match &answer.result {

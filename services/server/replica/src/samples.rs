@@ -1,4 +1,4 @@
-//! Sample requests for tests.
+//! Builds sample requests and commands for tests.
 
 use crate::failure::Failure;
 use crate::request::{Allocate, Allocated, Release};
@@ -24,7 +24,7 @@ pub fn boot() -> BootId {
     BootId::new("boot-1").expect("a name")
 }
 
-/// An ADD of the pod that has the sandbox's name, from the named node.
+/// Returns an ADD from `node`, for a pod that has the same name as its sandbox `container`.
 pub fn add(container: &str, node: &str) -> Allocate {
     Allocate {
         principal: local(),
@@ -50,7 +50,7 @@ pub fn add(container: &str, node: &str) -> Allocate {
     }
 }
 
-/// An ADD of a pod by name, in a sandbox of another name.
+/// Returns an ADD from `node`, for the pod `pod` in the sandbox `container`.
 pub fn add_pod(container: &str, node: &str, pod: &str) -> Allocate {
     let mut request = add(container, node);
     request.pod.name = PodName::new(pod).expect("a name");
@@ -123,7 +123,7 @@ pub fn failure<T: std::fmt::Debug>(answer: Result<T, Failure>) -> Failure {
     answer.expect_err("refused")
 }
 
-/// A clock that stays at 0.
+/// Returns a clock that always reads 0.
 pub fn still_clock() -> std::sync::Arc<dyn berth_actors::Clock> {
     std::sync::Arc::new(berth_actors::ManualClock::default())
 }

@@ -1,15 +1,17 @@
-//! The spans of a request's trace: call → node.add → vswitch.grant, journal.commit.
+//! The tracing spans of a request. `call` contains `node.add`, which contains `vswitch.grant` and
+//! `journal.commit`.
 //!
-//! All at debug level: the sender of traces takes every level, while with log lines at info and nobody to send traces to
-//! none of them is made, and a call pays for none of it. Below a span that is not made nothing is made either, so that
-//! what the server does unasked begins no traces of its own.
+//! All are at debug level. The trace exporter records every level. Without an exporter, and with
+//! logging at info level, no span is created, so they cost nothing. A span is only created below an
+//! enabled parent, so the server's background work starts no traces.
 
 use crate::failure::Failure;
 use berth_domain::id::{NodeName, Principal, VSwitchName};
 use tracing::Span;
 use tracing::field::Empty;
 
-/// One call, from its arrival to its answer. In a trace it has its method's name.
+/// Creates the span for one gRPC call, from its arrival to its response. A trace shows it under the
+/// method's name.
 pub fn call(method: &'static str, principal: &Principal) -> Span {
     tracing::debug_span!(
         "call",
@@ -20,7 +22,8 @@ pub fn call(method: &'static str, principal: &Principal) -> Span {
     )
 }
 
-/// An ADD in its ENI manager, including its waits.
+/// Creates the span for the time that an ADD spends in its node's ENI manager, including any
+/// waiting.
 pub fn add(parent: &Span, node: &NodeName) -> Span {
     below(
         parent,
@@ -28,19 +31,19 @@ pub fn add(parent: &Span, node: &NodeName) -> Span {
     )
 }
 
-/// Where an ADD's addresses were found: "given", "ahead", "promised", "warm".
+/// Records on an ADD's span where its addresses came from: "given", "ahead", "promised" or "warm".
 pub fn found(add: &Span, word: &'static str) {
     add.record("found", word);
 }
 
-/// Why an ADD got none.
+/// Records on an ADD's span why the ADD failed.
 pub fn failed(add: &Span, failure: &Failure) {
     if !add.is_disabled() {
         add.record("failure", failure.to_string());
     }
 }
 
-/// From the request for addresses to the IP allocator's answer.
+/// Creates the span for the time that an ADD waits for addresses from the vSwitch's IP allocator.
 pub fn grant(parent: &Span, vswitch: &VSwitchName) -> Span {
     below(
         parent,
@@ -48,7 +51,8 @@ pub fn grant(parent: &Span, vswitch: &VSwitchName) -> Span {
     )
 }
 
-/// From the journal's queue until the command was durable on a quorum and applied here.
+/// Creates the span for a command, from entering the journal's queue until it is committed and
+/// applied on this replica.
 pub fn commit(parent: &Span) -> Span {
     below(parent, || {
         tracing::debug_span!(
@@ -61,7 +65,8 @@ pub fn commit(parent: &Span) -> Span {
     })
 }
 
-/// In which entry a command went, beside how many others.
+/// Records on a command's span which batch it was packed into, and how many commands that batch
+/// has.
 pub(crate) fn packed(commit: &Span, batch: u64, commands: usize) {
     if !commit.is_disabled() {
         commit.record("batch", signed(batch));
@@ -69,7 +74,7 @@ pub(crate) fn packed(commit: &Span, batch: u64, commands: usize) {
     }
 }
 
-/// At which place of the log that entry was committed.
+/// Records on a command's span the raft log index of its entry.
 pub(crate) fn applied(commit: &Span, index: u64) {
     if !commit.is_disabled() {
         commit.record("index", signed(index));
@@ -83,7 +88,8 @@ fn below(parent: &Span, make: impl FnOnce() -> Span) -> Span {
     }
 }
 
-/// OpenTelemetry's numbers have a sign; none of ours comes near it.
+/// Converts a number to `i64`, because OpenTelemetry's integers are signed. None of our values
+/// comes near the limit.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

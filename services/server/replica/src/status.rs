@@ -1,5 +1,6 @@
-//! From the server's failures to gRPC: one function, one table. The `details` bytes are an encoded berth.v1.Refusal;
-//! `protocol` wraps them for stock clients.
+//! Converts the server's failures to gRPC statuses. A status's `details` hold an encoded
+//! `berth.v1.Refusal`. The `protocol` module of the API wraps those details for standard gRPC
+//! clients.
 
 use crate::failure::Failure;
 use berth_domain::outcome::Refusal;
@@ -7,12 +8,13 @@ use berth_proto::v1::{self, RefusalCode};
 use prost::Message;
 use tonic::{Code, Status};
 
-/// A status whose details carry the refusal.
+/// Converts a failure to a gRPC status, with a `Refusal` message in its details.
 pub fn status(failure: &Failure) -> Status {
     from_refusal(&refusal(failure))
 }
 
-/// A status for what the API itself refuses.
+/// Builds a gRPC status from a refusal code and a message, for requests that the API layer itself
+/// rejects.
 pub fn refused(code: RefusalCode, message: impl Into<String>) -> Status {
     from_refusal(&v1::Refusal {
         code: code.into(),
@@ -21,18 +23,18 @@ pub fn refused(code: RefusalCode, message: impl Into<String>) -> Status {
     })
 }
 
-/// The refusal in a status' details, if it is one of ours.
+/// Returns the `Refusal` message in a status's details, or `None` if the status has none.
 pub fn read(status: &Status) -> Option<v1::Refusal> {
     berth_client::details::refusal(status)
 }
 
-/// A status whose details carry this refusal.
+/// Builds a gRPC status that carries the given refusal in its details.
 pub fn from_refusal(refusal: &v1::Refusal) -> Status {
     let details = refusal.encode_to_vec().into();
     Status::with_details(code(refusal.code()), refusal.message.clone(), details)
 }
 
-/// The gRPC code of each refusal.
+/// Returns the gRPC status code for a refusal code.
 pub fn code(refusal: RefusalCode) -> Code {
     use RefusalCode as R;
     match refusal {
@@ -149,7 +151,8 @@ fn refusal(failure: &Failure) -> v1::Refusal {
     refusal
 }
 
-/// The ledger's own refusals; fills in what the message has fields for.
+/// Returns the refusal code for a refusal by the ledger, and fills in the matching fields of the
+/// `refusal` message.
 fn ledger(reason: &Refusal, refusal: &mut v1::Refusal) -> RefusalCode {
     match reason {
         Refusal::Invalid { field, .. } => {
@@ -180,7 +183,8 @@ fn ledger(reason: &Refusal, refusal: &mut v1::Refusal) -> RefusalCode {
         Refusal::NodeFull { .. } | Refusal::NoEniSlot { .. } | Refusal::EniFull { .. } => {
             RefusalCode::NodeFull
         }
-        // Codes that released plugins know.
+        // Reuse existing codes for the next two refusals, so that CNI plugins from earlier releases
+        // understand them.
         Refusal::QuotaExceeded { .. } => RefusalCode::Exhausted,
         Refusal::NamespaceNotAllowed { .. } => {
             refusal.field = "vswitch".into();

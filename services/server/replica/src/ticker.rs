@@ -1,4 +1,5 @@
-//! Timers for periodic checks. They share their starting point, so an idle replica wakes once for several of them.
+//! Timers for periodic checks. They all count from the same starting point, so their ticks coincide
+//! and an idle replica wakes up less often.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -6,9 +7,10 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Ticks at once, and then whenever a whole number of periods has passed since the process's first timer.
+/// Returns a timer that ticks immediately, and then at each multiple of `period` since the
+/// process's first timer was created.
 pub fn every(period: Duration) -> Interval {
-    // A start in the past counts as missed ticks, of which only one is made up for.
+    // The start is in the past, so ticks have been missed. With `Skip`, only one of them fires.
     let mut ticks = interval_at(*FIRST, period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     ticks

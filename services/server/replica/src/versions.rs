@@ -1,7 +1,9 @@
-//! Tracks the cluster's version, and the versions that each member's program can apply. Each process has one such record.
+//! Tracks the cluster version, and the range of versions that each member's program supports. Each
+//! process has one such record.
 //!
-//! Members say it themselves, in the greeting of every stream and when they join. Nothing of it is in the ledger but the
-//! cluster version: what a program can apply changes with the program, and only its own word is worth anything.
+//! Members report their range in the greeting of every stream, and when they join. The ledger
+//! stores only the cluster version. The ranges are not stored, because they change whenever a
+//! member's program is replaced, so only the member's own report is reliable.
 
 use crate::journal::{Journal, Propose};
 use crate::request::proposal;
@@ -15,7 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tracing::{Span, info};
 
-/// Clones share their state.
+/// The cluster version and the versions that the members support, as known to this process. Clones
+/// share the same state.
 #[derive(Clone, Debug)]
 pub struct Versions {
     shared: Arc<Shared>,
@@ -23,73 +26,78 @@ pub struct Versions {
 
 #[derive(Debug)]
 struct Shared {
-    /// Of this replica's ledger: written by the raft thread.
+    /// The cluster version of this replica's ledger. The raft thread writes it.
     current: AtomicU32,
     heard: Mutex<BTreeMap<MemberId, VersionRange>>,
-    /// The nodes, in lower case, whose agents last called this leader with its own release or a later one.
+    /// The lower-case names of the nodes whose agents, on their last call to this leader, ran the
+    /// same release as the leader or a later one.
     upgraded_agents: Mutex<BTreeSet<NodeName>>,
-    /// Why the cluster version does not rise now; empty = there is no higher one, or nobody looks.
+    /// The reason why the cluster version is not being raised yet. Empty if there is no higher
+    /// version, or if no check has run.
     waits_for: Mutex<String>,
-    /// Between the look at all members and the raise nobody joins.
+    /// A lock that keeps members from joining between the check of all members' versions and the
+    /// raise of the cluster version.
     joining: tokio::sync::Mutex<()>,
 }
 
-/// A member whose program cannot apply the cluster's version.
+/// The error for a member whose program does not support the current cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "its berthd supports cluster version {theirs}, but the cluster is at {current} and cannot be downgraded; run the same release as the \
      other servers (see `berthctl version show`)"
 )]
 pub struct CannotApply {
-    /// What it applies.
+    /// The range of cluster versions that the member's program supports.
     pub theirs: VersionRange,
-    /// What the cluster is at.
+    /// The current cluster version.
     pub current: ClusterVersion,
 }
 
-/// The administrator's limits on raising the version.
+/// The administrator's settings for when and how far the cluster version may be raised.
 #[derive(Clone, Copy, Debug)]
 pub struct Hold {
-    /// Every member must have been able to apply the new version for this long.
+    /// How long all members must have supported the new version before it is raised. This leaves
+    /// time for a rollback.
     pub off: Duration,
-    /// That time begins only when the agents of all ready nodes are upgraded too.
+    /// If true, that delay only starts once the agents of all ready nodes are upgraded too.
     pub waits_for_agents: bool,
-    /// Never above this one.
+    /// The highest version to which the cluster may be raised, if there is a limit.
     pub at: Option<ClusterVersion>,
 }
 
-/// Why the version does not rise.
+/// The reason why the cluster version is not being raised yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wait {
-    /// Nothing is known of its program.
+    /// A member has not reported which versions its program supports.
     #[error(
         "member {member} has not reported which cluster versions it supports; check that it is running and reachable"
     )]
     Unheard {
-        /// The member that has not been heard from.
+        /// The member that has not reported.
         member: MemberId,
     },
-    /// It may come back with another program.
+    /// A member has not responded recently. It might come back with an older program.
     #[error(
         "member {member} has not responded recently; start it, or remove it with `berthctl member remove {member}`"
     )]
     Silent {
-        /// The member that is silent.
+        /// The member that has not responded.
         member: MemberId,
     },
-    /// An older program.
+    /// A member runs an older program that does not support the next version.
     #[error(
         "member {member} supports cluster version {applies} at most, not {wanted}; upgrade it to the newer release"
     )]
     Behind {
-        /// The member that cannot apply the next version.
+        /// The member that does not support the next version.
         member: MemberId,
-        /// What it applies at most.
+        /// The highest cluster version that the member supports.
         applies: ClusterVersion,
-        /// What this program applies.
+        /// The highest cluster version that this server supports.
         wanted: ClusterVersion,
     },
-    /// The upgrade may still fail on a node, and be rolled back.
+    /// Some nodes' agents have not been upgraded yet. The upgrade could still fail on such a node,
+    /// and need to be rolled back.
     #[error(
         "cluster version {to} waits for agents that run an older release or have not reported: {count}, the first on node {first}; upgrade or \
          start them, or give up the rollback with `berthctl version raise --to {to}`"
@@ -99,29 +107,30 @@ pub enum Wait {
         count: usize,
         first: NodeName,
     },
-    /// All members are ready, and the waiting time that allows a rollback still runs.
+    /// All members support the new version, but the delay that allows a rollback has not ended yet.
     #[error(
         "all members support cluster version {to}, which takes effect in {seconds} s; until then you can still roll back to the older release"
     )]
     HoldOff {
-        /// The version that it will rise to.
+        /// The cluster version that will take effect after the delay.
         to: ClusterVersion,
         seconds: u64,
     },
-    /// The option `hold_cluster_version` keeps it from rising.
+    /// The option `hold_cluster_version` prevents the raise.
     #[error(
         "the option hold_cluster_version keeps the cluster version at {at}, although all members support {to}; remove the option and restart \
          the servers when you no longer need to roll back"
     )]
     Held {
-        /// The version that the option names.
+        /// The version at which the option holds the cluster.
         at: ClusterVersion,
-        /// What could be.
+        /// The higher version that all members support.
         to: ClusterVersion,
     },
 }
 
-/// A range as the wire has it. The first release said nothing, which is (0, 0).
+/// Converts a version range from a peer's message. The first release sent no range, which arrives
+/// as (0, 0).
 pub fn range(lowest: u32, highest: u32) -> VersionRange {
     match (lowest, highest) {
         (0, 0) => VersionRange::UNSTATED,
@@ -135,7 +144,8 @@ pub fn range(lowest: u32, highest: u32) -> VersionRange {
 // === impl Hold ===
 
 impl Hold {
-    /// The version of a new cluster.
+    /// Returns the version at which a new cluster starts: the highest that this program supports,
+    /// unless the administrator has set a lower limit.
     pub fn first(&self) -> ClusterVersion {
         let at = self.at.unwrap_or(applies().highest);
         at.clamp(applies().lowest, applies().highest)
@@ -157,17 +167,18 @@ impl Versions {
         }
     }
 
-    /// The cluster version that this replica has applied.
+    /// Returns the cluster version that this replica has applied.
     pub fn current(&self) -> ClusterVersion {
         ClusterVersion(self.shared.current.load(Ordering::Acquire))
     }
 
-    /// The replica has applied this.
+    /// Records the cluster version that this replica has applied.
     pub fn reach(&self, version: ClusterVersion) {
         self.shared.current.store(version.0, Ordering::Release);
     }
 
-    /// Records the versions that a member supports. Refuses a range without the cluster's version.
+    /// Records the versions that a member supports. Returns an error if they do not include the
+    /// current cluster version.
     pub fn admit(&self, member: MemberId, theirs: VersionRange) -> Result<(), CannotApply> {
         self.heard().insert(member, theirs);
         let current = self.current();
@@ -177,12 +188,14 @@ impl Versions {
         }
     }
 
-    /// The versions that a member has reported to this process.
+    /// Returns the versions that `member` has reported to this process, or `None` if it has not
+    /// reported any.
     pub fn of(&self, member: MemberId) -> Option<VersionRange> {
         self.heard().get(&member).copied()
     }
 
-    /// Records whether a node's agent is upgraded, while there is a version to rise to.
+    /// Records whether a node's agent has been upgraded. Does nothing if the cluster version is
+    /// already the highest that this program supports.
     pub fn hear_agent(&self, node: &NodeName, is_upgraded: bool) {
         if self.current() >= applies().highest {
             return;
@@ -198,7 +211,8 @@ impl Versions {
         self.upgraded_agents().contains(&node.small())
     }
 
-    /// A follower would not hear of an agent's rollback.
+    /// Forgets which agents are upgraded. The list would go stale on a follower, which does not
+    /// learn when an agent is rolled back.
     pub fn forget_agents(&self) {
         self.upgraded_agents().clear();
     }
@@ -208,7 +222,8 @@ impl Versions {
         agents.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why the cluster version does not rise now, in one sentence; empty = there is nothing to wait for.
+    /// Returns a sentence that explains why the cluster version is not being raised yet. It is
+    /// empty if there is nothing to wait for.
     pub fn waits_for(&self) -> String {
         if self.current() >= applies().highest {
             return String::new(); // the reason is as old as the last look
@@ -217,7 +232,8 @@ impl Versions {
         waits.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Stores the reason, and logs it if it is new.
+    /// Stores the reason why the cluster version is not being raised, and logs it if it has
+    /// changed.
     pub fn wait_for(&self, what: String) {
         let mut waits = self
             .shared
@@ -232,7 +248,7 @@ impl Versions {
         }
     }
 
-    /// While this is held nobody joins and nothing is raised.
+    /// Acquires the lock that serializes joins of new members and raises of the cluster version.
     pub async fn joining(&self) -> tokio::sync::MutexGuard<'_, ()> {
         self.shared.joining.lock().await
     }
@@ -244,7 +260,8 @@ impl Versions {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The highest version that all these members and this program support, or what prevents a raise.
+    /// Returns the highest cluster version that this program and all `members` support, or the
+    /// reason why the version cannot be raised.
     pub fn common(&self, members: &[Seen]) -> Result<ClusterVersion, Wait> {
         let current = self.current();
         let mut common = applies().highest;
@@ -282,19 +299,20 @@ impl Default for Versions {
     }
 }
 
-/// A member of the cluster, as the leader sees it.
+/// The leader's view of one cluster member, as needed to decide on a raise of the cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// Who: voter, learner, or about to be either.
+    /// The member's id. The member may be a voter or a learner, or be about to become one.
     pub id: MemberId,
-    /// It is this replica.
+    /// True if the member is this replica.
     pub is_me: bool,
-    /// It was heard of within the last election's time.
+    /// True if the member has responded within the last election timeout.
     pub is_active: bool,
 }
 
-/// Proposes a new cluster's version as its first command. It waits for no member, because there is nothing to roll back to:
-/// a member with an older program stops before that entry, and says why.
+/// Proposes the initial version of a new cluster as its first command, and calls `then` when that
+/// has succeeded or failed. It does not wait for other members, because a new cluster has nothing
+/// to roll back to. A member with an older program stops before that entry, and reports why.
 pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce() + Send + 'static) {
     journal.deliver(Propose {
         proposal: raise(at, "the cluster is new"),
@@ -303,7 +321,8 @@ pub fn begin(at: ClusterVersion, journal: &Address<Journal>, then: impl FnOnce()
         reply: Reply::call(move |answer| {
             match answer {
                 Ok(Ok(_)) => info!(version = %at, "initialised a new cluster"),
-                // The next leader of an empty ledger tries again.
+                // A failure is only logged, because the next leader that finds an empty ledger
+                // tries again.
                 Ok(Err(reason)) => info!(
                     %reason,
                     "cannot set the new cluster's version yet; the next leader will try again"
@@ -322,7 +341,7 @@ pub fn raise(to: ClusterVersion, reason: &str) -> Proposal {
     server_proposal(reason, Command::SetClusterVersion(SetClusterVersion { to }))
 }
 
-/// A proposal in the server's own name.
+/// Builds a proposal whose author is the server itself (`berthd`).
 pub fn server_proposal(reason: &str, command: Command) -> Proposal {
     let principal = Principal::new("berthd").expect("allowed"); // a plain word is one of those allowed
     Proposal {

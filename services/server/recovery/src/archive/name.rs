@@ -1,27 +1,32 @@
-//! The file name of a scheduled backup. It says enough to choose and to delete backups without reading them.
+//! The file name of a scheduled backup. It holds enough information to choose and delete backups
+//! without reading them.
 
 use berthd_replica::backup::moment;
 use std::fmt;
 use std::time::UNIX_EPOCH;
 
-/// Keeps the name within what file systems allow.
+/// The most characters of the cluster id and of the server name in a backup's file name. This keeps
+/// the name within the limits of file systems.
 const PART_CHARS_MAX: usize = 80;
 
-/// `berth_2026-01-31T14-02-11Z_REVISION_CLUSTER_SERVER.snapshot`; ordered by time.
+/// The parts of a scheduled backup's file name, which looks like
+/// `berth_2026-01-31T14-02-11Z_REVISION_CLUSTER_SERVER.snapshot`. Names sort by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Name {
-    /// When it was made, in seconds since 1970.
+    /// The time at which the backup was made, in seconds since 1970.
     pub saved_s: u64,
-    /// Of its ledger.
+    /// The revision of the ledger in the backup.
     pub revision: u64,
-    /// The cluster's id.
+    /// The id of the cluster that was backed up.
     pub cluster: String,
-    /// The server that made it.
+    /// The name of the server that made the backup.
     pub server: String,
 }
 
 impl Name {
-    /// Replaces the characters that separate the parts, or that a file system may refuse.
+    /// Creates a backup's name. In the cluster and server names, everything except ASCII letters,
+    /// digits and dots becomes a hyphen, because it could clash with the separators or be refused
+    /// by a file system.
     pub fn new(saved_s: u64, revision: u64, cluster: &str, server: &str) -> Self {
         let plain = |text: &str| {
             let plain = |c: char| {
@@ -41,7 +46,7 @@ impl Name {
         }
     }
 
-    /// None for a file that no schedule has made.
+    /// Parses a file name. Returns `None` if it is not the name of a scheduled backup.
     pub fn parse(file: &str) -> Option<Self> {
         let parts = file.strip_prefix("berth_")?.strip_suffix(".snapshot")?;
         let [time, revision, cluster, server] = parts.split('_').collect::<Vec<_>>()[..] else {
@@ -54,7 +59,7 @@ impl Name {
         (name.to_string() == file).then_some(name)
     }
 
-    /// Whether one server of one cluster made both.
+    /// Returns true if both backups were made by the same server of the same cluster.
     pub fn has_maker_of(&self, other: &Self) -> bool {
         (&self.cluster, &self.server) == (&other.cluster, &other.server)
     }

@@ -1,4 +1,5 @@
-//! The journal's state: queued commands, entries in flight, and the proposers that wait for outcomes.
+//! The journal's state: the queued commands, the raft entries in flight, and the proposers that
+//! wait for their outcomes.
 
 use super::{LedgerClock, StepDetector};
 use crate::codec::{Entry, encode_entry};
@@ -15,34 +16,43 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use tracing::Span;
 
-/// Commands of one raft entry: apply of so many stays under 2 ms, far below a heartbeat.
+/// The most commands in one raft entry. Applying that many takes under 2 ms, which is far less than
+/// the heartbeat interval.
 pub(crate) const COMMANDS_MAX: usize = 512;
-/// Bytes of one entry, roughly: half of what raft takes, so that the estimate need not be exact.
+/// The target size limit for a raft entry. It is half of what raft accepts, so the estimates of
+/// command sizes need not be exact.
 const ENTRY_BYTES_ABOUT: usize = 512 * 1024;
-/// A command is seldom larger than this; names at their limits are counted by [`weight`].
+/// The assumed encoded size of a command, which few exceed. [`weight`] adds to it for commands that
+/// contain lists.
 const COMMAND_BYTES_ABOUT: usize = 512;
-/// Entries under way at once: one being synced and sent, one being packed and applied. More only makes each smaller.
+/// The most raft entries in flight at once: one being synced and sent, and one being packed or
+/// applied. Allowing more would only make each entry smaller.
 pub(crate) const ENTRIES_MAX: usize = 2;
-/// Commands waiting: a second's worth at full speed; above it callers are told to come again.
+/// The most commands that may wait in the journal's queue, which is about one second of work at
+/// full speed. Further commands fail with `Busy`.
 pub(crate) const QUEUE_MAX: usize = 16_384;
-/// How often an entry that raft would not take is offered again, 5 ms apart, before its callers are told.
+/// The most times that an entry is proposed, 5 ms apart, while raft cannot accept it. After that,
+/// its commands fail with `Busy`.
 const OFFERS_MAX: u32 = 200;
-/// When a caller that found the queue full should come again.
+/// The retry delay suggested to a caller whose command failed with `Busy`.
 const RETRY_AFTER_MS: u64 = 50;
 
-/// What a proposer is told.
+/// The result that a command's proposer receives: the ledger's answer, or the reason why there is
+/// none.
 pub type Committed = Result<Answer, Failure>;
 
-/// One command on its way.
+/// A message that asks the journal to commit one command.
 #[derive(Debug)]
 pub struct Propose {
-    /// The command, with who asked and why.
+    /// The command, together with who requested it and why.
     pub proposal: Proposal,
-    /// The request it belongs to; the time in the queue and until the commit is a span below it.
+    /// The tracing span of the request. The time from queueing to commit is recorded as a child
+    /// span.
     pub span: Span,
-    /// Monotonic, ms: what is in no entry by then has not happened, because nobody waits for it any more. None = however long.
+    /// The monotonic time at which the proposer stops waiting. If the command is not in an entry by
+    /// then, it is dropped without effect. `None` means no deadline.
     pub until_ms: Option<u64>,
-    /// Told once: the ledger's answer, or why there is none.
+    /// Receives the result exactly once: the ledger's answer, or the reason why there is none.
     pub reply: Reply<Committed>,
 }
 
@@ -57,21 +67,21 @@ pub struct JournalState {
     under_way: BTreeMap<u64, InFlight>,
 }
 
-/// How much an entry takes, and how much waits.
+/// The limits on the size of the journal's entries and of its queue.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Commands of one entry, 1 to [`COMMANDS_MAX`].
+    /// The most commands in one raft entry, from 1 to [`COMMANDS_MAX`].
     pub commands: usize,
-    /// Entries under way at once.
+    /// The most raft entries that may be in flight at once.
     pub entries: usize,
-    /// Commands waiting for an entry.
+    /// The most commands that may wait to be packed into an entry.
     pub queue: usize,
 }
 
 #[derive(Debug)]
 struct Term {
     clock: LedgerClock,
-    /// What entries are written at.
+    /// The cluster version that new entries are written with.
     version: ClusterVersion,
 }
 
@@ -85,7 +95,7 @@ struct InFlight {
 #[derive(Debug)]
 struct Waiting {
     reply: Reply<Committed>,
-    /// Ends when the answer is given.
+    /// The command's `journal.commit` tracing span, which ends when the reply is sent.
     commit: Span,
 }
 
@@ -104,7 +114,8 @@ impl Default for Limits {
 // === impl JournalState ===
 
 impl JournalState {
-    /// `boot` is this process's uuid: an entry of another process is never taken for one of ours.
+    /// Creates an empty journal state. `boot` is the UUID of this start of the process. It ensures
+    /// that another process's entry is never mistaken for one of ours.
     pub fn new(boot: [u8; 16]) -> Self {
         Self {
             boot,
@@ -117,26 +128,29 @@ impl JournalState {
         }
     }
 
-    /// Other bounds than usual.
+    /// Replaces the default limits on entry size and queue length.
     pub fn with_limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// A term of our own begins; `version` is the ledger's.
+    /// Starts a term in which this replica is the leader. `version` is the ledger's cluster
+    /// version. Any commands left from an earlier term are failed.
     pub fn begin(&mut self, clock: LedgerClock, version: ClusterVersion) {
         self.lose();
         self.term = Some(Term { clock, version });
     }
 
-    /// The cluster version has risen.
+    /// Records that the cluster version has risen, so that new entries are written with that
+    /// version.
     pub(crate) fn raised(&mut self, version: ClusterVersion) {
         if let Some(term) = &mut self.term {
             term.version = term.version.max(version);
         }
     }
 
-    /// The leadership is lost: what is under way is unknown, what only waited did not happen.
+    /// Fails all pending commands because the leadership was lost. Those already proposed to raft
+    /// fail with an unknown outcome. Those still queued had no effect, and fail with `NotLeader`.
     pub fn lose(&mut self) {
         self.term = None;
         for (_, entry) in std::mem::take(&mut self.under_way) {
@@ -149,7 +163,8 @@ impl JournalState {
         }
     }
 
-    /// Takes a command in, or tells its proposer at once why not.
+    /// Queues a command. Rejects it at once if this replica is not the leader, the cluster version
+    /// is too low for it, or the queue is full.
     pub fn propose(&mut self, propose: Propose) {
         let Some(term) = &self.term else {
             return propose.reply.answer(Err(not_leader()));
@@ -164,7 +179,8 @@ impl JournalState {
         self.queue.push_back(Propose { span, ..propose });
     }
 
-    /// Packs the next entry, if commands wait that somebody waits for, and not too many entries are under way.
+    /// Packs queued commands into the next raft entry, and returns its batch number and encoded
+    /// bytes. Returns `None` if no command is waiting or too many entries are in flight.
     pub fn pack(&mut self, now_ms: u64, wall_ms: u64) -> Option<(u64, Bytes)> {
         if self.under_way.len() >= self.limits.entries {
             return None;
@@ -173,7 +189,8 @@ impl JournalState {
         if let Some(step) = self.steps.read(now_ms, wall_ms)
             && version >= LOSSES
         {
-            // First in the entry, because its revision tells the old clock's events from the new one's.
+            // Record the clock jump as the entry's first command. Its revision then separates the
+            // events dated by the old clock from those dated by the new one.
             let principal = Principal::new("berthd/clock").expect("plain"); // fixed text within the limit
             self.queue.push_front(Propose {
                 proposal: proposal(&principal, None, None, Command::NoteClockStep(step)),
@@ -199,7 +216,8 @@ impl JournalState {
         for entry in &waiting {
             spans::packed(&entry.commit, batch, waiting.len());
         }
-        // The log keeps these bytes for long, so they get no spare room.
+        // Copy the bytes into an allocation of exactly the right size, because the raft log keeps
+        // them in memory for a long time.
         let data = Bytes::copy_from_slice(&encode_entry(&Entry {
             header,
             leader_boot: self.boot,
@@ -222,7 +240,8 @@ impl JournalState {
         let mut bytes = 0;
         while proposals.len() < self.limits.commands && bytes < ENTRY_BYTES_ABOUT {
             let next = self.queue.front().map(|next| weight(&next.proposal));
-            // A heavy one goes alone: raft takes no entry beyond its limit.
+            // Leave a command for the next entry if it would make this one too large, because raft
+            // rejects oversized entries. A very large command thus gets an entry of its own.
             if next.is_some_and(|next| bytes > 0 && bytes + next > ENTRY_BYTES_ABOUT) {
                 break;
             }
@@ -243,7 +262,8 @@ impl JournalState {
         (proposals, waiting)
     }
 
-    /// An entry was applied at a place of the log: if it is ours and still waited for, its proposers are told.
+    /// Handles an applied log entry. If this process proposed it and its proposers are still
+    /// waiting, sends each of them its answer.
     pub fn applied(&mut self, leader_boot: [u8; 16], batch: u64, index: u64, answers: Vec<Answer>) {
         if leader_boot != self.boot {
             return;
@@ -257,8 +277,8 @@ impl JournalState {
         }
     }
 
-    /// Raft would not take an entry, for now: what to offer again. None once it was offered often enough;
-    /// then its proposers are told that nothing happened.
+    /// Returns the bytes of an entry that raft could not accept, so that it can be proposed again.
+    /// After `OFFERS_MAX` attempts, fails the entry's commands with `Busy` and returns `None`.
     pub fn refused(&mut self, batch: u64) -> Option<Bytes> {
         let entry = self.under_way.get_mut(&batch)?;
         if entry.offers < OFFERS_MAX {
@@ -269,12 +289,13 @@ impl JournalState {
         None
     }
 
-    /// Whether none that was packed later is under way.
+    /// Returns true if no later batch than `batch` is in flight.
     pub(crate) fn is_last(&self, batch: u64) -> bool {
         self.under_way.range(batch + 1..).next().is_none()
     }
 
-    /// An entry is certain to have no effect.
+    /// Fails all commands of a batch with `failure`. Call this only if the entry is certain to have
+    /// no effect.
     pub fn fail(&mut self, batch: u64, failure: &Failure) {
         let Some(entry) = self.under_way.remove(&batch) else {
             return;
@@ -284,18 +305,19 @@ impl JournalState {
         }
     }
 
-    /// Commands that wait for an entry.
+    /// Returns the number of commands that wait to be packed into an entry.
     pub(crate) fn queued(&self) -> usize {
         self.queue.len()
     }
 
-    /// Entries that raft has.
+    /// Returns the number of entries that were proposed and have no outcome yet.
     pub fn under_way(&self) -> usize {
         self.under_way.len()
     }
 }
 
-/// A command that the cluster version does not allow yet: some member may not be able to apply it.
+/// Returns a refusal if the command needs a higher cluster version than the current one, because
+/// some member might then be unable to apply it.
 fn untimely(proposal: &Proposal, current: ClusterVersion) -> Option<Refusal> {
     let needed = proposal.command.since();
     (needed > current).then(|| Refusal::VersionTooLow {
@@ -310,7 +332,7 @@ fn written_at(current: ClusterVersion, proposals: &[Proposal]) -> ClusterVersion
     proposals.iter().fold(current, written)
 }
 
-/// About how many bytes a command takes.
+/// Estimates the encoded size of a command, in bytes.
 fn weight(proposal: &Proposal) -> usize {
     let addresses = match &proposal.command {
         Command::Stock(stock) => stock.addresses.len(),
@@ -330,7 +352,7 @@ fn weight(proposal: &Proposal) -> usize {
     if let Command::Import(import) = &proposal.command {
         return COMMAND_BYTES_ABOUT + import.size_bytes();
     }
-    // An address takes at most 20 bytes with its tags.
+    // An encoded address takes at most 20 bytes, including its protobuf tags.
     COMMAND_BYTES_ABOUT * binds + addresses * 20 + living
 }
 
@@ -346,7 +368,8 @@ fn live_weight(live: &Live) -> usize {
         pod.uid.as_str(),
         live.boot.as_str(),
     ];
-    // Beside the names: tags, lengths, a time, an ENI.
+    // Add 80 bytes for everything besides the names and addresses: protobuf tags and lengths, a
+    // timestamp and an ENI id.
     let names: usize = names.iter().map(|name| name.len()).sum();
     names + 80 + live.addresses.len() * 20
 }
@@ -360,7 +383,8 @@ fn lost() -> Failure {
     }
 }
 
-/// Nothing happened: too many wait already, or nobody does any more.
+/// Returns the failure for a command that had no effect because the queue was full, or because its
+/// deadline passed while it was queued.
 fn busy() -> Failure {
     Failure::Busy {
         what: "too many changes are waiting to be written",
@@ -368,7 +392,8 @@ fn busy() -> Failure {
     }
 }
 
-/// Nothing happened: raft would not take it, or has taken later ones meanwhile.
+/// Returns the failure for a command that had no effect because raft did not accept its entry,
+/// either after all retries or while a later entry was already in flight.
 pub(super) fn passed() -> Failure {
     Failure::Busy {
         what: "raft replication to the other servers cannot accept more changes yet",

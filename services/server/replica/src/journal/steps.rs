@@ -1,22 +1,27 @@
-//! Notices when the wall clock that dates the entries jumps. Only the leader can tell that from a time without a leader.
+//! Detects jumps of the wall clock that timestamps the log entries. The leader must do this as it
+//! happens, because afterwards a forward jump looks the same as a period without a leader.
 
 use berth_domain::CLOCKS_DIFFER_MS;
 use berth_domain::id::Revision;
 use berth_domain::row::ClockStep;
 
-/// Follows the wall clock during one term.
+/// Detects jumps of the leader's wall clock during one raft term, by comparing it with the
+/// monotonic clock.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StepDetector {
     first_revision: Revision,
-    /// The last reading of the wall clock; at first, the former leader's.
+    /// The last reading of the wall clock. Initially, it is the time that the previous leader last
+    /// wrote to the ledger.
     wall_ms: u64,
-    /// The monotonic times of that reading, and of the first one after the last step.
+    /// The monotonic time of the last wall-clock reading. `since_ms` is the monotonic time of the
+    /// last jump, or of the term's first reading.
     read_at_ms: Option<u64>,
     since_ms: u64,
 }
 
 impl StepDetector {
-    /// Starts behind a ledger with this revision and wall time.
+    /// Creates a detector for a term that starts when the ledger has this revision and wall-clock
+    /// time.
     pub fn new(revision: Revision, wall_ms: u64) -> Self {
         Self {
             first_revision: Revision(revision.0 + 1),
@@ -32,7 +37,8 @@ impl StepDetector {
         if read_at_ms.is_none() {
             self.since_ms = now_ms;
         }
-        // Any time may have passed before this term.
+        // On the term's first reading, a later time is not a jump, because any amount of time may
+        // have passed since the previous leader's last entry.
         let is_plausible = read_at_ms.is_none() && wall_ms >= expected_ms;
         if is_plausible || wall_ms.abs_diff(expected_ms) <= CLOCKS_DIFFER_MS {
             return None;

@@ -1,24 +1,29 @@
-//! The time that the history shows. It follows the wall clock, but accepts a jump back only after it has lasted, at most ten
-//! minutes.
+//! The clock that timestamps the history. It follows the wall clock, but accepts a backward jump
+//! only after the new time has persisted for up to ten minutes.
 //!
-//! Who sets a clock wrong sets it right again, and nobody can say at once which of the two it was. A clock that is ahead is followed: only what
-//! happens meanwhile is written down too late, and what comes after it is right again. One that is behind would put what happens now before
-//! what happened long ago. So the time goes on as it was, by the monotonic clock, until the new one has lasted as long as the old one had.
+//! A jump may either break the clock or correct it, and there is no way to tell at once. A forward
+//! jump is followed immediately: if it is wrong, only the events until its correction are dated too
+//! late. Following a wrong backward jump would date new events before much older ones. So after a
+//! backward jump, the old time continues by the monotonic clock, until the new time has lasted as
+//! long as the old one had, or ten minutes.
 
-/// Clocks that are set by others, as over the network, are turned by less.
+/// The largest change of the wall clock that does not count as a jump. Routine adjustments, such as
+/// those over NTP, are smaller.
 const STEP_MS: i64 = 1_000;
-/// What has lasted for this long is right.
+/// How long a new clock setting must persist before it is always accepted as correct.
 const PATIENCE_MS: u64 = 600_000;
 
+/// A wall clock that ignores a backward jump until the new time has persisted for a while.
 #[derive(Debug, Default)]
 pub struct SteadyClock {
-    /// What is taken for right; none = nothing was seen yet.
+    /// The clock setting that is currently accepted as correct, or `None` before the first reading.
     right: Option<Lasting>,
-    /// What the clock has jumped to.
+    /// The setting that the clock has jumped to, if it has not been accepted yet.
     other: Option<Lasting>,
 }
 
-/// How far the wall clock is ahead of the monotonic one, ms, and since when, by the latter.
+/// A setting of the wall clock: its offset from the monotonic clock, and the monotonic time at
+/// which that offset was first seen.
 #[derive(Clone, Copy, Debug)]
 struct Lasting {
     ahead_ms: i64,
@@ -28,7 +33,9 @@ struct Lasting {
 // === impl SteadyClock ===
 
 impl SteadyClock {
-    /// What time it is, ms since 1970. Ask often: only what was seen has lasted.
+    /// Returns the time to record, in milliseconds since 1970, given the current monotonic and
+    /// wall-clock readings. Call this often, because a setting's duration is measured from the
+    /// first call that sees it.
     pub fn at(&mut self, now_ms: u64, wall_ms: u64) -> u64 {
         let ahead_ms = signed(wall_ms).saturating_sub(signed(now_ms));
         let seen = Lasting {

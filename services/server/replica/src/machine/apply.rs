@@ -1,4 +1,4 @@
-//! Decodes entries, applies them, and returns their outcomes.
+//! Applies raft entries to the ledger, and takes and restores the ledger's snapshots.
 
 use super::decoding::decoded;
 use crate::codec::{self, SnapshotChunks, decode_clusters, decode_entry, encode_clusters};
@@ -17,34 +17,40 @@ use berth_raft::state_machine::{Error, StateMachine};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The ledger of one replica.
+/// One replica's ledger, wrapped as a raft state machine.
 #[derive(Debug)]
 pub struct LedgerMachine {
     ledger: Ledger,
-    /// How far the history is durable.
+    /// Tracks how far the history is durable. A snapshot must wait for the history.
     history: Arc<Progress>,
-    /// Where the newest snapshot put this replica, until the history has heard of it.
+    /// The result of the last snapshot restore. It stays here until the history has been notified
+    /// of it.
     restored: Arc<Mutex<Option<Restored>>>,
-    /// Clusters whose last bind was decided on facts: a new leader waits for those sources. The same on every replica, because
-    /// it follows from the log and is in the snapshot; no part of the ledger, because no decision of its rests on it.
+    /// The Kubernetes clusters whose last allocation was decided using the Kubernetes state that
+    /// their operator reports (the facts). A new leader waits for those operators' reports.
+    ///
+    /// The set is the same on every replica, because it is derived from the log and stored in
+    /// snapshots. It is not part of the ledger, because the ledger's decisions do not depend on it.
     with_facts: BTreeSet<ClusterName>,
-    /// Told of the cluster version.
+    /// The shared record of versions, which is updated with the ledger's cluster version after each
+    /// entry.
     versions: Versions,
     position: Arc<Mutex<Position>>,
 }
 
-/// Where a snapshot put a replica.
+/// The state that other components need after the ledger was restored from a snapshot.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// In the history.
+    /// The raft index, revision and hash at which the snapshot was taken.
     pub place: Place,
-    /// Who is registered.
+    /// The cluster members that are registered in the snapshot.
     pub members: Vec<Arc<Member>>,
-    /// Who is revoked, among others.
+    /// The snapshot's identity records, which include the revoked identities.
     pub identities: ledger::Identities,
 }
 
-/// A frozen ledger, and the history that must be durable before it may stand for the log.
+/// A frozen ledger from which a snapshot is encoded. It also refers to the history's progress,
+/// because the history must be durable before the snapshot may replace the log.
 #[derive(Debug)]
 pub struct Image {
     ledger: Ledger,
@@ -52,55 +58,57 @@ pub struct Image {
     history: Arc<Progress>,
 }
 
-/// What one entry did.
+/// The result of applying one raft entry to the ledger.
 #[derive(Clone, Debug)]
 pub struct Effect {
-    /// The process that proposed it; with `batch` it names the entry.
+    /// The boot UUID of the leader process that proposed the entry. Together with `batch`, it
+    /// identifies the entry.
     pub leader_boot: [u8; 16],
-    /// The proposer's counter.
+    /// The sequence number that the proposing leader's journal gave to the entry.
     pub batch: u64,
-    /// One per command, in order.
+    /// The result of each command in the entry, in order.
     pub answers: Vec<Answer>,
-    /// One per command that changed something, or per bind of several in one command; in order.
+    /// The entry's events, in order. There is one group for each command that changed something, or
+    /// one per allocation if a command made several.
     pub groups: Arc<[EventGroup]>,
-    /// The ledger time at which something is due next; none = nothing waits.
+    /// The ledger time at which the next timer in the ledger expires, or `None` if there is none.
     pub next_due_ms: Option<u64>,
 }
 
-/// A snapshot's chunk that this version cannot read, or a ledger that it does not make.
+/// The reason why a ledger could not be restored from a snapshot's chunks.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A chunk is not one of this version.
+    /// This version of the program cannot decode one of the chunks.
     #[error("cannot decode chunk {number} of the snapshot")]
     Chunk {
-        /// Which, from 0.
+        /// The chunk's position in the snapshot, starting at 0.
         number: usize,
         #[source]
         source: codec::Error,
     },
-    /// The chunk that names clusters.
+    /// The chunk that lists the Kubernetes clusters cannot be decoded.
     #[error("cannot decode the snapshot's list of Kubernetes clusters")]
     Clusters(#[source] codec::Error),
-    /// What the chunks say together.
+    /// The chunks were decoded, but their records do not form a valid ledger.
     #[error("the snapshot's records do not form a valid ledger")]
     Ledger(#[from] ledger::Error),
-    /// Written at a version that this program does not apply.
+    /// The snapshot has a cluster version that this program does not support.
     #[error(
         "the snapshot has cluster version {found}, but this berthd supports only {applies}; run the same release as the other servers",
         applies = applies()
     )]
     Version {
-        /// The snapshot's.
+        /// The snapshot's cluster version.
         found: ClusterVersion,
     },
-    /// Another cluster's.
+    /// The snapshot belongs to a different cluster.
     #[error(
         "the snapshot belongs to cluster {found}, but this server belongs to cluster {own}; check --data-dir and the peer endpoints in the \
          member list"
     )]
     Cluster {
         found: ClusterId,
-        /// Whose replica this is.
+        /// The id of the cluster that this replica belongs to.
         own: ClusterId,
     },
 }
@@ -108,7 +116,7 @@ pub enum RestoreError {
 // === impl LedgerMachine ===
 
 impl LedgerMachine {
-    /// A cluster's machine before the first entry.
+    /// Creates the state machine of a cluster, with an empty ledger.
     pub fn new(cluster: ClusterId, history: Arc<Progress>) -> Self {
         let ledger = Ledger::new(cluster);
         Self {
@@ -121,17 +129,20 @@ impl LedgerMachine {
         }
     }
 
-    /// Told of the cluster version, as it is applied.
+    /// Returns the shared record of versions, which this state machine keeps up to date with the
+    /// applied cluster version.
     pub fn versions(&self) -> Versions {
         self.versions.clone()
     }
 
-    /// Where the newest snapshot put this replica; whoever tells the history takes it out.
+    /// Returns the shared slot that holds the result of the last snapshot restore. The code that
+    /// notifies the history takes the value out.
     pub fn restored(&self) -> Arc<Mutex<Option<Restored>>> {
         Arc::clone(&self.restored)
     }
 
-    /// Follows the ledger, and moves before any answer or read shows an entry.
+    /// Returns the shared copy of the ledger's position, including its revision. It is updated
+    /// before any answer or read can expose a new entry.
     pub fn position(&self) -> Arc<Mutex<Position>> {
         Arc::clone(&self.position)
     }
@@ -142,22 +153,28 @@ impl LedgerMachine {
         *self.position.lock().unwrap_or_else(PoisonError::into_inner) = self.ledger.position();
     }
 
-    /// The state, to be read.
+    /// Returns the ledger, for reading.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }
 
-    /// Clusters whose last bind was decided on facts.
+    /// Returns the Kubernetes clusters whose last allocation was decided using the state that their
+    /// operator reports.
     pub fn with_facts(&self) -> &BTreeSet<ClusterName> {
         &self.with_facts
     }
 
-    /// A bind that names facts was decided on some. That its cluster has no source any more shows only a bind for which
-    /// facts would have been asked, and that made something: repeats and claims that there are need none.
+    /// Adds a cluster to `with_facts` if one of its binds was decided using the operator's reports.
+    ///
+    /// Returns the positions of the binds that would normally use such reports but did not. If one
+    /// of those creates an allocation, the caller removes its cluster, because the cluster no
+    /// longer has an operator. Repeated ADDs and binds of existing claims prove nothing, since they
+    /// need no reports.
     fn remember_facts(&mut self, proposals: &[Proposal]) -> Vec<usize> {
         let mut without = Vec::new();
         for (number, proposal) in proposals.iter().enumerate() {
-            // Each load test has a new cluster name, with which its vSwitches' names begin.
+            // Forget a load test's cluster when its vSwitch is deleted, because each load test uses
+            // a new cluster name. The vSwitch's name starts with that cluster name.
             if let berth_domain::command::Command::DeleteVSwitch(deleted) = &proposal.command {
                 let name = deleted.name.as_str();
                 self.with_facts
@@ -225,15 +242,17 @@ impl StateMachine for LedgerMachine {
         }
     }
 
-    /// A restart goes on from the snapshot and makes no events of what is below it. So the snapshot waits for the history:
-    /// what it covers must be there already.
+    /// Encodes a snapshot, after waiting until the history is durable up to the snapshot's
+    /// revision. A restart replays only the entries after the snapshot, so earlier events could not
+    /// be recreated.
     fn encode(image: Image) -> Box<dyn Iterator<Item = Vec<u8>> + Send> {
         let chunks = std::iter::once(()).flat_map(move |()| {
             if !planted::has(Planted::SnapshotBeforeHistory) {
                 image.history.await_revision(image.ledger.revision());
             }
             let compresses = image.ledger.version() >= MACHINES;
-            // The first chunk stays plain, so that an older program can say which version it lacks.
+            // Leave the first chunk uncompressed, so that an older program can read the cluster
+            // version from it and report that it is unsupported.
             let stored = move |(number, chunk)| match compresses && number > 0 {
                 true => codec::compress_chunk(chunk),
                 false => chunk,
@@ -276,7 +295,8 @@ impl StateMachine for LedgerMachine {
     }
 }
 
-/// Each ADD comes from a boot of its own, so that nothing is a repeat; only where that is planted.
+/// Implements the deliberate bug `ForgetRepeats`: gives each bind a unique boot id, so that the
+/// ledger never recognizes a repeated ADD.
 fn forget_repeats(index: u64, proposals: &mut [Proposal]) {
     for (place, proposal) in proposals.iter_mut().enumerate() {
         if let Command::Bind(bind) = &mut proposal.command
@@ -287,7 +307,7 @@ fn forget_repeats(index: u64, proposals: &mut [Proposal]) {
     }
 }
 
-/// Of this cluster only.
+/// Builds a ledger from snapshot chunks, and fails unless it belongs to the cluster `own`.
 fn restore(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
     own: &ClusterId,
@@ -302,7 +322,9 @@ fn restore(
     }
 }
 
-/// A ledger and its clusters with facts. Record by record, so that a large snapshot is in memory once and not twice.
+/// Builds a ledger from snapshot chunks. Also returns the Kubernetes clusters whose allocations
+/// depend on their operator's reports. The records are streamed, so that a large snapshot is not in
+/// memory twice.
 pub(crate) fn restored(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
 ) -> Result<(Ledger, BTreeSet<ClusterName>), RestoreError> {

@@ -1,4 +1,5 @@
-//! A snapshot's chunks, decoded by other threads while this one builds the ledger: decoding is half of a restart.
+//! Decodes a snapshot's chunks on worker threads, while the calling thread builds the ledger. This
+//! is worthwhile because decoding accounts for half of a restart's time.
 
 use crate::codec::{Error, decode_chunk};
 use berth_domain::ledger::Record;
@@ -6,21 +7,23 @@ use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
-/// More would only wait for the thread that builds.
+/// The most threads that decode chunks. More would only wait for the thread that builds the ledger.
 const THREADS_MAX: usize = 3;
-/// Chunks that a thread has ahead of the builder: some hundred KiB, so that a snapshot is never in memory twice.
+/// How many chunks each decoding thread may have in progress. That is a few hundred KiB, so the
+/// snapshot is never in memory twice.
 const AHEAD: usize = 8;
 
-/// What a chunk holds, or why it cannot be read, with its number.
+/// A chunk's number, paired with its decoded records or the decoding error.
 pub type Decoded = (usize, Result<Vec<Record>, Error>);
 
-/// Chunks under way, and what came of them.
+/// The channels to and from one decoding thread.
 struct Thread {
     chunks: SyncSender<(usize, Vec<u8>)>,
     records: Receiver<Decoded>,
 }
 
-/// Hands every chunk's records, in order, to `build`.
+/// Decodes the chunks on worker threads, and calls `build` with an iterator over the results, in
+/// the chunks' original order.
 pub fn decoded<T>(
     chunks: &mut dyn Iterator<Item = Vec<u8>>,
     build: impl FnOnce(&mut dyn Iterator<Item = Decoded>) -> T,
@@ -33,7 +36,8 @@ pub fn decoded<T>(
             let (from_thread, records) = sync_channel(AHEAD);
             scope.spawn(move || {
                 for (number, chunk) in for_thread {
-                    // Nobody listens any more after a chunk that cannot be read.
+                    // Stop if the receiver is gone, which happens after a chunk has failed to
+                    // decode.
                     if from_thread.send((number, decode_chunk(&chunk))).is_err() {
                         return;
                     }
@@ -50,7 +54,8 @@ pub fn decoded<T>(
     })
 }
 
-/// Chunk n goes to thread n modulo their number, and its records come back from there.
+/// An iterator over decoded chunks in their original order. Chunks are sent to the threads in
+/// rotation, and the results are collected in the same rotation.
 struct InOrder<'a> {
     chunks: &'a mut dyn Iterator<Item = Vec<u8>>,
     threads: Vec<Thread>,
@@ -61,7 +66,8 @@ struct InOrder<'a> {
 // === impl InOrder ===
 
 impl InOrder<'_> {
-    /// Keeps all threads busy; never more than they can take, so that sending never waits.
+    /// Sends more chunks to the decoding threads to keep them busy. Never exceeds the capacity of
+    /// their channels, so sending does not block.
     fn hand_out(&mut self) {
         while self.under_way.len() < AHEAD * self.threads.len() {
             let Some(chunk) = self.chunks.next() else {
@@ -87,7 +93,7 @@ impl Iterator for InOrder<'_> {
     fn next(&mut self) -> Option<Decoded> {
         self.hand_out();
         let thread = self.under_way.pop_front()?;
-        // A thread ends only after its last chunk; that it panicked is said by the scope.
+        // Receiving only fails if the thread panicked. `thread::scope` then propagates the panic.
         self.threads[thread].records.recv().ok()
     }
 }

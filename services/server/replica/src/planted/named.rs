@@ -1,4 +1,5 @@
-//! The safeguards that fault tests remove from a whole process. `BERTH_PLANTED` names them at its start.
+//! Enables deliberate bugs for a whole process, for the fault tests. They are listed in the
+//! `BERTH_PLANTED` environment variable at startup.
 
 use super::Planted;
 use berth_domain::planted::{Planted as OfLedger, plant_everywhere};
@@ -6,7 +7,7 @@ use berth_raft::options::Mutant;
 use berth_store::DatabaseOptions;
 use std::sync::OnceLock;
 
-/// Names, separated by commas.
+/// The environment variable that lists the bugs to enable, separated by commas.
 const VARIABLE: &str = "BERTH_PLANTED";
 
 const ALL: [(&str, Planted); 14] = [
@@ -26,7 +27,8 @@ const ALL: [(&str, Planted); 14] = [
     ("next-version", Planted::NextVersion),
 ];
 
-/// What the ledger does for it.
+/// The deliberate bugs that are implemented in the ledger's crate, each paired with its value
+/// there.
 const OF_LEDGER: [(Planted, OfLedger); 2] = [
     (Planted::GrantsAfterRestore, OfLedger::GrantsAfterRestore),
     (Planted::NextVersion, OfLedger::NextVersion),
@@ -34,15 +36,17 @@ const OF_LEDGER: [(Planted, OfLedger); 2] = [
 
 static SAID: OnceLock<Vec<Planted>> = OnceLock::new();
 
-/// Everything that is taken out in this process: nothing, unless the program began with [`take_out`].
+/// Returns the deliberate bugs that are enabled for the whole process. The list is empty unless the
+/// program has called [`take_out`].
 pub(super) fn named() -> &'static [Planted] {
     SAID.get().map_or(&[], Vec::as_slice)
 }
 
-/// Takes out what the variable names.
+/// Enables the deliberate bugs listed in `BERTH_PLANTED` for the whole process, and returns them.
 ///
 /// # Panics
-/// If it names something else: a control that controls nothing must not pass.
+/// Panics on an unknown name, because a test must not pass as a negative control when no bug was
+/// enabled.
 pub fn take_out() -> &'static [Planted] {
     SAID.get_or_init(|| {
         let said = std::env::var(VARIABLE).unwrap_or_default();
@@ -66,14 +70,15 @@ fn by_name(name: &str) -> Option<Planted> {
         .map(|(_, planted)| *planted)
 }
 
-/// How far the wall clock has run ahead of the monotonic one since this was first asked.
+/// Returns how far the wall clock has jumped ahead of the monotonic clock since the first call of
+/// this function.
 pub(crate) fn wall_jump_ms(wall_ms: u64, now_ms: u64) -> u64 {
     static FIRST: OnceLock<u64> = OnceLock::new();
     let first = *FIRST.get_or_init(|| wall_ms.saturating_sub(now_ms));
     wall_ms.saturating_sub(now_ms).saturating_sub(first)
 }
 
-/// The replica's.
+/// Returns the deliberate bug to enable in the raft replica, if one is enabled for this process.
 pub fn mutant() -> Option<Mutant> {
     named().iter().find_map(|planted| match planted {
         Planted::AcknowledgeEarly => Some(Mutant::SendBeforePersist),
@@ -86,7 +91,8 @@ pub fn mutant() -> Option<Mutant> {
     })
 }
 
-/// The store's.
+/// Returns the store's options, with a safeguard disabled if this process has such a deliberate bug
+/// enabled.
 pub fn database() -> DatabaseOptions {
     if named().contains(&Planted::NoBarrier) {
         DatabaseOptions::broken_without_barrier()

@@ -1,4 +1,4 @@
-//! The bugs that the simulation plants, in one thread.
+//! Enables a deliberate bug for the current thread only. The simulation uses this.
 
 use super::Planted;
 use std::cell::Cell;
@@ -7,7 +7,8 @@ thread_local! {
     static SET: Cell<Option<Planted>> = const { Cell::new(None) };
 }
 
-/// From now on this thread's servers have this defect, or none.
+/// Enables the given deliberate bug for all servers that run on this thread. `None` disables it
+/// again.
 pub fn plant(planted: Option<Planted>) {
     SET.set(planted);
 }

@@ -1,4 +1,4 @@
-//! What a node needs to know of an ENI to send a pod's packets through it.
+//! The information about an ENI that a node needs in order to send a pod's packets through it.
 
 use berth_domain::id::{EniId, MacAddress};
 use berth_domain::row::{Eni, EniKind, EniState, NodePool};
@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carrier {
-    /// The data path, by its name on the wire.
+    /// The name of the data path mode in the API: "trunk", "exclusive", "ipvlan" or "shared".
     pub mode: &'static str,
-    /// The ENI that has the address.
+    /// The ENI that the pod's address is assigned to.
     pub eni: Arc<Eni>,
-    /// Of a member, the trunk's MAC.
+    /// The MAC address of the trunk ENI, if `eni` is a member ENI on that trunk.
     pub trunk: Option<MacAddress>,
 }
 
 impl Carrier {
-    /// Of one of a node's ENIs.
+    /// Describes the ENI `id`, given all ENIs of its node and the node's pool. Returns `None` if
+    /// the node has no such ENI.
     pub fn of<'a>(
         id: &EniId,
         enis: impl Iterator<Item = &'a Arc<Eni>>,

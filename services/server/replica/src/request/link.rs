@@ -1,4 +1,5 @@
-//! The prefix length and gateway that a definition gives its pods. They may differ from the vSwitch's, which only supplies addresses.
+//! Determines the prefix length and gateway that pods get from their network's CNI configuration.
+//! These may differ from those of the vSwitch, which then only supplies the addresses.
 
 use super::{Allocate, Allocated};
 use crate::definition::{DefinedSubnet, Definition};
@@ -6,15 +7,17 @@ use berth_domain::address::{Family, NetworkKind, Subnet, merge, without};
 use berth_domain::row::{Provenance, VSwitch};
 use std::sync::Arc;
 
-/// Whether the ADD's prefix length and gateway may differ from the vSwitch's. A cloud dictates them, and an agent serves the pod
-/// network with the vSwitch's while no server leads.
+/// Returns true if this ADD's prefix length and gateway may differ from the vSwitch's. They may not
+/// in a cloud, which dictates them. Nor may they on the pod network of a node with an agent,
+/// because the agent uses the vSwitch's values while there is no leader.
 pub fn has_own_link(request: &Allocate, row: &VSwitch) -> bool {
     row.kind == NetworkKind::Routed
         && (request.session.is_none() || !request.key.is_of_cluster_network())
 }
 
 impl DefinedSubnet {
-    /// As in host-local, the gateway is the first address unless the configuration names another.
+    /// Returns the subnet with a gateway filled in. As in the host-local plugin, the default is the
+    /// subnet's first host address.
     pub fn with_default_gateway(&self) -> Subnet {
         let first = self.subnet.first_host().filter(|_| self.subnet.size() > 2);
         Subnet {
@@ -27,7 +30,8 @@ impl DefinedSubnet {
         let (own, its) = (self.subnet, row.subnet(self.subnet.family())?);
         let plugin = request.plugin.as_ref();
         let needs_gateway = plugin.is_some_and(|one| one.is_gateway || one.routes_subnets);
-        // Whereabouts' key `range` implies no gateway, so that routes without `gw` are on-link.
+        // The Whereabouts key `range` implies no default gateway, so that routes without `gw` are
+        // on-link.
         let is_complete = own.gateway.is_some() || !self.may_create && !needs_gateway;
         Some(if !has_own_link(request, row) {
             *its
@@ -45,7 +49,8 @@ impl DefinedSubnet {
 }
 
 impl Definition {
-    /// The subnets as this ADD's pod is to see them.
+    /// Returns the configured subnets, with the prefix lengths and gateways that this ADD's pod
+    /// should get.
     pub fn links(&self, request: &Allocate, row: &VSwitch) -> Vec<Subnet> {
         self.subnets
             .iter()
@@ -53,7 +58,9 @@ impl Definition {
             .collect()
     }
 
-    /// The same as a part of the vSwitch that it is within: the ranges leave out its own gateway, network and broadcast addresses.
+    /// Converts the configuration into ranges within the vSwitch that contains it. The subnets are
+    /// widened to the vSwitch's CIDRs, and the ranges exclude the configured subnets' own gateway,
+    /// network and broadcast addresses.
     pub fn as_part_of(&self, request: &Allocate, row: &VSwitch) -> Self {
         let links = self.links(request, row);
         let special = links.iter().flat_map(|one| one.excluded_by_rule(row.kind));
@@ -68,12 +75,15 @@ impl Definition {
 }
 
 impl Allocated {
-    /// With the prefix lengths and gateways of the request's definition, unless the allocation has an exception from it.
+    /// Replaces the vSwitch's prefix lengths and gateways in this result with those from the
+    /// network's CNI configuration. Does nothing if the allocation was not made under that
+    /// configuration's subnets.
     pub fn with_links_of(mut self, request: &Allocate) -> Self {
         let definition = request.definition.as_ref();
         let definition = definition.filter(|_| self.allocation.provenance() == Provenance::Defined);
         let mut links = definition.map_or_else(Vec::new, |one| one.links(request, &self.vswitch));
-        // A claim is served even if the subnet has shrunk away from it.
+        // Use only the configured subnets that contain an allocated address. A claim keeps its
+        // address even if the subnet has since shrunk and no longer contains it.
         links.retain(|link| {
             self.allocation
                 .addresses

@@ -1,25 +1,28 @@
-//! The name in a DEL. Runtimes send today's network configuration, which may have been renamed, changed or lost since the ADD.
-//! Only the sandbox id is certain to be the same.
+//! Identifies the attachment that a DEL refers to. The runtime sends the current network
+//! configuration, which may have been renamed, changed or lost since the ADD. Only the sandbox id
+//! is certain to be the same.
 
 use berth_domain::id::{AttachmentKey, ClusterName, ContainerId, InterfaceName, NetworkName};
 
-/// A sandbox's attachment, or all of them; none = its caller does not know.
+/// Identifies one attachment of a sandbox, or all of them. A field is `None` if the caller does not
+/// know it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// The Kubernetes cluster, as its configuration says now.
+    /// The Kubernetes cluster, according to the current network configuration.
     pub cluster: Option<ClusterName>,
-    /// The CNI network, as its configuration says now.
+    /// The name of the CNI network, according to the current network configuration.
     pub network: Option<NetworkName>,
-    /// The runtime's id of the sandbox.
+    /// The container runtime's id of the sandbox.
     pub container: ContainerId,
-    /// In the sandbox; none = all that it has.
+    /// The name of the interface in the sandbox. `None` means all of the sandbox's interfaces.
     pub interface: Option<InterfaceName>,
 }
 
 // === impl Named ===
 
 impl Named {
-    /// The one attachment that is meant if nothing has changed since its ADD.
+    /// Returns the attachment's full key, assuming that the configuration has not changed since the
+    /// ADD. Returns `None` if any part is unknown.
     pub fn key(&self) -> Option<AttachmentKey> {
         Some(AttachmentKey {
             cluster: self.cluster.clone()?,
@@ -29,8 +32,9 @@ impl Named {
         })
     }
 
-    /// Whether this may be it, whatever its network was called: a sandbox has each interface once. Only on its own node: elsewhere another
-    /// one may have its id.
+    /// Returns true if `key` has this sandbox id and interface. The network's name is ignored,
+    /// because interface names are unique within a sandbox. Use this only for attachments on the
+    /// same node, since a sandbox on another node may have the same id.
     pub fn may_be(&self, key: &AttachmentKey) -> bool {
         let interface = self.interface.as_ref();
         key.container == self.container && interface.is_none_or(|name| *name == key.interface)
