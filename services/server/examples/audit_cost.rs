@@ -1,6 +1,8 @@
-//! Measures what the audit costs a leader with 150,000 pods on 5,000 nodes, each of which reports every 15 s.
+//! Measures the leader's CPU cost of the audit, which compares the ledger with the addresses that
+//! nodes and Kubernetes report. It simulates 150,000 pods on 5,000 nodes, each of which reports
+//! every 15 s.
 //!
-//! `cargo run --release -p berthd --example audit_cost`
+//! Run it with `cargo run --release -p berthd --example audit_cost`.
 
 #[path = "../tests/process/audit/world.rs"]
 mod world;
@@ -12,14 +14,17 @@ use world::{World, node, pod, seen, status};
 
 const NODES: u32 = 5_000;
 const PODS: u32 = 150_000;
+/// The interval at which each simulated node renews its session and reports its addresses.
 const RENEW_EVERY_S: u32 = 15;
+/// How many simulated seconds the steady state is measured for.
 const MEASURED_S: u32 = 120;
 
 fn address(pod: u32) -> IpAddr {
     Ipv4Addr::from(0x0a00_0010 + pod).into()
 }
 
-/// This thread's, so that other programs do not count.
+/// Returns the CPU time that this thread has used. Unlike elapsed time, it is not affected by other
+/// programs.
 fn processor_time() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("a Linux kernel");
     Duration::from_nanos(
@@ -30,7 +35,8 @@ fn processor_time() -> Duration {
     )
 }
 
-/// Returns how many commands were written.
+/// Simulates one second, in which a share of the nodes report and the audit runs once. Returns the
+/// number of commands that the audit wrote.
 fn second(world: &mut World, second: u32) -> usize {
     for number in (second % RENEW_EVERY_S..NODES).step_by(RENEW_EVERY_S as usize) {
         let sightings = (number..PODS)

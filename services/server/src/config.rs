@@ -1,7 +1,9 @@
-//! The configuration of berthd: one TOML file, then the environment (`BERTH_*`), then flags. The later source wins.
+//! The configuration of `berthd`. It comes from a TOML file, from `BERTH_*` environment variables,
+//! and from flags. Each of these overrides the ones before it.
 //!
-//! [`Options`] is what was said, every key optional; [`Config`] is what holds, checked once.
-//! Nothing behind this module looks at the environment or at a flag.
+//! [`Options`] holds the values as given, and every key is optional. [`Config`] holds the validated
+//! result, with defaults filled in. The rest of the server reads only `Config`, not the flags or
+//! these variables.
 
 mod backup;
 mod flags;
@@ -32,119 +34,137 @@ use berthd_replica::versions::Hold;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Everything berthd needs to know, checked.
+/// The validated configuration of `berthd`, with defaults filled in.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This replica's name; unique in the cluster.
+    /// This server's name, which must be unique in the cluster.
     pub name: NodeName,
-    /// Where log, history and identity are kept.
+    /// The directory that holds the raft log, the history and the server's identity.
     pub data_directory: PathBuf,
-    /// How the directory is to be taken: begun, joined or gone on with.
+    /// Whether the server creates a new cluster, joins one, or restarts from its existing data.
     pub start: Start,
-    /// How it is taken if there is no log in it; none = as `start` says.
+    /// The start mode to use instead of `start` if the data directory has no raft log. With `None`,
+    /// `start` always applies.
     pub start_if_empty: Option<Start>,
-    /// The file that says whether this server creates a new cluster or joins it. None = all listed members create it together.
+    /// The file through which the operator decides whether this server creates a new cluster or
+    /// joins one. With `None`, all listed members create the cluster together.
     pub bootstrap_file: Option<PathBuf>,
-    /// The folder with Kubernetes' copy of the claims and settings.
+    /// The folder in which the copy of the claims and settings from Kubernetes is mounted.
     pub copy_directory: Option<PathBuf>,
-    /// The folder with all volumes that the operator has made on this node.
+    /// The folder that contains all server volumes that the operator has created on this node.
     pub volumes_directory: Option<PathBuf>,
-    /// The fewest voters that automatic promotions may lead to.
+    /// Learners are promoted automatically only if the cluster then has at least this many voters.
     pub min_voters: u64,
-    /// Where it listens, and what it says of that to others.
+    /// The addresses that the server listens on, and the endpoints that it advertises to clients
+    /// and other replicas.
     pub listeners: Listeners,
-    /// Says where the hosts of other replicas' endpoints are now.
+    /// A file that maps the host names in other replicas' endpoints to their current addresses.
     pub hosts_file: Option<PathBuf>,
-    /// Certificates for the client listener; none = clear text.
+    /// The TLS certificates for the client listener. With `None`, it serves plain text.
     pub client_tls: Option<TlsFiles>,
-    /// Certificates between replicas; none = clear text.
+    /// The TLS certificates for connections between replicas. With `None`, they use plain text.
     pub peer_tls: Option<TlsFiles>,
-    /// A snapshot is taken after so many log entries.
+    /// The number of applied raft log entries after which a snapshot is taken.
     pub snapshot_every_entries: u64,
-    /// So many entries stay in the log behind a snapshot, for slow followers.
+    /// How many entries before the newest snapshot are kept in the raft log, so that a slow
+    /// follower can catch up without a snapshot.
     pub snapshot_keep_entries: u64,
-    /// One raft tick, ms.
+    /// The duration of one raft tick, in milliseconds.
     pub tick_ms: u64,
-    /// When the cluster version rises, and how far.
+    /// The limits on when and how far the cluster version is raised after an upgrade.
     pub hold: Hold,
-    /// How long sessions of node agents live.
+    /// The lifetime of the node agents' sessions, and the related timeouts.
     pub session_times: Times,
-    /// Facts whose source was silent for longer decide nothing, ms.
+    /// If the operator has not reported for this long, the Kubernetes state that it last reported
+    /// is no longer used for decisions.
     pub facts_stale_after_ms: u64,
-    /// Whether nodes may ask for the pods' names in their flows.
+    /// Whether nodes may ask the server for the pod names that belong to their recorded network
+    /// flows.
     pub allow_flows_export: bool,
-    /// Kept free on the disk for the last writes, MiB.
+    /// The size of the reserve file in MiB. It is deleted to make room if the server starts on a
+    /// full disk.
     pub ballast_mib: u64,
-    /// Below so many free MiB the leader refuses ADD and admin writes.
+    /// The leader refuses ADDs and administrative changes while its disk has fewer than this many
+    /// MiB free.
     pub disk_low_mib: u64,
-    /// How much of the history is kept.
+    /// The limits on the history's age and size.
     pub retention: Retention,
-    /// None = this server makes no backups by itself.
+    /// The schedule of automatic backups, or `None` if this server makes none.
     pub backups: Option<BackupSchedule>,
-    /// In which region of which cloud ENIs are made; none = in none. Without a region it is this machine's.
+    /// The cloud provider and region in which ENIs are created, or `None` if no cloud is used. If
+    /// no region is given, this machine's region is used.
     pub cloud: Option<(CloudName, Option<RegionId>)>,
     pub cloud_rates: Limits,
-    /// The pool of Kubernetes nodes that have no label for one.
+    /// The node pool for Kubernetes nodes that have no label naming a pool.
     pub default_pool: Option<NodePoolName>,
-    /// Kubernetes nodes join their pools even if they have room for few pods.
+    /// If true, Kubernetes nodes join their pool even if they have room for only a few pods.
     pub allow_few_pods: bool,
-    /// ENIs of this cluster that the ledger does not know are deleted so long after they were first seen, ms; none = never.
+    /// An ENI that is tagged for this cluster but unknown to the ledger is deleted this long after
+    /// it was first seen. `None` means never.
     pub orphan_after_ms: Option<u64>,
-    /// Where traces go (OTLP over gRPC); "" = nowhere, none = as the `OTEL_*` variables say.
+    /// The OTLP endpoint to which traces are sent over gRPC. An empty string disables tracing. With
+    /// `None`, the `OTEL_*` environment variables decide.
     pub otlp_endpoint: Option<String>,
-    /// How log lines look.
+    /// The output format of the log.
     pub log_format: LogFormat,
-    /// Which log lines there are, as `RUST_LOG` says it.
+    /// The filter that selects which log lines are written, in the syntax of `RUST_LOG`.
     pub log_filter: String,
 }
 
-/// What was said cannot hold. Names the key and what to do.
+/// An invalid configuration. The message names the file or option, and says how to fix it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The file cannot be read.
+    /// The configuration file could not be read.
     #[error("cannot read the config file {path}")]
     Read {
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    /// The file is not TOML, has a key that there is not, or a value of another type.
+    /// The configuration file is not valid TOML, or has an unknown key or a value of the wrong
+    /// type.
     #[error("config file {path}: {reason}")]
     File {
         path: PathBuf,
-        /// The line, the key and what was expected.
+        /// A description of the error, with the line, the key and what was expected.
         reason: String,
     },
-    /// One option has a value that it cannot have.
+    /// An option has an invalid value.
     #[error("option {key}: {reason}")]
     Option {
-        /// The option, as in the file; a flag has `-` for `_`.
+        /// The option's name as it is written in the file. The flag has the same name, with `-`
+        /// instead of `_`.
         key: &'static str,
-        /// What is wrong, the limit, and what to do.
+        /// What is wrong with the value, what is allowed, and what to do.
         reason: String,
     },
 }
 
 const DAY_S: u64 = 86_400;
 
-/// Bounds of the raft tick: under 10 ms an election would follow each disk stall, over 10 s nobody waits.
+/// The allowed range of the raft tick. Below 10 ms, every disk stall would cause an election. Above
+/// 10 s, elections would take longer than any caller waits.
 const TICK_MS: std::ops::RangeInclusive<u64> = 10..=10_000;
 
-/// Under four seconds an election would end sessions; over an hour a lost node would keep its static addresses for a day's work.
+/// The allowed range of a session's lifetime. Below four seconds, sessions would expire during a
+/// leader election. Above an hour, a lost node would keep its static addresses for too long.
 const SESSION_TTL_S: std::ops::RangeInclusive<u64> = 4..=3_600;
 
-/// Sources speak every ten seconds, so less than thirty is for tests; after an hour an old word would free what has come back.
+/// The allowed range of `facts_stale_after_s`. The operator reports every ten seconds, so values
+/// below thirty are only for tests. Above an hour, an outdated report could free the address of a
+/// pod that has come back.
 const FACTS_STALE_AFTER_S: std::ops::RangeInclusive<u64> = 1..=3_600;
 
 // === impl Config ===
 
 impl Config {
-    /// Whether the operator decides which data this server runs on.
+    /// Returns true if the operator decides which data this server runs on, through the bootstrap
+    /// file.
     pub fn is_managed(&self) -> bool {
         self.bootstrap_file.is_some()
     }
 
-    /// Checks what was said and fills in the rest.
+    /// Validates the given options, and fills in the defaults for those that are not set.
     pub fn new(options: Options, flags: &Flags) -> Result<Self, Error> {
         let client_tls = tls::client(&options)?;
         let peer_tls = tls::peer(&options)?;
@@ -209,7 +229,7 @@ impl Config {
 }
 
 impl Config {
-    /// What was said, with what holds where nothing was.
+    /// Returns the given options, with the effective values filled in for those that are not set.
     fn fill(self, said: Options) -> Options {
         let listeners = &self.listeners;
         let holding = Options {
@@ -245,7 +265,7 @@ impl Config {
     }
 }
 
-/// 0 is no limit.
+/// Returns the history's retention limits from the options. A value of 0 means no limit.
 fn retention(options: &Options) -> Retention {
     let limit = |said: Option<u64>, by_default| match said {
         None => by_default,
@@ -264,7 +284,7 @@ fn retention(options: &Options) -> Retention {
     }
 }
 
-/// A cloud has regions; a region alone is of none.
+/// Returns the configured cloud provider and region. A region without a provider is an error.
 fn cloud(options: &Options) -> Result<Option<(CloudName, Option<RegionId>)>, Error> {
     let said = options.region.as_deref().filter(|text| !text.is_empty());
     match (options.cloud, said) {

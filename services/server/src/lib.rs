@@ -1,8 +1,10 @@
-//! The server's program: configuration, listeners and metrics around the crates in this folder. Read `OVERVIEW.md` first.
+//! The server program `berthd`. This crate adds the configuration, the listeners and the metrics to
+//! the other crates in this folder. Read `OVERVIEW.md` first.
 //!
-//! Knows nothing of Kubernetes' API, which the operator reads for it, or of the nodes' data path.
+//! It knows nothing of the Kubernetes API, which the operator reads on its behalf, or of the nodes'
+//! data path.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output is closed. Use `berth_conventions::output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod config;

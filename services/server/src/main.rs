@@ -1,6 +1,7 @@
-//! The server's binary: flags in, exit code out.
+//! The entry point of `berthd`. It parses the flags, and then runs the server or an offline
+//! subcommand, or prints the configuration.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output is closed. Use `berth_conventions::output` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 use berth_conventions::output::{self, note};
@@ -10,7 +11,8 @@ use clap::Parser;
 use std::error::Error;
 use std::process::ExitCode;
 
-/// Requests cross threads, so what one thread allocates another frees: what glibc's allocator is slowest at.
+/// Uses mimalloc as the memory allocator. Requests move between threads, so memory is often freed
+/// by a different thread than allocated it, which is where glibc's allocator is slowest.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -35,7 +37,7 @@ fn print(flags: &Flags) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The error and what caused it, once, on one line.
+/// Formats an error and all its causes on one line, separated by colons.
 fn chain(error: &dyn Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))

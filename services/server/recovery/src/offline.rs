@@ -1,9 +1,10 @@
-//! Works on data directories while no server runs. It creates a new cluster from a backup, or from one member's directory when
-//! the quorum is lost.
+//! Operations on data directories while no server is running. They create a new cluster from a
+//! backup, or from one member's directory after the quorum has been lost. The source is only read.
+//! The new cluster is written to an empty directory, which only becomes valid once it is complete.
 //!
-//! Knows nothing of listeners, actors or a running replica. It is here and not in `berthctl`, because it writes raft's log, the
-//! history and the ledger, and this crate is the only one that may join these; `berthctl snapshot` and `berthctl recover` run
-//! this program for it. A source is only read; what is made is made in an empty directory, and counts when it is whole.
+//! This module uses no listeners, actors or running replica. It is here, and not in `berthctl`,
+//! because it writes the raft log, the history and the ledger, and only the server's crates may
+//! combine those. `berthctl snapshot` and `berthctl recover` run `berthd` to do the work.
 
 mod command;
 

@@ -1,4 +1,5 @@
-//! `berthd` with a safeguard removed (`BERTH_PLANTED`): the negative control of the fault tests. It is never shipped.
+//! A variant of `berthd` in which the safeguards listed in `BERTH_PLANTED` are disabled. The fault
+//! tests use it as their negative control. It is never released.
 
 use berth_conventions::output::note;
 use berthd::config::Flags;

@@ -1,21 +1,22 @@
-//! The options of scheduled backups.
+//! Validates the options for scheduled backups.
 
 use super::{Error, Options, positive, refuse};
 use berthd_recovery::archive::Location;
 
-/// Nodes report their pods after a restore, so an older backup loses only what administrators changed, and history.
+/// The default interval between backups. It can be long, because nodes report their pods after a
+/// restore, so an old backup loses only history and administrators' changes.
 const INTERVAL_S: u64 = 6 * 3_600;
-/// At the default interval, so many backups cover two days.
+/// The default number of backups to keep. At the default interval, that covers two days.
 const KEEP: u64 = 8;
 
-/// Where this server backs itself up to, and how often.
+/// Where and how often this server writes backups, and how many it keeps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSchedule {
-    /// A folder or a bucket.
+    /// The folder or S3 bucket to which backups are written.
     pub location: Location,
-    /// Between two backups.
+    /// The time between two backups, in seconds.
     pub interval_s: u64,
-    /// How many of its own backups this server keeps.
+    /// How many of its own backups this server keeps. Older ones are deleted.
     pub keep: u64,
 }
 

@@ -1,21 +1,25 @@
-//! Where berthd listens. Without certificates only on loopback, unless that is spelled out.
+//! Validates the addresses that `berthd` listens on. Without TLS certificates, only loopback
+//! addresses are allowed, unless `--insecure-listen` is given.
 
 use super::{Error, MemberOption, Options, refuse};
 use berth_domain::id::Endpoint;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// Where it listens, and what it says of that to others.
+/// The addresses that the server listens on, and the endpoints that it advertises to clients and
+/// other replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listeners {
     pub client: SocketAddr,
-    /// For replicas.
+    /// The address on which the server accepts connections from other replicas.
     pub peer: SocketAddr,
     pub metrics: SocketAddr,
-    /// Whether that is served with the clients' certificates.
+    /// True if the metrics listener uses TLS, with the client listener's certificates.
     pub metrics_secure: bool,
-    /// Told to clients; none = made from the bound address.
+    /// The endpoint advertised to clients. With `None`, it is derived from the address that the
+    /// listener is bound to.
     pub advertise_client: Option<Endpoint>,
-    /// Told to replicas; none = made from the bound address.
+    /// The endpoint advertised to other replicas. With `None`, it is derived from the address that
+    /// the listener is bound to.
     pub advertise_peer: Option<Endpoint>,
 }
 
@@ -23,13 +27,14 @@ const CLIENT_PORT: u16 = 7400;
 const PEER_PORT: u16 = 7401;
 const METRICS_PORT: u16 = 7402;
 
-/// One listener as it is checked.
+/// The options for one listener, before validation.
 struct Said<'a> {
     key: &'static str,
     address: SocketAddr,
     secure: bool,
     advertise_key: &'static str,
-    /// None = as the members' list has it, where nobody can call the address itself.
+    /// The endpoint to advertise, if one is configured. If there is none and the listener has a
+    /// wildcard address, the endpoint from the member list (`listed`) is used.
     advertise: &'a Option<String>,
     listed: Option<&'a String>,
 }
@@ -63,14 +68,15 @@ pub(super) fn listeners(
         client: client.address,
         peer: peer.address,
         metrics,
-        // Probes on the machine itself have no certificate.
+        // Serve plain text on loopback, because health probes on the same machine have no
+        // certificate.
         metrics_secure: client_secure && !insecure_allowed && !metrics.ip().is_loopback(),
         advertise_client: client.check(insecure_allowed)?,
         advertise_peer: peer.check(insecure_allowed)?,
     })
 }
 
-/// Refuses clear text on an address that others can reach.
+/// Fails if a listener without TLS has a non-loopback address, unless that is `allowed`.
 fn check_clear_text(key: &'static str, address: SocketAddr, allowed: bool) -> Result<(), Error> {
     if allowed || address.ip().is_loopback() {
         return Ok(());
@@ -108,7 +114,8 @@ impl Said<'_> {
     }
 }
 
-/// An endpoint's text, with the scheme that its listener speaks.
+/// Parses an endpoint of the form `SCHEME://HOST:PORT`. Its scheme must be `scheme`, the one that
+/// the listener serves.
 pub(super) fn endpoint(key: &'static str, text: &str, scheme: &str) -> Result<Endpoint, Error> {
     let text = &berth_conventions::input::endpoint(text);
     let rest = text

@@ -1,18 +1,19 @@
-//! One replica of a static member list, as a table in the file or as one flag.
+//! Parses one entry of the static list of members, which is given as a table in the configuration
+//! file or as a flag.
 
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
-/// A replica of a new cluster. `name=…,client=…,peer=…[,id=…]` as a flag.
+/// One initial member of a new cluster. As a flag, it is written `name=…,client=…,peer=…[,id=…]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberOption {
     pub name: String,
-    /// Where clients reach it.
+    /// The endpoint at which clients reach this member.
     pub client: String,
-    /// Where replicas reach it.
+    /// The endpoint at which other replicas reach this member.
     pub peer: String,
-    /// Its number [default: its place in the list, from 1].
+    /// The member's id. It defaults to the member's position in the list, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
 }

@@ -1,4 +1,5 @@
-//! S3-compatible storage; the only file that names the library. Keys, endpoint and region come from the usual `AWS_*` variables.
+//! Stores backups in S3-compatible storage. This is the only file that uses the `object_store`
+//! library. The credentials, endpoint and region come from the usual `AWS_*` environment variables.
 
 use super::Error;
 use futures::TryStreamExt;
@@ -9,15 +10,19 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-/// S3 takes 10,000 parts, each but the last of at least 5 MiB.
+/// The size of each part of a multipart upload. S3 allows 10,000 parts, and each but the last must
+/// be at least 5 MiB.
 const PART_BYTES: u64 = 8 << 20;
-/// Of one request. The schedule tries again by itself, and somebody who restores wants the cause soon.
+/// How often a failed S3 request is retried. It is low, because scheduled backups are retried
+/// anyway, and a user who is restoring should see the error soon.
 const RETRIES: usize = 3;
-/// The library's 30 s are for a whole request, and too short to download a long history.
+/// The timeout for a whole S3 request. The library's default of 30 s is too short to download a
+/// backup with a long history.
 const TIMEOUT: &str = "1h";
+/// The timeout for each single read of an S3 response, which detects a stalled transfer.
 const READ_TIMEOUT: &str = "2min";
 
-/// The objects under one prefix.
+/// A client for the objects under one key prefix of an S3 bucket.
 #[derive(Debug)]
 pub(super) struct Bucket {
     store: AmazonS3,
@@ -32,7 +37,8 @@ impl Bucket {
                 .get_config_value(&key)
                 .filter(|text| !text.is_empty())
         };
-        // Without keys the library would ask the machine's metadata service, whatever cloud this is.
+        // Require explicit credentials. Without them, the library would query the machine's
+        // metadata service, whichever cloud this runs in.
         if said(Key::AccessKeyId).is_none() || said(Key::SecretAccessKey).is_none() {
             return Err(Error::NoKeys);
         }
@@ -44,7 +50,8 @@ impl Bucket {
             None => {}
             Some((_, Ok(uri))) if uri.scheme_str() == Some("https") => {}
             Some((_, Ok(uri))) if uri.scheme_str() == Some("http") => {
-                // Clear text needs no authorities, and the machine may have none.
+                // Plain HTTP needs no CA certificates, so do not load the system's. The machine may
+                // not have any.
                 let no_authorities = Key::Client(ClientConfigKey::NoSystemCertificates);
                 builder = builder
                     .with_allow_http(true)
@@ -56,7 +63,8 @@ impl Bucket {
                 )));
             }
         }
-        // The HTTP client takes the process's provider. An error means that it is there already.
+        // The HTTP client uses the process's default rustls crypto provider, so install one. An
+        // error only means that one is already installed.
         drop(rustls::crypto::ring::default_provider().install_default());
         let retry = RetryConfig {
             max_retries: RETRIES,
@@ -65,7 +73,8 @@ impl Bucket {
         let builder = builder
             .with_bucket_name(bucket)
             .with_retry(retry)
-            // Not every compatible server has the call for many objects.
+            // Delete objects one at a time, because not every S3-compatible server supports bulk
+            // deletion.
             .with_disable_bulk_delete(true)
             .with_config(Key::Client(ClientConfigKey::Timeout), TIMEOUT)
             .with_config(Key::Client(ClientConfigKey::ReadTimeout), READ_TIMEOUT);
@@ -82,14 +91,16 @@ impl Bucket {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// Uploads the file and reads it back. An object that cannot be read back, or differs, is deleted.
+    /// Uploads the file, and reads it back to verify it. If the object cannot be read back or
+    /// differs, it is deleted.
     pub async fn put(&self, file: &Path, name: &str) -> Result<(), Error> {
         let path = self.path(name);
         let mut upload = self.store.put_multipart(&path).await.map_err(failed)?;
         let sent = match send(file, &mut *upload).await {
             Ok(sent) => sent,
             Err(error) => {
-                // The first error is the one that says why.
+                // Ignore any error from aborting the upload, because the first error is the one
+                // that explains the failure.
                 drop(upload.abort().await);
                 return Err(error);
             }
@@ -108,7 +119,8 @@ impl Bucket {
         Err(error)
     }
 
-    /// Passes the object's bytes on as they come, while `take` wants more.
+    /// Downloads an object, and passes its bytes to `take` as they arrive. Stops early if `take`
+    /// returns false.
     pub async fn read(
         &self,
         name: &str,
@@ -131,7 +143,8 @@ impl Bucket {
     }
 }
 
-/// One part at a time, so that a large backup needs little memory. Returns the file's hash.
+/// Uploads a file one part at a time, so that a large backup needs little memory. Returns the
+/// file's hash.
 async fn send(path: &Path, upload: &mut dyn MultipartUpload) -> Result<blake3::Hash, Error> {
     let file = File::open(path).map_err(Error::disk("open", path))?;
     let mut hasher = blake3::Hasher::new();
@@ -147,7 +160,8 @@ async fn send(path: &Path, upload: &mut dyn MultipartUpload) -> Result<blake3::H
     }
 }
 
-/// The library's errors repeat most of their causes, but not the last, such as "connection refused".
+/// Converts an error of the S3 library to our own. The library's messages include most of their
+/// causes but often not the root cause, such as "connection refused", so that is appended.
 fn failed(error: impl std::error::Error) -> Error {
     let text = error.to_string();
     let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();

@@ -1,4 +1,4 @@
-//! Lists scheduled backups, and fetches one from S3.
+//! Lists scheduled backups, and downloads a backup from S3 if needed.
 
 use crate::archive::{self, Archive, Location, Name};
 use berthd_replica::backup::{self, Backup, moment};
@@ -7,10 +7,10 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fmt, fs};
 
-/// A field, once shown, keeps its name.
+/// A list of scheduled backups. Its fields appear in JSON output, so they must not be renamed.
 #[derive(Debug, Serialize)]
 pub(super) struct Listing {
-    /// Oldest first.
+    /// The backups, oldest first.
     backups: Vec<Listed>,
 }
 
@@ -23,16 +23,17 @@ struct Listed {
     server: String,
 }
 
-/// A backup as a file on this machine. A downloaded one is deleted with this value.
+/// A backup as a local file. If it was downloaded from S3, the file is deleted when this value is
+/// dropped.
 pub(super) struct LocalFile {
     path: PathBuf,
-    /// The path or URL by which it was named.
+    /// The path or S3 URL by which the backup was specified.
     origin: PathBuf,
-    /// The folder for downloads.
+    /// The folder into which backups are downloaded from S3.
     downloads: PathBuf,
 }
 
-/// A backup that has the history up to another one's revision.
+/// A newer backup that supplies the history for an older backup that contains only its ledger.
 pub(super) struct Donor {
     pub file: LocalFile,
     pub first_revision: u64,
@@ -73,12 +74,14 @@ impl fmt::Display for Listing {
 }
 
 impl LocalFile {
-    /// Downloads into the temporary folder, if the path is an `s3://` URL.
+    /// Returns the backup at `path` as a local file. If the path is an `s3://` URL, downloads the
+    /// backup into the temporary folder.
     pub fn of(path: PathBuf) -> Result<Self, Box<dyn Error>> {
         Self::in_folder(path, &env::temp_dir())
     }
 
-    /// Downloads into this folder, if the path is an `s3://` URL.
+    /// Returns the backup at `path` as a local file. If the path is an `s3://` URL, downloads the
+    /// backup into `folder`.
     pub fn in_folder(path: PathBuf, folder: &Path) -> Result<Self, Box<dyn Error>> {
         let mut file = Self {
             path: path.clone(),
@@ -96,7 +99,8 @@ impl LocalFile {
         Ok(file)
     }
 
-    /// Finds the history of this backup, which has none, in the newest sound one beside it.
+    /// Finds a history for `backup`, which contains only its ledger. Returns the newest intact
+    /// backup in the same location whose history includes that ledger's state, if there is one.
     pub fn donor(&self, backup: &Backup) -> Result<Option<Donor>, Box<dyn Error>> {
         let folder = self.origin.parent().filter(|path| *path != Path::new(""));
         let folder = folder.unwrap_or(Path::new("."));
@@ -130,7 +134,7 @@ impl LocalFile {
 impl Drop for LocalFile {
     fn drop(&mut self) {
         if self.path != self.origin {
-            // The download may have failed before there was a file.
+            // Ignore errors, because the download may have failed before the file was created.
             drop(fs::remove_file(&self.path));
         }
     }

@@ -1,4 +1,5 @@
-//! Creates a new cluster's first member from a ledger and its history, for a restore and for a forced recovery.
+//! Creates the first member of a new cluster from a ledger and its history. Both a restore and a
+//! forced recovery use this.
 
 use super::Error;
 use berth_domain::Ledger;
@@ -19,50 +20,56 @@ use std::fs;
 use std::path::Path;
 use uuid::Uuid;
 
-/// Event groups in one commit of the new history: some MiB.
+/// The number of event groups per commit when the new cluster's history is written. That many take
+/// a few MiB.
 pub(super) const GROUPS_PER_COMMIT: usize = 4_096;
 
-/// What is ordered, by whom and why; all of it goes into the history.
+/// The parameters of a recovery, including who requested it and why. They are recorded in the
+/// history.
 #[derive(Clone, Debug)]
 pub struct RecoveryRequest {
-    /// The new cluster's id; none = a random one.
+    /// The new cluster's id. With `None`, a random id is generated.
     pub cluster: Option<ClusterId>,
-    /// Who orders it: "admin/anna".
+    /// Who requested the recovery, for example "offline/anna".
     pub principal: Principal,
     pub reason: Reason,
-    /// Nodes may have joined since that the ledger does not know.
+    /// True if nodes may have joined after the source was written, so that the ledger does not list
+    /// them.
     pub unknown_nodes: bool,
-    /// Now, ms since 1970.
+    /// The current time, in milliseconds since 1970.
     pub wall_ms: u64,
-    /// The claims and settings that replace the source's, if they are newer.
+    /// The copy of the claims and settings from Kubernetes. It replaces those in the source if it
+    /// is newer.
     pub copy: Option<LoadedCopy>,
 }
 
-/// What was made.
+/// Describes the cluster that a restore or a forced recovery has created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewCluster {
-    /// The new cluster.
+    /// The new cluster's id.
     pub cluster: ClusterId,
     pub member: u64,
-    /// The revision of the recovery.
+    /// The new cluster's ledger revision right after the recovery.
     pub revision: u64,
-    /// Reports that are waited for.
+    /// The number of reports that the new cluster waits for before it assigns addresses.
     pub waits_for: usize,
 }
 
-/// A ledger that goes on as the new cluster's, and the groups that say so.
+/// The new cluster's initial ledger, and the events that record the recovery.
 #[derive(Clone, Debug)]
 pub struct Recovered {
-    /// As it goes on.
+    /// The ledger with which the new cluster starts.
     pub ledger: Ledger,
-    /// The events that lead from the source to this ledger, in order.
+    /// The event groups that lead from the source's ledger to this one, in order.
     pub groups: Vec<EventGroup>,
 }
 
-/// Lets the ledger go on as another cluster's.
+/// Turns the source's ledger into that of a new cluster, by applying the recovery command. If the
+/// request has a newer copy of the claims and settings, that copy is applied too.
 ///
 /// # Errors
-/// What the ledger refuses: an id that is the old one.
+/// Fails if the ledger refuses the recovery, for example because the new cluster id equals the old
+/// one.
 pub fn recover_ledger(
     source: Ledger,
     kind: RecoveryKind,
@@ -82,7 +89,9 @@ pub fn recover_ledger(
     Ok(Recovered { ledger, groups })
 }
 
-/// The copy's installation as it was founded. It stands in for a backup, so that the history shows a gap from then on.
+/// Builds an empty ledger for the installation that `copy` belongs to, dated at its creation. It
+/// takes the place of a backup when there is none, so that the history shows a gap from that time
+/// on.
 pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
     let position = copy.position();
     let mut ledger = Ledger::new(position.first_cluster);
@@ -96,7 +105,9 @@ pub fn founding(copy: &Ledger, order: &RecoveryRequest) -> Recovered {
 }
 
 impl RecoveryRequest {
-    /// The clusters whose facts a new leader awaits. The source may be older than a cluster's first facts.
+    /// Returns the Kubernetes clusters for which a new leader must wait for the operator's reports.
+    /// This combines the source's list with the copy's, because the source may predate a cluster's
+    /// first report.
     pub(super) fn with_facts(&self, source: &BTreeSet<ClusterName>) -> BTreeSet<ClusterName> {
         let copied = self.copy.iter().flat_map(|copy| &copy.with_facts);
         source.iter().chain(copied).cloned().collect()
@@ -127,14 +138,17 @@ fn apply_recovery(
         unknown_nodes: order.unknown_nodes,
     };
     let header = Header {
-        // Ledger time goes on where it stood: late, never early.
+        // The ledger's internal clock continues from where it stopped. That clock may run behind
+        // real time, but never ahead of it.
         ledger_time_ms: ledger.ledger_time_ms(),
         wall_time_ms: order.wall_ms,
     };
     let recover = Command::Recover(recover);
     let mut proposals = Vec::new();
     if ledger.version() < INTEGRITY {
-        // The new cluster's only member is this program, and the nodes' reports, the repairs and the cloud's gate need this version.
+        // Raise the cluster version first, because the nodes' reports, the repairs and the check
+        // before cloud changes all need it. That is safe, since this program is the new cluster's
+        // only member.
         let to = INTEGRITY;
         proposals.push(order.proposal(Command::SetClusterVersion(SetClusterVersion { to })));
     }
@@ -149,7 +163,8 @@ fn apply_recovery(
     })
 }
 
-/// A history that begins with this revision: what was before it is not known here.
+/// Makes an empty history start at revision `first`, as if retention had deleted all earlier
+/// revisions.
 pub(super) fn leave_out(history: &mut HistoryWriter, first: u64) -> Result<(), Error> {
     if first > 1 {
         history.skip_to(first)?;
@@ -158,7 +173,8 @@ pub(super) fn leave_out(history: &mut HistoryWriter, first: u64) -> Result<(), E
     Ok(())
 }
 
-/// The next record; revisions between it and the one before it never were.
+/// Appends a record to the new history, and commits every `GROUPS_PER_COMMIT` records. Revision
+/// numbers skipped since the previous record are marked as never used.
 pub(super) fn put(history: &mut HistoryWriter, record: Record) -> Result<(), Error> {
     let reached = history.through().revision + history.buffered() as u64;
     if record.revision > reached + 1 {
@@ -172,15 +188,18 @@ pub(super) fn put(history: &mut HistoryWriter, record: Record) -> Result<(), Err
     Ok(())
 }
 
-/// Whether a directory's entry belongs to its mount point, or holds data that were set aside.
+/// Returns true if a directory entry is not part of the store: `lost+found`, or a folder with data
+/// that was moved aside earlier.
 pub(super) fn is_beside_data(name: &str) -> bool {
     name == "lost+found" || name.starts_with("set-aside")
 }
 
-/// Refuses whatever is not an empty or a new directory.
+/// Fails unless `path` can hold a new store: it does not exist, is empty, or holds only an
+/// unfinished store.
 pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
     if Directory::inspect(path)? == Found::Unfinished {
-        // Left by a restore that was cut short: nothing in it ever counted.
+        // An interrupted restore left this unfinished store. It was never valid, so it may be
+        // overwritten.
         return Ok(());
     }
     let entries = match fs::read_dir(path) {
@@ -199,7 +218,8 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
             source,
         })?;
         let found = entry.file_name().to_string_lossy().into_owned();
-        // A creation that fails at its first step leaves only the lock file.
+        // Allow the lock file, which is all that remains if an earlier creation failed at its first
+        // step.
         if !is_beside_data(&found) && found != "lock" {
             return Err(Error::NotEmpty {
                 path: path.into(),
@@ -210,7 +230,8 @@ pub(super) fn check_empty(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Makes the directory: the history as `history` writes it, the recovery behind it, and the ledger as the log's beginning.
+/// Creates the data directory of the new cluster's first member. Calls `history` to write the old
+/// history, appends the recovery's events, and stores the ledger as the raft log's first snapshot.
 pub(super) fn make(
     path: &Path,
     options: Options,
@@ -244,10 +265,11 @@ pub(super) fn make(
     })
 }
 
-/// Of no member of the old cluster, and of none of another restore.
+/// Returns a random, non-zero member id, so that it differs from those of the old cluster and of
+/// any other restore.
 fn fresh_member() -> u64 {
     loop {
-        // A version 4 uuid's fixed bits are shifted away.
+        // Shift out the version bits of the UUID, which are not random.
         let id = Uuid::new_v4().as_u64_pair().0 >> 16;
         if id != 0 {
             return id;

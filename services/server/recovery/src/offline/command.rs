@@ -1,4 +1,4 @@
-//! The arguments and output of `berthd snapshot …` and `berthd recover …`.
+//! The command-line arguments and the output of `berthd snapshot …` and `berthd recover …`.
 
 use super::archived::{self, LocalFile};
 use super::{NewCluster, Plan, RecoveryRequest, begin, force, restore};
@@ -17,25 +17,26 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What can be done to files while no server runs on them.
+/// The subcommands that work on backups and data directories while no server is using them.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Offline {
     /// List or inspect backups, or restore a new cluster from one
     #[command(subcommand)]
     Snapshot(Snapshot),
-    /// Create a new cluster from one server's data directory, after the other servers are permanently lost
+    /// Create a new cluster from one server's data directory, after the other servers are
+    /// permanently lost
     #[command(subcommand)]
     Recover(Recover),
 }
 
-/// See [`Offline::Snapshot`].
+/// The subcommands of `berthd snapshot`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Snapshot {
     /// List the scheduled backups in a directory or bucket, oldest first
     List {
         /// The servers' --backup-to location: a directory, or s3://BUCKET/PREFIX
         location: Location,
-        /// How the answer looks
+        /// The output options
         #[command(flatten)]
         look: Look,
     },
@@ -43,55 +44,58 @@ pub enum Snapshot {
     Inspect {
         /// The backup: a file, or s3://BUCKET/PREFIX/NAME
         file: PathBuf,
-        /// How the answer looks
+        /// The output options
         #[command(flatten)]
         look: Look,
     },
     /// Restore a backup into an empty directory, as the first server of a new cluster
     ///
-    /// The new cluster assigns no addresses until every node has reported its pods; --plan lists these nodes.
+    /// The new cluster assigns no addresses until every node has reported its pods; --plan lists
+    /// these nodes.
     Restore {
         /// The backup: a file, or s3://BUCKET/PREFIX/NAME
         #[arg(required_unless_present = "copy")]
         file: Option<PathBuf>,
-        /// Where and how
+        /// The target directory and the options of the restore
         #[command(flatten)]
         begin: Begin,
     },
 }
 
-/// See [`Offline::Recover`].
+/// The subcommands of `berthd recover`.
 #[derive(Subcommand, Clone, Debug)]
 pub enum Recover {
-    /// Show the state of a server's data directory. Run it on every remaining server, and recover from the one with the highest
-    /// last term, then the highest last index
+    /// Show the state of a server's data directory. Run it on every remaining server, and recover
+    /// from the one with the highest last term, then the highest last index
     Inspect {
         /// The data directory; its server must be stopped
         data_dir: PathBuf,
-        /// How the answer looks
+        /// The output options
         #[command(flatten)]
         look: Look,
     },
     /// Abandon the old cluster, and create a new one from this server's data directory
     ///
-    /// Use this only when a majority of the servers is permanently lost. Changes that only they had stored are lost too, so
-    /// the new cluster assigns no addresses until every node has reported its pods; --plan lists these nodes.
+    /// Use this only when a majority of the servers is permanently lost. Changes that only they had
+    /// stored are lost too, so the new cluster assigns no addresses until every node has reported
+    /// its pods; --plan lists these nodes.
     Force {
         /// The data directory to recover from; its server must be stopped. Its data is not changed
         data_dir: PathBuf,
         /// The id of the cluster to abandon, as shown by `berthd recover inspect`
         #[arg(long, value_name = "CLUSTER_ID", required_unless_present = "plan")]
         confirm: Option<String>,
-        /// Continue even if part of this server's history is missing; current addresses and claims are not affected
+        /// Continue even if part of this server's history is missing; current addresses and claims
+        /// are not affected
         #[arg(long)]
         without_history: bool,
-        /// Where and how
+        /// The target directory and the options of the recovery
         #[command(flatten)]
         begin: Begin,
     },
 }
 
-/// How a new cluster begins.
+/// The options for creating a new cluster, shared by a restore and a forced recovery.
 #[derive(Args, Clone, Debug)]
 pub struct Begin {
     /// Data directory for the new cluster's first server; it must be empty or not exist yet
@@ -116,12 +120,12 @@ pub struct Begin {
     /// The folder with Kubernetes' copy of the claims and settings, which is applied if it is newer
     #[arg(long, value_name = "DIRECTORY")]
     copy: Option<PathBuf>,
-    /// How the answer looks
+    /// The output options
     #[command(flatten)]
     look: Look,
 }
 
-/// How the answer looks.
+/// The options that select the output format.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Look {
     /// Output format
@@ -129,7 +133,7 @@ pub struct Look {
     output: Format,
 }
 
-/// See [`Look`].
+/// The formats in which a command can print its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// Text for people; the layout may change.
@@ -143,10 +147,10 @@ type Done = Result<(), Box<dyn Error>>;
 // === impl Offline ===
 
 impl Offline {
-    /// Does it, and prints the answer.
+    /// Runs the subcommand, and prints its result.
     ///
     /// # Errors
-    /// Whatever kept it from being done; nothing was changed then.
+    /// Returns the error that stopped the command. Existing data is unchanged in that case.
     pub fn run(self) -> Done {
         match self {
             Self::Snapshot(Snapshot::List { location, look }) => {
@@ -253,13 +257,13 @@ impl Begin {
         })
     }
 
-    /// Where to; none = only the plan is wanted.
+    /// Returns the target directory, or `None` if only the plan was requested.
     fn into(&self) -> Option<&Path> {
         self.into.as_deref().filter(|_| !self.plan)
     }
 }
 
-/// What was made, and what to do next.
+/// The output of a restore or a forced recovery: the new cluster, and the next steps.
 #[derive(Debug, Serialize)]
 struct Answer {
     cluster_id: String,
@@ -311,17 +315,18 @@ impl Look {
     }
 }
 
-/// Runs something that reads the file through, with a bar; nothing is shown where nobody looks.
+/// Runs `run`, which reads through `file`, and shows a progress bar. The bar is hidden if stderr is
+/// not a terminal.
 fn watched<T, E>(
     file: &Path,
     what: &'static str,
     run: impl FnOnce(&dyn Fn(u64)) -> Result<T, E>,
 ) -> Result<T, E> {
-    // Of a file that is not there `run` says so.
+    // Use size 0 if the file does not exist. `run` reports that error.
     let bytes = fs::metadata(file).map_or(0, |metadata| metadata.len());
     let bar = ProgressBar::new(bytes).with_message(what);
     let style = ProgressStyle::with_template("{msg} {bar:40} {bytes} of {total_bytes}, {eta} left");
-    // The template is a constant that is known to parse.
+    // The fallback is never used, because the template is a constant that is known to parse.
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     let done = run(&|position| bar.set_position(position));
     bar.finish_and_clear();

@@ -1,8 +1,10 @@
-//! Creates a new cluster from one member's directory, when the other members are lost for good.
+//! A forced recovery creates a new cluster from one member's data directory, after the other
+//! members are permanently lost.
 //!
-//! The whole log counts, not only what this member knows to be committed: an entry that a quorum had made durable is in the
-//! log of every member that could have been elected after it, and its caller may have been told. An entry that nobody was
-//! told of takes effect as well; its caller was told nothing, which allows both.
+//! It applies the member's whole log, not only the part known to be committed. An entry that a
+//! quorum stored is in the log of every member that could win a later election, and its caller may
+//! already have been told that it succeeded. Entries that were never acknowledged take effect too.
+//! That is allowed, because their callers got no answer.
 
 use super::begin::{self, NewCluster, RecoveryRequest, recover_ledger};
 use super::{Error, Plan, summary_of};
@@ -24,58 +26,64 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// raft-rs numbers entries that carry commands so; the others change the membership.
+/// The entry type that raft-rs uses for entries with commands. The other types are membership
+/// changes.
 const KIND_NORMAL: u8 = 0;
 
-/// What one member's directory knows: compare those of all members, and take the one with the highest last term, then the
-/// highest last index.
+/// The state of a surviving member's data directory. To choose a source for a recovery, compare all
+/// members, and take the one with the highest last term and then the highest last index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Survivor {
-    /// The cluster that the directory belongs to.
+    /// The id of the cluster that the directory belongs to.
     pub cluster_id: String,
-    /// The member that the directory belongs to.
+    /// The id of the member that the directory belongs to.
     pub member_id: u64,
-    /// The term of its log's last entry.
+    /// The raft term of the last entry in the member's log.
     pub last_term: u64,
     pub last_index: u64,
-    /// How far it knows the log to be committed.
+    /// The highest log index that the member knew to be committed.
     pub commit_index: u64,
-    /// The ledger's revision after the whole log.
+    /// The ledger's revision after the member's whole log has been applied.
     pub revision: u64,
-    /// The history's hash after it, hex.
+    /// The history's running hash at `revision`, in hexadecimal.
     pub chain: String,
-    /// Who voted.
+    /// The ids of the cluster's voters, according to this member.
     pub voters: Vec<u64>,
-    /// Revisions that its history lacks: it was still fetching them.
+    /// The revision ranges that are missing from the member's history, because it was still
+    /// fetching them.
     pub missing_history: Vec<(u64, u64)>,
-    /// The data as the choice of a source compares them.
+    /// A summary of the data, in the form used to choose automatically among sources for a
+    /// recovery.
     pub summary: Summary,
 }
 
-/// A directory that was read.
+/// A member's data directory that has been opened and replayed, as the source of a forced recovery.
 pub(super) struct Old {
     pub survivor: Survivor,
     pub ledger: Ledger,
     with_facts: BTreeSet<ClusterName>,
-    /// What the log says beyond the durable history.
+    /// The event groups that replaying the log produced beyond the end of the stored history.
     tail: Vec<EventGroup>,
     reader: HistorySource,
-    /// Keeps it locked.
+    /// Keeps the directory locked while it is being read.
     _directory: Directory,
 }
 
-/// What a member's directory knows. No replica may run on it.
+/// Reads a member's data directory, and returns a description of its state. No server may be
+/// running on it.
 ///
 /// # Errors
-/// As the directory's, and if this version cannot read all of it.
+/// Fails if the directory cannot be opened, or if this version of the program cannot read all of
+/// it.
 pub fn survivor(directory: &Path, options: Options) -> Result<Survivor, Error> {
     Ok(read(directory, options)?.survivor)
 }
 
-/// What a forced recovery would leave waiting for whom.
+/// Returns the plan of a forced recovery from this directory: what it would keep, and which reports
+/// it would wait for.
 ///
 /// # Errors
-/// As [`survivor`].
+/// Returns the same errors as [`survivor`].
 pub(crate) fn force_plan(
     directory: &Path,
     options: Options,
@@ -85,23 +93,24 @@ pub(crate) fn force_plan(
     Plan::of(&old.ledger, RecoveryKind::Forced, order)
 }
 
-/// What is to be made of a member's directory.
+/// The options of a forced recovery.
 #[derive(Clone, Copy, Debug)]
 pub struct ForceOptions<'a> {
-    /// The new cluster's first directory; must be empty.
+    /// The data directory for the new cluster's first member. It must be empty or not exist.
     pub into: &'a Path,
-    /// By whom and why.
+    /// The recovery's parameters, including who requested it and why.
     pub order: &'a RecoveryRequest,
-    /// The id of the cluster that is given up, as whoever orders it has typed it.
+    /// The id of the cluster to abandon, as typed by the user for confirmation.
     pub confirmed: &'a str,
-    /// Goes on although a part of the history is missing.
+    /// If true, continues even if part of the member's history is missing.
     pub without_history: bool,
 }
 
-/// Makes the new cluster's first member; the old directory keeps all that it has.
+/// Creates the first member of a new cluster from the member's data in `directory`, which is left
+/// unchanged.
 ///
 /// # Errors
-/// `Unconfirmed`, `NotEmpty`, `Gap` unless that is wished for, and the disk's own.
+/// Returns `Unconfirmed`, `NotEmpty`, `Gap` (unless `without_history` is set), or an IO error.
 pub(crate) fn force(
     directory: &Path,
     options: Options,
@@ -166,7 +175,8 @@ pub(super) fn read(path: &Path, options: Options) -> Result<Old, Error> {
     let gaps = history.gaps();
     let mut missing: Vec<(u64, u64)> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
     if snapshot_revision > through.revision {
-        // A snapshot came from the leader, and its history had not begun to follow.
+        // The member installed a snapshot from the leader, and stopped before its history recorded
+        // the gap.
         missing.push((through.revision + 1, snapshot_revision));
     }
     let ledger = machine.ledger().clone();
@@ -186,7 +196,8 @@ struct Replayed {
     snapshot_revision: u64,
 }
 
-/// The snapshot and the whole log behind it; the groups that the durable history does not have.
+/// Restores the snapshot and applies all log entries after it. Also collects the event groups that
+/// are newer than the stored history.
 fn replayed<S: LogStore>(
     log: &S,
     loaded: &Loaded,
@@ -259,7 +270,8 @@ impl Survivor {
     }
 }
 
-/// The old history as it is, from its floor on; what lies before something that is missing is left out.
+/// Copies the source's history into the new one. If the history has gaps, copies only the part
+/// after the last gap.
 fn copy(
     reader: &HistorySource,
     missing: &[(u64, u64)],
@@ -268,7 +280,7 @@ fn copy(
     let behind = missing.iter().map(|(_, last)| last + 1).max();
     let first = behind.unwrap_or(1).max(reader.floor());
     begin::leave_out(history, first)?;
-    // Indexes are the old log's.
+    // Reset each record's raft index, because it refers to the old cluster's log.
     reader.read(first, |record| {
         begin::put(history, Record { index: 0, ..record })
     })

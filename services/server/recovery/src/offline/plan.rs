@@ -1,4 +1,5 @@
-//! Shows which reports a recovery would wait for. It runs the recovery in memory, so the plan cannot differ from the result.
+//! Shows what a recovery would keep, and which reports it would wait for. The plan comes from
+//! running the real recovery in memory, so it cannot differ from the result.
 
 use super::Error;
 use super::begin::{RecoveryRequest, recover_ledger};
@@ -8,46 +9,52 @@ use berthd_replica::backup::{VSwitchSummary, moment, vswitches};
 use serde::Serialize;
 use std::fmt;
 
-/// A field, once shown, keeps its name.
+/// What a restore or a forced recovery would do. Its fields appear in JSON output, so they must not
+/// be renamed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Plan {
-    /// "restored" or "forced".
+    /// The kind of recovery: "restored" (from a backup) or "forced" (from a member's directory).
     pub kind: &'static str,
-    /// The cluster that would be given up.
+    /// The id of the cluster that would be abandoned.
     pub former_cluster_id: String,
-    /// The last revision that is known of it.
+    /// The last revision of the old cluster that the source contains.
     pub follows_revision: u64,
-    /// Its wall time, ms since 1970: what happened later is not known.
+    /// The time of the source's last change, in milliseconds since 1970. Later changes are lost.
     pub known_until_wall_ms: u64,
-    /// The time of the newer copy whose claims and settings would be applied, ms since 1970.
+    /// If a newer copy of the claims and settings from Kubernetes would be applied, the time of
+    /// that copy, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy_wall_ms: Option<u64>,
-    /// The least revision that the new cluster would begin with.
+    /// The lowest revision at which the new cluster would start.
     pub begins_revision: u64,
-    /// Sandboxes that keep their addresses.
+    /// The number of allocations that would be kept, so that their sandboxes keep their addresses.
     pub allocations_kept: u64,
-    /// Claims that keep theirs, bound or held.
+    /// The number of claims that would keep their addresses, with or without a pod.
     pub claims_kept: u64,
-    /// Of them, those without a sandbox: they wait as well, because their pods may have come back.
+    /// How many of the kept claims have no sandbox. They must also wait for the nodes' reports,
+    /// because their pods may have started since.
     pub claims_held: u64,
-    /// Nodes that have to report, or to be confirmed, before anything new is given out; by id.
+    /// The nodes that must report, or be confirmed by an administrator, before new addresses are
+    /// assigned. Ordered by node id.
     pub waits_for: Vec<Waiting>,
-    /// Somebody has to say that no node joined since.
+    /// True if an administrator must confirm that no other node has joined since the source was
+    /// written.
     pub unknown_nodes: bool,
-    /// Addresses by state as they would be, by vSwitch.
+    /// For each vSwitch, the number of addresses in each state after the recovery.
     pub vswitches: Vec<VSwitchSummary>,
 }
 
-/// A node that owes its word.
+/// A node whose report the recovery would wait for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Waiting {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// What makes it this node.
+    /// The identity that the node is registered with, which distinguishes it from another node of
+    /// the same name.
     pub identity: String,
-    /// Sandboxes that the ledger knows there.
+    /// The number of allocations that the ledger has on this node.
     pub allocations: u32,
-    /// Warm addresses that would come free by its word.
+    /// The number of warm (pre-allocated) addresses on the node, which its report would free.
     pub idle: u32,
 }
 

@@ -1,4 +1,6 @@
-//! An automatic rebuild: chooses the source that loses least, and runs a forced recovery or a restore in the server's own directory.
+//! An automatic rebuild, which the operator orders after the servers have lost their data or their
+//! quorum. It chooses the source that loses the least, and runs a forced recovery or a restore in
+//! the server's own data directory.
 
 use super::archived::{LocalFile, wait};
 use super::force::{self, ForceOptions};
@@ -17,23 +19,25 @@ use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 use tracing::warn;
 
-/// What a server needs to follow the operator's order.
+/// The operator's order to rebuild the cluster, and the locations that the server needs to carry it
+/// out.
 #[derive(Clone, Debug)]
 pub struct Rebuild {
     pub order: Order,
     pub data_directory: PathBuf,
-    /// The folder with Kubernetes' copy of the claims and settings.
+    /// The folder in which the copy of the claims and settings from Kubernetes is mounted.
     pub copy_directory: PathBuf,
     pub backups: Option<Location>,
 }
 
 impl Rebuild {
-    /// Whether the directory holds the new cluster.
+    /// Returns true if the data directory already holds the new cluster that was ordered.
     pub fn is_done(&self) -> bool {
         matches!(Directory::inspect(&self.data_directory), Ok(Found::Store(own)) if own.cluster_id == self.order.cluster)
     }
 
-    /// Returns what was used and lost, in words. It can be repeated after an error or a crash, and deletes nothing.
+    /// Runs the rebuild, and returns a sentence on which source was used and what was lost. It
+    /// deletes no data, and can safely be run again after an error or a crash.
     pub fn run(&self) -> Result<String, Box<dyn Error>> {
         let copy = backup::copy::read(&self.copy_directory)?;
         if copy.ledger.revision().0 < self.order.copy_revision {
@@ -93,7 +97,8 @@ impl Rebuild {
         Ok(reason)
     }
 
-    /// The server's own data, if they are of the copy's installation.
+    /// Returns a summary of this server's own data, or `None` if that data is missing, unreadable,
+    /// or from a different installation than `copy`.
     fn own_data(&self, copy: &Ledger) -> Result<Option<Summary>, Box<dyn Error>> {
         let mut path = self.data_directory.clone();
         if self.aside("").exists() || self.aside(".partial").exists() {
@@ -104,7 +109,8 @@ impl Rebuild {
             return Ok(None);
         }
         let old = force::read(&path, Options::default());
-        // Such data are sound, and another process still writes them.
+        // If the directory is locked, the data is intact and another process is still writing it.
+        // Fail instead of moving it aside.
         if let Err(super::Error::Store(error @ berth_store::Error::InUse { .. })) = old {
             return Err(error.into());
         }
@@ -115,7 +121,9 @@ impl Rebuild {
         Ok(old.map(|old| old.survivor.summary))
     }
 
-    /// The sound backup that loses less than the server's own data. A store that does not answer is an error, and not an empty one.
+    /// Returns an intact backup if using it would lose less than using the server's own data. If
+    /// the backup storage does not answer, that is an error; it is not treated as having no
+    /// backups.
     fn better_backup(
         &self,
         copy: &Ledger,
@@ -162,7 +170,8 @@ impl Rebuild {
             .join(format!("set-aside-for-{}{suffix}", self.order.cluster))
     }
 
-    /// Moves the old data into a subfolder, because the directory is a mount point. The subfolder gets its name when it has them all.
+    /// Moves the old data into a subfolder, because the data directory is a mount point and cannot
+    /// be renamed. The subfolder gets its final name only after everything has been moved.
     fn set_aside(&self) -> io::Result<()> {
         if self.aside("").exists() {
             return Ok(());

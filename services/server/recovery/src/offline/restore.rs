@@ -12,7 +12,7 @@ use berthd_replica::backup::{self, Backup};
 use berthd_replica::history::record;
 use std::path::Path;
 
-/// The files of a restore.
+/// The backup to restore, and if that backup has no history, a newer backup that supplies it.
 pub(super) struct Source {
     file: LocalFile,
     donor: Option<Donor>,
@@ -27,7 +27,8 @@ impl Source {
         Ok(Self { file, donor })
     }
 
-    /// What to tell the user if the history is lost.
+    /// Returns a warning for the user if the backup has no history and no newer backup can supply
+    /// it.
     pub fn warning(&self, backup: &Backup) -> Option<&'static str> {
         (!backup.has_history() && self.donor.is_none()).then_some(
             "this backup has only the ledger, and no sound newer backup beside it has its history, so the history starts anew; to keep \
@@ -36,10 +37,11 @@ impl Source {
     }
 }
 
-/// What a restore would leave waiting for whom. Nothing is written.
+/// Returns the plan of a restore from `file`: what it would keep, and which reports it would wait
+/// for. Nothing is written.
 ///
 /// # Errors
-/// The file's.
+/// Fails if the file cannot be read or is not a valid backup.
 pub(crate) fn restore_plan(
     file: &Path,
     order: &RecoveryRequest,
@@ -49,11 +51,12 @@ pub(crate) fn restore_plan(
     Plan::of(&backup.ledger, RecoveryKind::Restored, order)
 }
 
-/// Makes the directory out of a backup that was verified. A directory that is not empty stays as it is. A backup without a history
-/// takes the donor's, if there is one.
+/// Creates the data directory of a new cluster from a verified backup. A directory that is not
+/// empty is left untouched. If the backup has no history, it is taken from the newer backup in
+/// `source`, if there is one.
 ///
 /// # Errors
-/// `NotEmpty`, `Changed`, or the disk's own.
+/// Returns `NotEmpty`, `Changed`, or an IO error.
 pub(super) fn restore(
     source: &Source,
     backup: Backup,
@@ -85,7 +88,8 @@ pub(super) fn restore(
     )
 }
 
-/// Makes the directory out of the copy alone, without pods and history.
+/// Creates the data directory of a new cluster from only the copy of the claims and settings in
+/// Kubernetes. The new cluster has no allocations and no earlier history.
 pub(crate) fn restore_copy(
     copy: &LoadedCopy,
     directory: &Path,
@@ -103,7 +107,8 @@ pub(crate) fn restore_copy(
     )
 }
 
-/// The file is read once more: its history may be larger than the memory.
+/// Copies the backup's history up to revision `until` into the new history. This reads the file a
+/// second time, because the history may be too large to keep in memory.
 fn copy(
     file: &Path,
     until: Revision,

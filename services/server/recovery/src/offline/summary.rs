@@ -1,11 +1,12 @@
-//! Describes a ledger for those who choose among several.
+//! Summarizes a member's data, so that the possible sources for a recovery can be compared.
 
 use berth_domain::Ledger;
 use berth_domain::id::MemberId;
 use berth_inventory::Summary;
 use berth_raft::log_store::Membership;
 
-/// The summary of a member's data, without what only its log and its history know.
+/// Builds the summary of a member's data from its ledger and membership. The fields that come from
+/// the raft log and the history are left at their defaults.
 pub fn summary_of(ledger: &Ledger, member_id: u64, membership: &Membership) -> Summary {
     let position = ledger.position();
     let member = ledger.member(MemberId(member_id));
