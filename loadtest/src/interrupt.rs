@@ -1,4 +1,5 @@
-//! Ctrl-C, SIGTERM and SIGHUP. The first signal asks the run to stop, report and clean up; a later Ctrl-C ends the process at once.
+//! Handles Ctrl-C, SIGTERM and SIGHUP. The first signal makes the run stop, write its report and
+//! clean up. A later Ctrl-C ends the process immediately.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,15 +11,17 @@ use tokio::sync::watch;
 
 use crate::Error;
 
-/// The exit status of an interrupted run, as shells report it after Ctrl-C.
+/// The exit status of an interrupted run, which matches what shells report after Ctrl-C.
 pub const EXIT_STATUS: u8 = 130;
-/// `timeout` and `sudo` can deliver one signal twice.
+/// A second Ctrl-C within this time is ignored, because `timeout` and `sudo` can deliver one signal
+/// twice.
 const REPEAT_WITHIN: Duration = Duration::from_millis(500);
 
 static IS_INSTALLED: AtomicBool = AtomicBool::new(false);
 static IS_INTERRUPTED: LazyLock<watch::Sender<bool>> = LazyLock::new(watch::Sender::default);
 
-/// From now on the signals no longer end the process. They have their own thread, so none is lost between two runtimes.
+/// Installs the signal handlers, so that the signals no longer end the process. They are handled on
+/// their own thread, so none is lost between two tokio runtimes.
 pub fn install() -> Result<(), Error> {
     if IS_INSTALLED.swap(true, Ordering::Relaxed) {
         return Ok(());
@@ -51,7 +54,7 @@ pub fn install() -> Result<(), Error> {
     Ok(())
 }
 
-/// Ends once a signal has come. Without [`install`] it never does.
+/// Waits until a signal has arrived. It never completes unless [`install`] was called.
 pub async fn interrupted() {
     drop(IS_INTERRUPTED.subscribe().wait_for(|is| *is).await);
 }
@@ -60,7 +63,7 @@ pub(crate) fn is_interrupted() -> bool {
     *IS_INTERRUPTED.borrow()
 }
 
-/// A signal drops `work`.
+/// Runs `work`, but drops it and returns `Error::Interrupted` if a signal arrives first.
 pub(crate) async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, Error> {
     tokio::select! {
         biased;
@@ -69,7 +72,7 @@ pub(crate) async fn cancellable<T>(work: impl Future<Output = T>) -> Result<T, E
     }
 }
 
-/// After a signal, `work` has this much more time.
+/// Runs `work`. After a signal, it may continue for `grace` before it is dropped.
 pub(crate) async fn with_grace<T>(
     grace: Duration,
     work: impl Future<Output = T>,

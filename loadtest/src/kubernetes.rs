@@ -1,4 +1,5 @@
-//! Plays a scenario as real pods, through the Kubernetes API alone. It works with any network plugin.
+//! Runs a scenario with real pods, using only the Kubernetes API. It therefore works with any
+//! network plugin.
 
 mod api;
 mod driver;
@@ -22,21 +23,22 @@ use driver::PodDriver;
 use namespace::Namespace;
 use plan::Plan;
 
-/// Where and how the pods run.
+/// The options that determine where and how the real pods run.
 #[derive(Debug)]
 pub struct Options {
     pub connection: Connection,
-    /// None = the nodes' pause image.
+    /// The pods' image, or `None` to use the nodes' pause image.
     pub image: Option<String>,
-    /// A label selector; empty = all nodes.
+    /// A label selector for the nodes to use. Empty selects all nodes.
     pub node_selector: String,
-    /// For a pod to get its address, and to go.
+    /// How long a pod may take to get its address, or to be deleted.
     pub pod_timeout: Duration,
-    /// Whether the plan is accepted without a question.
+    /// True if the plan is carried out without asking for confirmation.
     pub yes: bool,
 }
 
-/// Plays the scenario in a new namespace. `publish` gets the report before the clean-up, which may be slow or fail.
+/// Runs the scenario in a new namespace. `publish` is called with the report before the clean-up,
+/// because that may be slow or fail.
 pub fn run<T>(
     scenario: &Churn,
     options: &Options,
@@ -50,7 +52,8 @@ pub fn run<T>(
         let namespace = Namespace::new(&api, names::temporary());
         interrupt::install()?;
         confirm(&plan.text(&api.cluster, &namespace.name), options.yes).await?;
-        // A signal must not cancel this, or the namespace could appear after its removal.
+        // Do not make this call cancellable. After a signal, the namespace could otherwise be
+        // created after the attempt to remove it.
         namespace.create().await?;
         let report = tokio::select! {
             biased;
@@ -66,7 +69,7 @@ pub fn run<T>(
     })
 }
 
-/// Removes the namespaces of runs that have ended.
+/// Removes the namespaces that finished runs have left behind.
 pub fn clean(connection: &Connection, dry_run: bool, say: impl Fn(&str)) -> Result<(), Error> {
     block_on(async {
         let api = Api::connect(connection).await?;

@@ -1,10 +1,11 @@
-//! The two ways to load a target.
+//! Generates load on a target, in a closed loop or an open loop.
 //!
-//! Closed: so many requests are always under way; it shows how much is possible. Open: requests arrive by a schedule that
-//! does not care about answers, and each is timed from the moment at which it was due; it shows what callers feel,
-//! without the pauses of a slow server being left out of the count (coordinated omission).
+//! A closed loop keeps a fixed number of requests in flight, and shows the highest throughput. In
+//! an open loop, requests arrive on a schedule that ignores the answers, and each is timed from
+//! when it was due. That shows the latency that callers experience, and does not hide a slow
+//! server's pauses (coordinated omission).
 //!
-//! A signal ends either at once, with what has been answered.
+//! A signal stops either loop immediately, and the results so far are kept.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -18,25 +19,28 @@ use crate::random::Random;
 use crate::recorder::Recorder;
 use crate::target::Target;
 
-/// Of each call of an open loop. Without it, calls to a server that hangs would pile up without end.
+/// The timeout of each call in an open loop. Without it, calls to a hanging server would pile up
+/// without limit.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
 
-/// Longer than any load; an instant this far away can still be named.
+/// A duration that stands for "no time limit". It is longer than any run, but can still be added to
+/// an `Instant` without overflow.
 const NO_END: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// How long a round is.
+/// The lengths of a round's warm-up and of its measured part.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Length {
     pub(crate) warm_up: Duration,
     pub(crate) measured: Duration,
 }
 
-/// What a round showed.
+/// The results of one round of load.
 pub(crate) struct Measured {
     pub(crate) recorder: Recorder,
-    /// From the end of the warm-up to the last answer that counts.
+    /// The time from the end of the warm-up until the last counted answer.
     pub(crate) lasted: Duration,
-    /// Of an open loop that ran to its end: arrivals in the measured part.
+    /// The number of requests that arrived in the measured part. Set only for an open loop that ran
+    /// to its end.
     pub(crate) arrivals: Option<u64>,
 }
 
@@ -48,7 +52,8 @@ struct Shared<T> {
     until: Instant,
 }
 
-/// `next` numbers the requests, across rounds. `measuring` runs when the warm-up ends.
+/// Runs a closed loop that keeps `in_flight` requests in flight. `next` numbers the requests across
+/// rounds. `measuring` is called when the warm-up ends.
 pub(crate) async fn closed<T: Target>(
     target: T,
     in_flight: u32,
@@ -70,7 +75,7 @@ pub(crate) async fn closed<T: Target>(
     shared.measured(None)
 }
 
-/// So many requests in all, `in_flight` always under way.
+/// Sends `count` requests in total, and keeps `in_flight` of them in flight.
 pub(crate) async fn counted<T: Target>(
     target: T,
     in_flight: u32,
@@ -99,7 +104,8 @@ pub(crate) async fn counted<T: Target>(
     shared.measured(None)
 }
 
-/// As [`closed`], with arrivals as a Poisson process.
+/// Runs an open loop, in which requests arrive as a Poisson process at `per_second`. The other
+/// parameters are as in [`closed`].
 pub(crate) async fn open<T: Target>(
     target: T,
     (per_second, seed): (u32, u64),
@@ -113,7 +119,8 @@ pub(crate) async fn open<T: Target>(
     shared.measured(arrivals)
 }
 
-/// The tasks of `load` end with it.
+/// Runs `load` until it ends or a signal arrives, in which case it returns `None`. The tasks that
+/// `load` spawned are dropped in both cases.
 async fn until_signal<T>(load: impl Future<Output = T>) -> Option<T> {
     cancellable(LocalSet::new().run_until(load)).await.ok()
 }
@@ -183,7 +190,7 @@ impl<T: Target> Shared<T> {
         self.record(due, self.target.perform(number).await);
     }
 
-    /// Due in the measured part counts, whenever it is answered.
+    /// Records a request's outcome if it was due after the warm-up, no matter when it was answered.
     fn record(&self, due: Instant, outcome: Result<(), String>) {
         if due < self.measure_from {
             return;

@@ -1,4 +1,5 @@
-//! Many nodes watch the cluster: how soon a change reaches all of them, and what that costs the servers' rate of ADDs.
+//! Simulates many nodes that watch the cluster's network state. It measures how long a change takes
+//! to reach all of them, and how much the watches lower the servers' ADD rate.
 
 mod changes;
 mod identities;
@@ -24,28 +25,30 @@ use changes::Changes;
 use identities::Identities;
 use nodes::Watchers;
 
-/// One subnet for all nodes, with room for the ADDs of a round.
+/// The pod subnet that all nodes share. It is large enough for all ADDs of a round.
 const POD_CIDR: &str = "10.64.0.0/10";
+/// The number of concurrent ADDs while creating the initial pods and while measuring the ADD rate.
 const IN_FLIGHT: u32 = 256;
 
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub cluster: Cluster,
-    /// For https endpoints.
+    /// The CA that signs the simulated nodes' certificates. It is needed only for https endpoints.
     pub authority: Option<Authority>,
-    /// Each reports an endpoint, and watches on a connection of its own.
+    /// The number of simulated nodes. Each reports a tunnel endpoint, and watches on its own
+    /// connection.
     pub nodes: u32,
-    /// Bound before anybody watches.
+    /// The number of pods that get an address before any node starts watching.
     pub pods: u64,
-    /// How long it is measured.
+    /// How long the measurement runs.
     pub length: Duration,
-    /// What is measured.
+    /// The load to apply during the measurement.
     pub load: Load,
-    /// The servers' processes, each named by its endpoint; may be empty.
+    /// The servers' processes, each named by its endpoint, for measuring CPU time. May be empty.
     pub servers: Vec<Watched>,
 }
 
-/// What the servers do meanwhile.
+/// The load on the servers during the measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Load {
     /// 100 ADDs and DELs a second, each timed until it has reached every node
@@ -58,29 +61,31 @@ pub enum Load {
 
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// The number of nodes that the run was asked to play.
+    /// The number of simulated nodes that was requested.
     pub nodes: u32,
-    /// Bound at the end.
+    /// The number of pods that had an address at the end.
     pub pods: u64,
-    /// Registered too, and left for a real agent.
+    /// The name of one extra node that is registered but not simulated, so that a real agent can
+    /// use it.
     pub spare_node: String,
-    /// The pods' subnet.
+    /// The CIDR of the pods' subnet.
     pub pod_cidr: &'static str,
-    /// From the first watch until every node had its snapshot.
+    /// The time from opening the first watch until every node had received its snapshot.
     pub snapshots_seconds: f64,
-    /// Streams that ended and were resumed.
+    /// The number of watch streams that ended and had to be resumed.
     pub resumed: u64,
-    /// From a change's answer until the last node had it.
+    /// The time from the answer to an ADD or DEL until the last node had received that change.
     pub reached_all: Option<Latency>,
-    /// Answered while it was measured.
+    /// The rate of successful calls during the measurement.
     pub calls_per_second: f64,
-    /// Processor time per call of the leader's main thread, which serves ADDs; none = its process was not named.
+    /// The CPU time per call on the leader's main thread, which serves ADDs. `None` if the leader's
+    /// process was not given.
     pub main_thread_us: Option<f64>,
-    /// What went wrong; must be empty.
+    /// Descriptions of the errors that occurred. Must be empty.
     pub faults: Vec<String>,
 }
 
-/// Makes nodes and pods, lets the nodes watch, and measures.
+/// Creates the nodes and pods, starts the nodes' watches, and runs the measurement.
 pub fn measure(plan: &Plan) -> Result<Report, Error> {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -166,7 +171,8 @@ fn main_thread_ns(server: &Watched) -> Option<u64> {
     text.split(' ').next()?.parse().ok()
 }
 
-/// Nodes keep no warm addresses, so every ADD and DEL changes a location.
+/// Creates the subnet and nodes, and returns them with the name of the spare node. The nodes keep
+/// no warm (pre-allocated) addresses, so every ADD and DEL is a change that all nodes must receive.
 async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>, String), Error> {
     let wanted = Wanted {
         prefix: setup::PREFIX,
@@ -189,7 +195,7 @@ async fn prepare(plan: &Plan, identities: &Identities) -> Result<(Arc<Prepared>,
     Ok((Arc::new(prepared), spare))
 }
 
-/// The ledger's revision, and its bound addresses.
+/// Returns the ledger's current revision and its total number of allocations.
 async fn ledger(prepared: &Prepared) -> Result<(u64, u64), Error> {
     let request = berth_proto::v1::ListNodesRequest {
         page_size: 500,
@@ -208,7 +214,7 @@ impl Report {
             .extend(failures.map(|(reason, count)| format!("{count} calls failed: {reason}")));
     }
 
-    /// The report as text for a terminal.
+    /// Formats the report as text for a terminal.
     pub fn text(&self) -> String {
         let reached = self.reached_all.as_ref().map(|took| {
             let (p50, p99) = (took.p50_us / 1_000, took.p99_us / 1_000);

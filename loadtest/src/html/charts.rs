@@ -1,4 +1,4 @@
-//! Chooses what the charts show of the runs' timelines.
+//! Selects the data series that the HTML report's charts show from the runs' timelines.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,10 @@ use crate::report::{
     ADD, ADD_INITIAL, DEL, HAND_OVER, Latency, NODE, Point, Report, TRANSACTION, used_percent,
 };
 
-/// More lines cannot be told apart.
+/// The most subnets to draw in one chart, because more lines could not be told apart.
 const SUBNETS_MAX: usize = 7;
 
-/// One subject, with a chart for each run. The charts share axes and colours.
+/// One measured quantity, with a chart for each run. The charts share their axes and colours.
 pub(super) struct Figure {
     pub(super) title: String,
     pub(super) unit: Unit,
@@ -27,7 +27,7 @@ pub(super) struct Chart {
 
 pub(super) struct Series {
     pub(super) name: String,
-    /// One for each time; None where nothing was measured.
+    /// One value for each point in time, or `None` where nothing was measured.
     pub(super) values: Vec<Option<f64>>,
 }
 
@@ -80,12 +80,14 @@ pub(super) fn figures(reports: &[&Report]) -> Vec<Figure> {
     all
 }
 
-/// None if no request succeeded, because 0 would look fast.
+/// Converts a latency quantile from microseconds to milliseconds. Returns `None` if no request
+/// succeeded, because 0 would look like a fast result.
 pub(super) fn milliseconds(latency: &Latency, us: u64) -> Option<f64> {
     (latency.count > 0).then_some(us as f64 / 1_000.0)
 }
 
-/// Initial pods and changes of nodes give few points, so they are charted only if there is nothing else.
+/// Returns the request types that get a latency chart. Initial ADDs and node changes yield few
+/// points, so they are included only if there are no other requests.
 fn timed_requests<'a>(reports: &[&'a Report]) -> BTreeSet<&'a str> {
     let points = reports.iter().flat_map(|report| &report.timeline);
     let requests = points.flat_map(|point| point.latency.keys().map(String::as_str));
@@ -106,7 +108,8 @@ fn p99_threshold(report: &Report, request: &str) -> Option<f64> {
 
 fn rates(points: &[Point]) -> Vec<Series> {
     let requests = points.iter().flat_map(|point| point.per_second.keys());
-    // A hand-over is a DEL and an ADD, which have their own lines.
+    // Leave out hand-overs of static addresses. Each is a DEL plus an ADD, which already have their
+    // own lines.
     by_name(
         requests.filter(|request| *request != HAND_OVER),
         points,
@@ -117,7 +120,7 @@ fn rates(points: &[Point]) -> Vec<Series> {
 fn failures(points: &[Point]) -> Vec<Series> {
     let causes = points.iter().flat_map(|point| point.failed.keys());
     let series = by_name(causes, points, |point, cause| {
-        // The last interval can be very short.
+        // Divide by at least a quarter of a second, because the last interval can be very short.
         Some(
             point
                 .failed
@@ -145,7 +148,8 @@ fn percentiles(points: &[Point], request: &str) -> Vec<Series> {
     ]
 }
 
-/// Without the free addresses, which would flatten the others in a large subnet.
+/// Returns one series for each address state. Free addresses are left out, because in a large
+/// subnet they would dwarf the other states.
 fn states(points: &[Point]) -> Vec<Series> {
     let all = points
         .iter()

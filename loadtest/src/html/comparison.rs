@@ -1,4 +1,4 @@
-//! The key figures of a run, and how two runs differ.
+//! Renders the key figures of a run, and the differences between two runs.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::report::{
     ADD, ADD_INITIAL, ADD_STATIC, Forecast, HAND_OVER, Report, Round, TRANSACTION, used_percent,
 };
 
-/// Name, unit and value.
+/// The name, unit and value of one key figure of a run.
 type KeyFigure = (String, Unit, f64);
 
 pub(super) fn tiles(report: &Report) -> Html {
@@ -144,7 +144,7 @@ fn differences(first: &Report, second: &Report) -> Vec<[Html; 3]> {
         .collect()
 }
 
-/// The values under `path`, by dotted keys.
+/// Flattens a JSON value into pairs of a dotted key and a value. `path` is the prefix for the keys.
 fn settings(path: &str, value: &Value) -> Vec<(String, String)> {
     match value {
         Value::Null => Vec::new(),

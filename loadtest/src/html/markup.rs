@@ -1,4 +1,5 @@
-//! Builds HTML. Strings become markup only through [`text`], which escapes them.
+//! Builds HTML fragments. Untrusted strings become markup only through [`text`], which escapes
+//! them.
 
 use std::fmt;
 
@@ -13,13 +14,13 @@ pub(super) enum Unit {
     Milliseconds,
 }
 
-/// Safe in elements and in attributes with double quotes.
+/// Escapes a string, so that it is safe in element content and in double-quoted attributes.
 pub(super) fn text(text: impl AsRef<str>) -> Html {
     let text = text.as_ref().replace('&', "&amp;").replace('"', "&quot;");
     Html(text.replace('<', "&lt;").replace('>', "&gt;"))
 }
 
-/// For markup whose variable parts are numbers or [`Html`].
+/// Wraps markup without escaping it. Use this only if its variable parts are numbers or [`Html`].
 pub(super) fn trusted(markup: String) -> Html {
     Html(markup)
 }
@@ -37,7 +38,7 @@ pub(super) fn card(title: &str, run: Option<&str>, content: Html) -> Html {
     element("section", "", heading + content)
 }
 
-/// None if there are no rows.
+/// Renders a table with the given header, or returns `None` if there are no rows.
 pub(super) fn table<const N: usize>(
     head: [&str; N],
     rows: impl IntoIterator<Item = [Html; N]>,
@@ -61,7 +62,7 @@ pub(super) fn list(items: impl IntoIterator<Item = impl AsRef<str>>) -> Option<H
     (!items.0.is_empty()).then(|| element("ul", "", items))
 }
 
-/// Three significant digits, but all of the whole ones.
+/// Formats a number with three significant digits, but never drops digits before the decimal point.
 fn number(value: f64) -> String {
     if value != 0.0 && value < 100.0 {
         let decimals = (2.0 - value.log10().floor()).clamp(1.0, 6.0) as usize;
@@ -91,7 +92,7 @@ impl Unit {
         }
     }
 
-    /// A dash stands for no value.
+    /// Renders a value with its unit, or a dash if there is no value.
     pub(super) fn show(self, value: impl Into<Option<f64>>) -> Html {
         value
             .into()

@@ -1,4 +1,5 @@
-//! Draws charts as SVG; the only file that uses plotters. Names go into an HTML legend, so the SVG has only numbers.
+//! Draws charts as SVG. This is the only file that uses plotters. Series names go into an HTML
+//! legend, so the SVG contains only numbers.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,12 +11,14 @@ use serde_json::json;
 use super::charts::{Chart, Figure};
 use super::markup::{Html, Unit, element, text, trusted};
 
-/// Twice the size on the page, because plotters rounds to whole pixels.
+/// The size of a chart in pixels. It is twice the displayed size, because plotters rounds
+/// coordinates to whole pixels.
 const SIZE: (u32, u32) = (1200, 440);
 const LINE_WIDTH: u32 = 4;
 const GREY: RGBColor = RGBColor(128, 138, 152);
 const THRESHOLD: RGBColor = RGBColor(220, 60, 50);
-/// After Okabe and Ito's palette for colour-blind readers, as in the console.
+/// The colours of the series. They are based on Okabe and Ito's palette for colour-blind readers,
+/// as in Berth's web console.
 const COLOURS: [RGBColor; 8] = [
     RGBColor(30, 130, 200),
     RGBColor(230, 159, 0),
@@ -30,7 +33,7 @@ const COLOURS: [RGBColor; 8] = [
 type Canvas<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 type Drawn<T> = Result<T, DrawingAreaErrorKind<io::Error>>;
 
-/// A series at one time. Unless the chart is stacked, `bottom` is 0.
+/// The vertical extent of one series at one time. `bottom` is 0 unless the chart is stacked.
 #[derive(Clone, Copy)]
 struct Sample {
     at_seconds: f64,
@@ -38,7 +41,7 @@ struct Sample {
     top: f64,
 }
 
-/// What the charts of one figure share.
+/// The axis ranges and series names that all charts of one figure share.
 struct Scales<'a> {
     figure: &'a Figure,
     seconds: f64,
@@ -46,7 +49,7 @@ struct Scales<'a> {
     names: BTreeSet<&'a str>,
 }
 
-/// A chart for each run that has data.
+/// Draws one chart for each run. The entry is `None` for a run that has no data.
 pub(super) fn draw(figure: &Figure) -> io::Result<Vec<Option<Html>>> {
     let scales = Scales::new(figure);
     let drawn = figure.charts.iter().map(|chart| {
@@ -57,7 +60,7 @@ pub(super) fn draw(figure: &Figure) -> io::Result<Vec<Option<Html>>> {
     drawn.collect::<Drawn<_>>().map_err(io::Error::other)
 }
 
-/// By series and time.
+/// Returns the chart's samples, indexed by series and then by time.
 fn samples(chart: &Chart, is_stacked: bool) -> Vec<Vec<Option<Sample>>> {
     let mut heights = vec![0.0; chart.times_seconds.len()];
     let all = chart.series.iter().map(|series| {
@@ -89,7 +92,8 @@ impl<'a> Scales<'a> {
             .flatten()
             .map(|sample| sample.top)
             .fold(0.0, f64::max);
-        // A distant threshold would flatten the lines.
+        // Extend the axis only for thresholds up to three times the peak. A higher one would
+        // flatten the lines.
         let thresholds = charts()
             .filter_map(|chart| chart.p99_threshold)
             .filter(|limit| *limit <= 3.0 * peak);
@@ -123,7 +127,7 @@ impl<'a> Scales<'a> {
     fn html(&self, chart: &Chart) -> Drawn<Html> {
         let mut svg = String::new();
         let columns = self.svg(chart, &mut svg)?;
-        // report.js shows these under the pointer.
+        // Embed the values of each point in time, which report.js shows under the mouse pointer.
         let points = columns.iter().enumerate().map(|(at, x)| {
             let values = chart
                 .series
@@ -178,7 +182,7 @@ impl<'a> Scales<'a> {
         )
     }
 
-    /// Returns the x coordinate of each time.
+    /// Draws the chart into `svg`, and returns the x coordinate of each point in time.
     fn svg(&self, chart: &Chart, svg: &mut String) -> Drawn<Vec<i32>> {
         let area = SVGBackend::with_string(svg, SIZE).into_drawing_area();
         let mut canvas = ChartBuilder::on(&area)
@@ -188,7 +192,8 @@ impl<'a> Scales<'a> {
             .y_label_area_size(140)
             .build_cartesian_2d(0.0..self.seconds, 0.0..self.top)?;
         self.axes(&mut canvas)?;
-        // Backwards, so that an empty layer does not paint over the edge of the one below.
+        // Draw the series in reverse order, so that an empty layer does not paint over the edge of
+        // the layer below it.
         for (series, samples) in chart
             .series
             .iter()
@@ -249,7 +254,7 @@ impl<'a> Scales<'a> {
             let outline: Vec<_> = tops().chain(bottoms).collect();
             canvas.draw_series([Polygon::new(outline, colour.mix(0.35))])?;
         }
-        // A single sample has no line.
+        // Draw a dot for a single sample, which would otherwise be invisible.
         let dot = if stretch.len() == 1 { 6 } else { 0 };
         canvas.draw_series(
             LineSeries::new(tops(), colour.filled().stroke_width(LINE_WIDTH)).point_size(dot),

@@ -1,4 +1,5 @@
-//! The verdict and the tables of one run. A section is None if the run has nothing for it.
+//! Renders the result and the tables of one run. Each function returns `None` if the run has no
+//! content for that section.
 
 use super::charts::milliseconds;
 use super::markup::Unit::{Count, Milliseconds, PerSecond, Percent};
@@ -7,7 +8,8 @@ use crate::report::{Election, Report, Round, Tester};
 
 pub(super) fn verdict(report: &Report) -> Option<Html> {
     let (class, result) = match report.holds() {
-        // Releases without thresholds passed a run in which every request failed.
+        // Do not show a report without thresholds as passed. Releases without thresholds passed a
+        // run even if every request failed.
         true if report.thresholds.is_empty() => (
             "verdict warn",
             "NOT JUDGED: this report has no thresholds".to_owned(),

@@ -1,4 +1,5 @@
-//! The Kubernetes API; the only file that uses kube. Objects are plain JSON, because the typed ones take long to compile.
+//! A small client for the Kubernetes API. This is the only file that uses kube. Objects are plain
+//! JSON, because the typed API structs take long to compile.
 
 use std::error::Error as StdError;
 use std::path::PathBuf;
@@ -18,17 +19,19 @@ use tokio::time::timeout;
 
 use crate::Error;
 
+/// The timeout of each request to the API server.
 const DEADLINE: Duration = Duration::from_secs(30);
-/// Each call needs a connection of its own.
+/// The most concurrent API requests. Each of them needs its own connection.
 const CALLS_IN_FLIGHT: usize = 64;
-/// A watch is renewed this often, so that a dead connection is noticed.
+/// The server-side timeout of each watch. Restarting the watch this often detects a dead
+/// connection.
 const WATCH_SECONDS: u32 = 30;
 
 pub(super) const FORBIDDEN: u16 = 403;
 pub(super) const NOT_FOUND: u16 = 404;
 pub(super) const CONFLICT: u16 = 409;
 
-/// Names a cluster, as kubectl's flags do.
+/// Selects a Kubernetes cluster, in the same way as kubectl's `--kubeconfig` and `--context`.
 #[derive(Debug)]
 pub struct Connection {
     pub kubeconfig: Option<PathBuf>,
@@ -39,7 +42,7 @@ pub struct Connection {
 pub(super) struct Api {
     client: Client,
     calls: Rc<Semaphore>,
-    /// The server and the context, for messages.
+    /// The API server's URL and the kubeconfig context, for use in messages.
     pub(super) cluster: String,
 }
 
@@ -49,17 +52,17 @@ pub(super) struct List {
 }
 
 pub(super) struct Failure {
-    /// The HTTP status; None if there was no answer.
+    /// The HTTP status code, or `None` if the API server did not answer.
     pub(super) code: Option<u16>,
     pub(super) message: String,
 }
 
-/// Empty if the field is missing.
+/// Returns a JSON string's text, or an empty string for any other value.
 pub(super) fn string(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Empty if the field is missing.
+/// Iterates over a JSON array's elements. Any other value yields nothing.
 pub(super) fn items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
@@ -68,7 +71,7 @@ pub(super) fn name(object: &Value) -> &str {
     string(&object["metadata"]["name"])
 }
 
-/// Counts one HTTP status as success.
+/// Treats a failure with the HTTP status `code` as a success.
 pub(super) fn allow(code: u16, result: Result<Value, Failure>) -> Result<(), Failure> {
     match result {
         Err(failure) if failure.code != Some(code) => Err(failure),
@@ -79,7 +82,8 @@ pub(super) fn allow(code: u16, result: Result<Value, Failure>) -> Result<(), Fai
 // === impl Connection ===
 
 impl Connection {
-    /// Like kubectl, it skips missing files in KUBECONFIG.
+    /// Returns the kubeconfig files to load. Like kubectl, it skips entries of `KUBECONFIG` that do
+    /// not exist.
     fn files(&self) -> Vec<PathBuf> {
         if let Some(file) = &self.kubeconfig {
             return vec![file.clone()];
@@ -95,7 +99,8 @@ impl Connection {
         files
     }
 
-    /// With the words that say where it is from.
+    /// Loads the client configuration, and returns it with a description of its source for
+    /// messages.
     async fn config(&self) -> Result<(Config, String), Box<dyn StdError>> {
         let files = self.files();
         if files.is_empty() && self.context.is_none() {
@@ -156,7 +161,8 @@ impl Api {
         })
     }
 
-    /// A client whose calls do not wait behind this one's.
+    /// Returns a client with its own concurrency limit, so that its calls do not wait behind this
+    /// client's.
     pub(super) fn with_own_queue(&self) -> Self {
         Self {
             calls: Rc::new(Semaphore::new(CALLS_IN_FLIGHT)),
@@ -178,7 +184,8 @@ impl Api {
             .await
     }
 
-    /// The selectors may be empty.
+    /// Lists the objects at `path` that match the label and field selectors. Either selector may be
+    /// empty.
     pub(super) async fn list(
         &self,
         path: &str,
@@ -234,7 +241,8 @@ impl Api {
         .await
     }
 
-    /// Reports each object that changes after `version`, and whether it was deleted. Returns the version to go on from.
+    /// Watches the objects at `path` from `version`, and calls `changed` with each changed object
+    /// and whether it was deleted. Returns the resource version from which to continue.
     pub(super) async fn watch(
         &self,
         path: &str,
@@ -284,7 +292,8 @@ impl<E: StdError + 'static> From<E> for Failure {
                 message: status.message.clone(),
             };
         }
-        // The outer errors only name the client's layers.
+        // Report only the innermost error, because the outer ones just name the layers of the HTTP
+        // client.
         while let Some(source) = cause.source() {
             cause = source;
         }

@@ -1,4 +1,4 @@
-//! Creates and deletes real pods, and waits for what one watch says of them.
+//! Creates and deletes real pods, and tracks their progress through a single watch.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,9 +15,12 @@ use super::tracker::{State, Tracker};
 use crate::Error;
 use crate::churn::{Driver, Pod};
 
+/// The pause before a failed watch of the pods is restarted.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// The timeout for fetching a pod's warning events after the pod has timed out.
 const EVENTS_WITHIN: Duration = Duration::from_secs(5);
 
+/// A [`Driver`] that runs the scenario's pods in a real Kubernetes cluster.
 pub(super) struct PodDriver {
     api: Api,
     pods_path: String,
@@ -26,7 +29,8 @@ pub(super) struct PodDriver {
     image: String,
     timeout: Duration,
     tracker: Tracker,
-    /// The first message of each problem. The events that have them are deleted with the namespace.
+    /// Maps each kind of problem to its first message. The messages are kept for the report,
+    /// because the events that contain them are deleted with the namespace.
     examples: RefCell<BTreeMap<String, String>>,
 }
 
@@ -44,7 +48,7 @@ impl PodDriver {
         }
     }
 
-    /// Fails if the cluster would not admit the pods.
+    /// Creates a pod in a dry run, and returns an error if the cluster would not admit it.
     pub(super) async fn check(&self) -> Result<(), Error> {
         let admitted = self
             .api
@@ -53,13 +57,15 @@ impl PodDriver {
         admitted.map(drop).map_err(self.api.cannot("create a pod"))
     }
 
-    /// Must run beside the load. It ends only if the user may not watch pods.
+    /// Watches the run's pods, and must run concurrently with the load. It returns only if the user
+    /// is not allowed to watch pods.
     pub(super) async fn follow(&self) -> Error {
         let api = self.api.with_own_queue();
         let mut refusals = 0;
         loop {
             let Err(failure) = self.list_and_watch(&api).await;
-            // An API server that is starting refuses everybody for a moment.
+            // Give up only after ten refusals in a row, because an API server that is starting
+            // briefly refuses all requests.
             refusals = if failure.code == Some(FORBIDDEN) {
                 refusals + 1
             } else {
@@ -99,7 +105,8 @@ impl PodDriver {
 
     fn observe(&self, pod: &Value, is_deleted: bool) {
         self.tracker.observe(pod, is_deleted);
-        // A pod with a bad image still gets its address, but the kubelet reports it later.
+        // Add a note if a container cannot run. A pod with a bad image still gets its address, but
+        // the kubelet reports the address later.
         for container in items(&pod["status"]["containerStatuses"]) {
             let waiting = &container["state"]["waiting"];
             let reason = string(&waiting["reason"]);
@@ -116,9 +123,11 @@ impl PodDriver {
         json!({
             "metadata": {"name": name, "labels": {MANAGED_BY: MANAGER}},
             "spec": {
-                // The scheduler could preempt others' pods for this one.
+                // Bypass the scheduler, which could preempt other users' pods to make room for this
+                // one.
                 "nodeName": self.nodes[node],
-                // With 0, the object would go before the node has released the address.
+                // With a grace period of 0, the pod object would disappear before the node has
+                // released the address.
                 "terminationGracePeriodSeconds": 1,
                 "automountServiceAccountToken": false,
                 "enableServiceLinks": false,
@@ -139,7 +148,8 @@ impl PodDriver {
             .api
             .create(&self.pods_path, &self.manifest(name, node))
             .await;
-        // The client repeats calls that the server was too busy for.
+        // Accept a conflict. The client retries calls that the API server was too busy for, so the
+        // pod may already exist.
         allow(CONFLICT, created).map_err(|failure| self.cause(&failure))?;
         self.tracker.confirm(name);
         let settled = state.wait_for(|state| *state != State::Waiting).await;
@@ -165,7 +175,8 @@ impl PodDriver {
         Ok(())
     }
 
-    /// A timeout's cause names the pod's last warning, which has the network plugin's error.
+    /// Runs `work` with the pod timeout. After a timeout, the error includes the reason of the
+    /// pod's last warning event, whose message has the network plugin's error.
     async fn in_time(
         &self,
         name: &str,

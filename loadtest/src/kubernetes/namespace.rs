@@ -1,4 +1,4 @@
-//! A run's namespace, which holds all that the run makes.
+//! Manages a run's namespace, which contains all objects that the run creates.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -15,11 +15,16 @@ use crate::cluster::names;
 const NAMESPACES: &str = "/api/v1/namespaces";
 pub(super) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(super) const MANAGER: &str = "berth-loadtest";
-/// An annotation that a run keeps changing. `clean` looks for a change, so no clocks need to agree.
+/// The namespace annotation that a live run keeps changing. `clean` only checks whether it changes,
+/// so the clocks do not need to agree.
 const HEARTBEAT: &str = "berth-loadtest/heartbeat";
+/// How often a run changes its namespace's heartbeat annotation.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
+/// How long a namespace's heartbeat must stay unchanged before its run counts as ended.
 const ENDED_AFTER: Duration = Duration::from_secs(15);
+/// The longest time to wait for a deleted namespace to disappear.
 const REMOVED_WITHIN: Duration = Duration::from_secs(300);
+/// How often to check whether a deleted namespace is gone.
 const POLL_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) struct Namespace {
@@ -27,7 +32,7 @@ pub(super) struct Namespace {
     pub(super) name: String,
 }
 
-/// The namespaces of load tests, and whether each is in use.
+/// Returns the namespaces that load tests have created, each with whether its run is still active.
 pub(super) async fn find(api: &Api) -> Result<Vec<(Namespace, bool)>, Error> {
     let list = async || {
         let list = api.list(NAMESPACES, MANAGED_BY, "").await;
@@ -49,7 +54,8 @@ pub(super) async fn find(api: &Api) -> Result<Vec<(Namespace, bool)>, Error> {
     Ok(found.collect())
 }
 
-/// Of the namespaces that have both the name and the label of a load test.
+/// Maps each load test namespace to its heartbeat annotation. A namespace counts only if it has
+/// both the name prefix and the label of a load test.
 pub(super) fn heartbeats(namespaces: &[Value]) -> BTreeMap<String, Value> {
     let ours = namespaces.iter().filter(|one| {
         names::is_temporary(name(one)) && one["metadata"]["labels"][MANAGED_BY] == MANAGER
@@ -88,7 +94,8 @@ impl Namespace {
         }
     }
 
-    /// Pods are refused until the service account exists, and its controller may be slow.
+    /// Writes the first heartbeat, and creates the default ServiceAccount. Pods are rejected until
+    /// that account exists, and Kubernetes may be slow to create it.
     pub(super) async fn prepare(&self) -> Result<(), Error> {
         self.beat()
             .await
@@ -108,10 +115,12 @@ impl Namespace {
         }
     }
 
-    /// Returns when it is gone, and with it the pods and their addresses.
+    /// Deletes the namespace, and returns once it is gone. Its pods have then released their
+    /// addresses.
     pub(super) async fn remove(&self) -> Result<(), Error> {
         note(&format!("Removing the namespace {}", self.name));
-        // Only for speed: the namespace controller waits 5 s before it deletes them.
+        // Delete the pods directly to save time, because the namespace controller waits 5 s before
+        // it deletes them.
         drop(self.api.delete_all(&self.path("pods")).await);
         let deadline = Instant::now() + REMOVED_WITHIN;
         loop {

@@ -1,4 +1,5 @@
-//! Fits a scenario to real nodes, and names every key that cannot apply as it is written.
+//! Adapts a scenario to a cluster's real nodes, and adds a note for every setting that cannot be
+//! applied as written.
 
 use std::mem::take;
 
@@ -8,16 +9,17 @@ use super::api::{items, name, string};
 use crate::churn::initial_pods;
 use crate::scenario::{Amount, Churn};
 
+/// The most node names to list in the plan that the user confirms.
 const NODES_SHOWN: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Plan {
-    /// As it is played.
+    /// The scenario after it was adapted to the real nodes.
     pub(super) churn: Churn,
     pub(super) nodes: Vec<String>,
     pub(super) image: String,
     pub(super) notes: Vec<String>,
-    /// How many pods the nodes take, including those that they have.
+    /// The total number of pods that the nodes allow, including those that already run there.
     capacity: u64,
 }
 
@@ -91,7 +93,8 @@ fn is_usable(node: &Value) -> bool {
         && items(&spec["taints"]).all(|taint| taint["effect"] == "PreferNoSchedule")
 }
 
-/// Kubernetes writes 1000 as "1k".
+/// Returns the number of pods that the node allows. Kubernetes writes 1000 as "1k", so such
+/// suffixes are expanded.
 fn pod_limit(node: &Value) -> u64 {
     let quantity = string(&node["status"]["allocatable"]["pods"]);
     quantity
@@ -101,7 +104,8 @@ fn pod_limit(node: &Value) -> u64 {
         .unwrap_or(0)
 }
 
-/// The sandbox's image needs no pull, which would count as waiting for an address.
+/// Returns a pause image that all the nodes already have. It needs no pull, whose time would be
+/// counted as waiting for an address.
 fn pause_image<'a>(nodes: &[&'a Value]) -> Option<&'a str> {
     let images = |node: &'a Value| {
         items(&node["status"]["images"])

@@ -1,4 +1,5 @@
-//! What the API server last said of each pod of the run. No name is used twice.
+//! Tracks the last state that the API server reported for each of the run's pods. Pod names are
+//! never reused within a run.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -10,12 +11,12 @@ use super::api::{name, string};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) enum State {
-    /// It may not exist yet.
+    /// The pod's creation was requested, but the pod may not exist yet.
     #[default]
     Requested,
     Waiting,
     HasAddress,
-    /// With the kubelet's reason.
+    /// The pod has failed, with the reason that the kubelet gave.
     Failed(String),
     Gone,
 }
@@ -24,7 +25,8 @@ pub(super) enum State {
 pub(super) struct Tracker(RefCell<HashMap<String, watch::Sender<State>>>);
 
 impl Tracker {
-    /// Call this before the pod is created, so that no event is missed.
+    /// Returns a receiver for the pod's state. Call this before creating the pod, so that no event
+    /// is missed.
     pub(super) fn subscribe(&self, pod: &str) -> watch::Receiver<State> {
         self.0
             .borrow_mut()
@@ -37,7 +39,8 @@ impl Tracker {
         self.0.borrow_mut().remove(pod);
     }
 
-    /// An answer has shown that the pod was created. The watch may be ahead of it.
+    /// Records that an API response has shown that the pod exists. A later state that the watch has
+    /// already delivered is kept.
     pub(super) fn confirm(&self, pod: &str) {
         let is_requested = *self.subscribe(pod).borrow() == State::Requested;
         if is_requested {
@@ -64,7 +67,8 @@ impl Tracker {
         self.set(name(pod), state);
     }
 
-    /// The pods that are gone if a list that begins now lacks them.
+    /// Returns the pods that are known to have been created. If a list that starts now lacks one of
+    /// them, that pod was deleted.
     pub(super) fn created(&self) -> HashSet<String> {
         let pods = self.0.borrow();
         let created = pods

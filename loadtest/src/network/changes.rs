@@ -1,4 +1,4 @@
-//! ADDs and DELs at a steady rate, and when each had reached every node.
+//! Sends ADDs and DELs at a steady rate, and measures when each change has reached every node.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -12,23 +12,26 @@ use crate::recorder::{Latency, Recorder};
 use crate::setup::Prepared;
 use crate::target::{Target, request};
 
+/// The number of ADDs and DELs per second whose propagation is measured.
 pub(super) const PER_SECOND: u32 = 100;
 
-/// A revision, and when it was answered or received.
+/// A ledger revision, and the time at which a call was answered with it or a node received it.
 pub(super) type Moment = (u64, Instant);
 
-/// In turn a new pod and the end of the oldest, so that their number stays.
+/// A load target that alternately adds a new pod and deletes the oldest one, so that the number of
+/// pods stays constant.
 #[derive(Clone)]
 pub(super) struct Changes {
     prepared: Arc<Prepared>,
-    /// Each node's, in the order of `prepared`; not the ones on which they watch.
+    /// One client per node for its ADDs and DELs, in the order of `prepared.nodes`. The nodes'
+    /// watches use other clients.
     clients: Rc<[Client]>,
     pods: u64,
     answers: Rc<RefCell<Vec<Moment>>>,
 }
 
 impl Changes {
-    /// The pods numbered below `pods` are bound.
+    /// Creates the load. The pods with numbers below `pods` must already have addresses.
     pub fn new(prepared: Arc<Prepared>, clients: Vec<Client>, pods: u64) -> Self {
         Self {
             prepared,
@@ -38,7 +41,8 @@ impl Changes {
         }
     }
 
-    /// `arrivals` has each node's synced updates, in order.
+    /// Returns how long the changes took to reach all nodes. `arrivals` lists, for each node, the
+    /// revisions that it received and when, in order.
     pub fn reached_all(&self, arrivals: &[Vec<Moment>]) -> Latency {
         reached_all(&self.answers.borrow(), arrivals)
     }
@@ -72,7 +76,8 @@ impl Target for Changes {
     }
 }
 
-/// A node may have a change before its caller has the answer; that counts as no time.
+/// Computes the time from each answer until the last node had received that revision. If all nodes
+/// had it before the answer arrived, the time counts as zero.
 fn reached_all(answers: &[Moment], arrivals: &[Vec<Moment>]) -> Latency {
     let mut recorder = Recorder::new();
     for (revision, answered) in answers {

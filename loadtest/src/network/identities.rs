@@ -1,4 +1,5 @@
-//! A certificate for each simulated node, because a node may watch only as itself.
+//! Issues a certificate for each simulated node, because a node may only watch under its own
+//! identity.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,18 +9,18 @@ use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 
 use crate::Error;
 
-/// The authority that the servers trust.
+/// The files of the CA that the servers trust.
 #[derive(Clone, Debug)]
 pub struct Authority {
-    /// Its certificate, PEM.
+    /// The path of the CA's certificate, in PEM format.
     pub certificate: PathBuf,
-    /// Its key, PEM.
+    /// The path of the CA's private key, in PEM format.
     pub key: PathBuf,
-    /// An existing folder for the certificates that it signs.
+    /// An existing folder to which the issued certificates and keys are written.
     pub folder: PathBuf,
 }
 
-/// Without an authority everybody calls in clear text.
+/// Issues client certificates from a CA. Without a CA, all clients connect without TLS.
 pub(super) struct Identities(Option<(Authority, Issuer<'static, KeyPair>)>);
 
 impl Identities {
@@ -39,7 +40,8 @@ impl Identities {
         ))))
     }
 
-    /// For a client with this role and name.
+    /// Returns the connection options for a client with this role and name. If there is a CA, it
+    /// issues a certificate for the client.
     pub fn options(&self, endpoints: &[String], role: &str, name: &str) -> Result<Options, Error> {
         let mut options = Options::endpoints(endpoints);
         let Some((files, issuer)) = &self.0 else {

@@ -1,4 +1,5 @@
-//! Simulated nodes: each reports an endpoint, and watches on a connection of its own.
+//! Simulates nodes that each report a tunnel endpoint and watch the network state on their own
+//! connection.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,35 +20,43 @@ use super::identities::Identities;
 use crate::Error;
 use crate::setup::{self, Prepared};
 
-/// 198.18.0.0/15 is reserved for benchmarks. Nothing is sent there.
+/// The tunnel address of the first simulated node. It is in 198.18.0.0/15, which is reserved for
+/// benchmarks, and no traffic is sent to it.
 const FIRST_ENDPOINT: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 const VXLAN_PORT: u32 = 4789;
-/// Nodes that connect, or read a snapshot, at the same time. It bounds this process's memory.
+/// The most nodes that connect or read their snapshot at the same time. This limits the load
+/// tester's memory use.
 const TOGETHER: usize = 64;
-/// Longer than a heartbeat of the stream, and than all snapshots of a run that goes well.
+/// The timeout for the simulated nodes' calls, and for all nodes to receive a revision. It is
+/// longer than the stream's heartbeat interval, and than all snapshots take in a healthy run.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// How often to check whether all nodes have received a revision.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// A node's name, and a client that has no connection yet.
+/// A simulated node's name, and a client for its watch that has not connected yet.
 pub(super) type Node = (String, Client);
 
-/// The nodes' streams, read on a thread of their own until this is dropped.
+/// The simulated nodes' watch streams. They are read on a separate thread until this value is
+/// dropped.
 pub(super) struct Watchers {
     seen: Arc<Mutex<Seen>>,
     _alive: oneshot::Sender<()>,
 }
 
+/// The updates that the simulated nodes have received on their watches.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// Each node's synced updates.
+    /// For each node, the revisions up to which it was in sync, each with its time of arrival.
     pub arrivals: Vec<Vec<Moment>>,
-    /// How many addresses the first node knows; it alone applies the locations.
+    /// The number of pod addresses that the first node has received. Only that node decodes the
+    /// addresses in the updates.
     pub located: Option<u64>,
     pub resumed: u64,
     failure: Option<Error>,
 }
 
-/// The first fields of a `NetworkUpdate`. Thousands of nodes share this machine with the servers, so they skip the rest.
+/// The first fields of a `NetworkUpdate`. Thousands of simulated nodes share this machine with the
+/// servers, so they save CPU time by decoding only these.
 #[derive(Message)]
 struct Head {
     #[prost(string, tag = "1")]
@@ -58,7 +67,8 @@ struct Head {
     synced: bool,
 }
 
-/// Lets every node report its endpoint. Returns a client of each for ADD and DEL, and another for its watch, as an agent has.
+/// Makes every simulated node report its tunnel endpoint. Returns two clients per node, as an agent
+/// has: one for ADD and DEL, and one for its watch.
 pub(super) async fn join(
     prepared: &Prepared,
     identities: &Identities,
@@ -68,7 +78,8 @@ pub(super) async fn join(
             identities.options(std::slice::from_ref(&prepared.leader), "node", &node.name)?;
         let client = || Client::new(options.clone()).map(|client| client.within(PATIENCE));
         let joined = async {
-            // This connection is closed again, so that only the watches are open while ADDs are counted.
+            // Use a temporary connection for this, so that only the watches' connections are open
+            // while the ADDs are measured.
             report_endpoint(&client()?, &node.name, number).await?;
             Ok((client()?, (node.name.clone(), client()?)))
         };
@@ -108,7 +119,7 @@ async fn report_endpoint(
 }
 
 impl Watchers {
-    /// Returns when every node has its snapshot.
+    /// Starts a watch for each node, and returns once every node has received its snapshot.
     pub async fn start(nodes: Vec<Node>) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -138,7 +149,7 @@ impl Watchers {
         Ok(watchers)
     }
 
-    /// What the nodes have seen, once all have this revision.
+    /// Waits until all nodes have received `revision`, and returns what they have received.
     pub async fn until(self, revision: u64) -> Result<Seen, Error> {
         self.wait_for(revision).await?;
         let seen = lock(&self.seen);
@@ -179,7 +190,8 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Watches and resumes, until no server gives a stream.
+/// Runs one node's watch, and resumes it whenever the stream ends. Returns only when a new stream
+/// cannot be opened.
 async fn watch(
     (node, client): &Node,
     place: usize,
