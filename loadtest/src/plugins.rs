@@ -1,5 +1,6 @@
-//! CNI plugins as whole processes: from `exec` to exit, as a container runtime feels them, with more and more addresses in
-//! use. Berth's beside the one that keeps its addresses in files, in turns.
+//! Measures CNI plugins as whole processes, from `exec` to exit, as a container runtime runs them.
+//! It alternates between berth-cni and the file-based `host-local` plugin, with more and more
+//! addresses in use.
 
 mod call;
 mod host_local;
@@ -21,27 +22,29 @@ use host_local::HostLocal;
 use pool::Pool;
 use series::Series;
 
-/// What is measured, and how long.
+/// The settings of the CNI plugin benchmark.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The program `berth-cni`.
+    /// The path of the `berth-cni` binary.
     pub berth_cni: PathBuf,
     pub cluster: Cluster,
-    /// The program `host-local`. One that is not there is named in the report.
+    /// The path of the `host-local` binary. If it does not exist, it is skipped with a note in the
+    /// report.
     pub host_local: PathBuf,
-    /// Where `host-local` keeps its files; a folder of ours is made in it and removed.
+    /// The directory in which a temporary folder for `host-local`'s files is created.
     pub data: PathBuf,
-    /// Addresses in use, ascending.
+    /// The numbers of addresses in use at which to measure, in ascending order.
     pub levels: Vec<Level>,
-    /// Turns of each plugin at each level.
+    /// The number of rounds that each plugin runs at each level.
     pub rounds: u32,
-    /// ADDs in a turn, and as many DELs, unless the time is up before.
+    /// The number of ADDs per round, each with a DEL. A round sends fewer if it reaches its time
+    /// limit.
     pub calls: u32,
-    /// For the ADDs of a turn.
+    /// The time limit for the ADDs of one round.
     pub seconds: u32,
 }
 
-/// Runs it, on this thread. `said` is told of each level as it ends.
+/// Runs the benchmark on this thread. `said` is called with a summary line after each level.
 pub fn measure(plan: &Plan, said: impl Fn(&str)) -> Result<Plugins, Error> {
     plan.cluster.run(measured(plan, said))
 }

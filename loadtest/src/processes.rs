@@ -1,4 +1,4 @@
-//! What processes cost: CPU time and memory, from /proc.
+//! Reads the CPU time and memory use of processes from /proc.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,34 +7,34 @@ use serde::{Deserialize, Serialize};
 
 use crate::Error;
 
-/// A process to watch.
+/// A process whose CPU time and memory are included in the report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
-    /// As the report calls it.
+    /// The name under which the process appears in the report.
     pub name: String,
-    /// Its process id.
     pub id: u32,
 }
 
-/// What a process cost in a round.
+/// The CPU time and memory that one process used during a round.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Cost {
-    /// As it was named.
+    /// The name that the process was given, for example with `--watch`.
     pub name: String,
-    /// CPU time in the round, user and system.
+    /// The CPU time during the round, in user and system mode together.
     pub cpu_seconds: f64,
-    /// The same by the name of the threads, without their numbers. Threads that have ended are missing.
+    /// The CPU time for each thread name, with trailing numbers removed from the names. Threads
+    /// that have exited are not included.
     #[serde(default)]
     pub cpu_seconds_by_thread: BTreeMap<String, f64>,
-    /// Of one core.
+    /// The CPU use as a percentage of one core.
     pub cpu_percent: f64,
-    /// At the end of the round.
+    /// The resident memory at the end of the round.
     pub resident_bytes: u64,
-    /// The most it ever had.
+    /// The peak resident memory since the process started.
     pub resident_peak_bytes: u64,
 }
 
-/// CPU time at one moment.
+/// The CPU times of the watched processes at one moment.
 pub(crate) struct Sample {
     ticks: Vec<u64>,
     threads: Vec<BTreeMap<String, u64>>,
@@ -43,7 +43,7 @@ pub(crate) struct Sample {
 // === impl Watched ===
 
 impl Watched {
-    /// "NAME=ID"
+    /// Parses a command-line value of the form `NAME=PROCESS_ID`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (name, id) = text.split_once('=').ok_or("expected NAME=PROCESS_ID")?;
         let id = id
@@ -53,13 +53,13 @@ impl Watched {
         Ok(Self { name, id })
     }
 
-    /// The load tester itself.
+    /// Returns the load tester's own process.
     pub fn ourselves() -> Self {
         let (name, id) = ("client".to_owned(), std::process::id());
         Self { name, id }
     }
 
-    /// The most that was ever resident since its program began.
+    /// Returns the process's peak resident memory since its last `exec`.
     pub(crate) fn peak_bytes(&self) -> std::io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id))?;
         Ok(kilobytes(&status, "VmHWM:") * 1024)
@@ -89,7 +89,9 @@ impl Watched {
         all
     }
 
-    /// utime + stime (proc(5)); the name before them may hold spaces, but ends with the last parenthesis.
+    /// Returns utime + stime, in clock ticks, from a stat file as described in proc(5). The fields
+    /// are counted from the last parenthesis, because the command name before it may contain
+    /// spaces.
     fn ticks(&self, file: &str) -> Result<u64, Error> {
         let stat = self.read(file)?;
         let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -110,7 +112,8 @@ impl Sample {
         Ok(Self { ticks, threads })
     }
 
-    /// What was spent since.
+    /// Returns each process's CPU time since this sample was taken, and its current memory.
+    /// `seconds` is the time that has passed.
     pub(crate) fn costs(self, watched: &[Watched], seconds: f64) -> Result<Vec<Cost>, Error> {
         let per_second = rustix::param::clock_ticks_per_second() as f64;
         let before = self.ticks.into_iter().zip(&self.threads);

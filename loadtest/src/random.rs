@@ -1,4 +1,4 @@
-//! Random numbers that a seed repeats: SplitMix64 (Steele, Lea, Flood 2014).
+//! A seeded, reproducible random number generator: SplitMix64 (Steele, Lea, Flood 2014).
 
 use std::time::Duration;
 
@@ -19,23 +19,25 @@ impl Random {
         mix(self.state)
     }
 
-    /// 0 to `below` - 1; `below` is at least 1.
+    /// Returns a number from 0 to `below` - 1. `below` must be at least 1.
     pub(crate) fn below(&mut self, below: usize) -> usize {
         (self.number() % below as u64) as usize
     }
 
-    /// Above 0, up to 1.
+    /// Returns a uniformly distributed number that is greater than 0 and at most 1.
     pub(crate) fn share(&mut self) -> f64 {
         ((self.number() >> 11) + 1) as f64 / (1_u64 << 53) as f64
     }
 
-    /// Exponentially distributed: between arrivals of a Poisson process, and how long a pod lives.
+    /// Returns an exponentially distributed duration with the given mean. It is used for the gaps
+    /// between Poisson arrivals, and for pod lifetimes.
     pub(crate) fn exponential(&mut self, mean: Duration) -> Duration {
         mean.mul_f64(-self.share().ln())
     }
 }
 
-/// One to one, and looks random: numbers become ids of a fixed length that do not collide.
+/// Scrambles a number with a bijection whose output looks random. Distinct numbers therefore become
+/// fixed-length ids that never collide.
 pub(crate) fn mix(number: u64) -> u64 {
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

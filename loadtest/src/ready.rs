@@ -1,4 +1,5 @@
-//! When a server that was just started serves: its health, asked again and again from before it listens.
+//! Measures when a server that was just started begins to serve. It polls the server's health
+//! check, starting before the server listens.
 
 use std::time::Duration;
 
@@ -13,25 +14,29 @@ use tonic_health::pb::health_client::HealthClient;
 use crate::setup::failed;
 use crate::{Cluster, Error};
 
-/// An ADD is answered once this serves.
+/// The gRPC service whose health is checked. Once it is serving, the server answers ADDs.
 const SERVICE: &str = "berth.v1.Allocator";
-/// The error of what is measured.
+/// The pause between two health checks. It limits the resolution of the measurement.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
-/// A server that listens and is not ready yet may let a connection wait.
+/// The timeout of one health check. A server that is listening but not ready yet may leave a
+/// connection waiting.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What a server is that serves.
+/// The time at which a server started serving, and the state that it had restored.
 #[derive(Clone, Debug, Serialize)]
 pub struct Ready {
-    /// On CLOCK_MONOTONIC, which all processes of a machine share.
+    /// The time of the first successful health check. It is on CLOCK_MONOTONIC, which all processes
+    /// on a machine share.
     pub serving_at_ns: u64,
-    /// Addresses bound, over all vSwitches: what was brought back.
+    /// The number of addresses bound to pods in all vSwitches, which shows how much state the
+    /// server restored.
     pub bound: u64,
-    /// At which that was so.
+    /// The ledger revision at which `bound` was counted.
     pub revision: u64,
 }
 
-/// Waits until the health of one endpoint says SERVING for [`SERVICE`], then counts.
+/// Waits until one of the endpoints reports [`SERVICE`] as serving, and then counts the addresses
+/// that are bound to pods.
 pub fn ready(cluster: &Cluster, within: Duration) -> Result<Ready, Error> {
     cluster.run(async {
         let client = cluster.client()?;
@@ -91,6 +96,6 @@ async fn bound(client: &Client) -> Result<(u64, u64), Error> {
 
 pub(crate) fn now_ns() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
-    // The monotonic clock starts at 0 with the machine.
+    // The monotonic clock starts at 0 when the machine boots, so the value is never negative.
     (now.tv_sec as u64) * 1_000_000_000 + now.tv_nsec as u64
 }

@@ -1,4 +1,4 @@
-//! How long things took.
+//! Records the latencies and failures of requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,30 +6,31 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Beyond an hour everything is the same.
+/// The highest latency that the histogram can store, which is one hour. Longer ones are recorded as
+/// this value.
 const LONGEST_US: u64 = 3_600_000_000;
 
-/// Latencies and failures of one kind of request.
+/// Records the latencies and failures of one kind of request.
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
     histogram: Histogram<u64>,
     failures: BTreeMap<String, u64>,
 }
 
-/// Quantiles in microseconds.
+/// The latency quantiles of successful requests, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 pub struct Latency {
-    /// Answered with success.
+    /// The number of successful requests.
     pub count: u64,
-    /// Half were faster.
+    /// The median latency.
     pub p50_us: u64,
-    /// 90 of 100 were faster.
+    /// The 90th percentile of the latency.
     pub p90_us: u64,
-    /// 99 of 100 were faster.
+    /// The 99th percentile of the latency.
     pub p99_us: u64,
-    /// 999 of 1,000 were faster.
+    /// The 99.9th percentile of the latency.
     pub p999_us: u64,
-    /// The slowest.
+    /// The highest latency.
     pub max_us: u64,
 }
 
@@ -43,7 +44,7 @@ impl Default for Recorder {
 
 impl Recorder {
     pub(crate) fn new() -> Self {
-        // Three digits from 1 us to an hour: about 190 KB.
+        // A histogram with three significant digits from 1 µs to an hour takes about 190 KB.
         let histogram = Histogram::new_with_bounds(1, LONGEST_US, 3);
         Self {
             histogram: histogram.expect("good bounds"), // constants
@@ -72,7 +73,8 @@ impl Recorder {
         }
     }
 
-    /// By "REQUEST: cause", as reports have them.
+    /// Returns the number of failures for each cause. The keys have the form "REQUEST: cause", as
+    /// in the reports.
     pub(crate) fn failures_of(&self, request: &str) -> BTreeMap<String, u64> {
         let failures = self.failures.iter();
         failures

@@ -1,4 +1,4 @@
-//! What a run showed: one document for programs, one table for people.
+//! Defines the report of a run, which is written as JSON for programs and as a table for people.
 
 mod correctness;
 pub(crate) mod elections;
@@ -29,7 +29,7 @@ pub use thresholds::Verdict;
 pub use timeline::{Point, Tester};
 pub use trial::Trial;
 
-// The names of requests in a report.
+// The names under which the kinds of requests appear in a report.
 pub(crate) const ADD: &str = "ADD";
 pub(crate) const ADD_INITIAL: &str = "ADD initial";
 pub(crate) const ADD_STATIC: &str = "ADD static";
@@ -37,79 +37,86 @@ pub(crate) const DEL: &str = "DEL";
 pub(crate) const HAND_OVER: &str = "hand-over";
 pub(crate) const NODE: &str = "node";
 pub(crate) const TRANSACTION: &str = "txn";
-/// Why a pod fails that cannot be scheduled.
+/// The failure cause of a pod that fits on no node.
 pub(crate) const NO_ROOM: &str = "no node has room";
 
-/// Everything about one run.
+/// The complete results of one run.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Report {
-    /// "berth", "etcd" or "kubernetes".
+    /// The system under test: "berth", "etcd" or "kubernetes".
     pub system: String,
-    /// As the system itself says.
+    /// The version that the system under test reports.
     pub version: String,
-    /// Replicas or members.
+    /// The number of Berth servers or etcd members.
     pub replicas: usize,
     pub request: String,
-    /// Of one request's message, without HTTP/2's own.
+    /// The encoded size of one request message, without HTTP/2 overhead.
     pub payload_bytes: usize,
-    /// The scenario's kind and seed are the story.
+    /// The scenario that was run. Its kind, settings and seed determine the sequence of requests.
     pub scenario: Scenario,
-    /// In the order in which they ran.
+    /// The measured rounds, in the order in which they ran.
     pub rounds: Vec<Round>,
-    /// None for a system whose answers are not addresses.
+    /// The results of checking the assigned addresses. `None` if the system's answers were not
+    /// checked, as with etcd.
     pub correctness: Option<Correctness>,
-    /// Whether the run was complete and correct, and met its thresholds. Reports of older releases lack this and what follows.
+    /// True if the run was complete and correct, and met its thresholds. Reports from older
+    /// releases lack this field and all following ones.
     #[serde(default)]
     pub passed: bool,
-    /// A signal ended the run early, and the report covers what had been answered.
+    /// True if a signal ended the run early. The report then covers the requests that had been
+    /// answered.
     #[serde(default)]
     pub interrupted: bool,
-    /// When the timeline begins, in RFC 3339.
+    /// The time at which the timeline begins, in RFC 3339 format.
     pub started_at: Option<String>,
-    /// The cluster and its endpoints.
+    /// A description of the tested cluster and its endpoints.
     pub target: Option<String>,
     #[serde(default)]
     pub elections: Vec<Election>,
     #[serde(default)]
     pub thresholds: Vec<Verdict>,
-    /// What gave way first, if a threshold was missed. After a search: in the lowest trial that failed.
+    /// The resource that limited the run, if it missed a threshold. After a search, this describes
+    /// the failed trial with the lowest load.
     pub limit: Option<Limit>,
-    /// Only churn with simulated pods has a forecast.
+    /// The estimated peak use of the subnets. Only churn scenarios with simulated pods have a
+    /// forecast.
     pub forecast: Option<Forecast>,
     pub tester: Option<Tester>,
-    /// What a reader must know to interpret the result.
+    /// Remarks that a reader needs in order to interpret the result.
     #[serde(default)]
     pub notes: Vec<String>,
-    /// The trials of a search, in the order in which they ran.
+    /// If this report comes from `search`, its trials in the order in which they ran.
     #[serde(default)]
     pub search: Vec<Trial>,
     #[serde(default)]
     pub timeline: Vec<Point>,
 }
 
-/// One measured stretch.
+/// The results of one measured period with a constant kind of load.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Round {
-    /// "closed loop", "open loop", "churn".
+    /// The kind of load: "closed loop", "open loop" or "churn".
     pub mode: String,
-    /// Closed loop.
+    /// The number of concurrent requests. Set only for a closed loop.
     pub in_flight: Option<u32>,
-    /// Open loop: as asked for.
+    /// The requested arrival rate. Set only for an open loop.
     pub offered_per_second: Option<u32>,
-    /// Measured.
+    /// The measured length of the round.
     pub seconds: f64,
-    /// Successes per second.
+    /// The number of successful requests per second.
     pub per_second: f64,
-    /// By request: "ADD", "ADD initial", "ADD static", "DEL", "hand-over", "node", "txn".
+    /// The latency of each kind of request: "ADD", "ADD initial", "ADD static", "DEL", "hand-over",
+    /// "node" or "txn".
     pub latency: BTreeMap<String, Latency>,
-    /// By request and reason: how many failed.
+    /// The number of failures, keyed by "REQUEST: cause".
     pub failed: BTreeMap<String, u64>,
-    /// By process.
+    /// The CPU time and memory use of each watched process.
     pub cost: Vec<Cost>,
 }
 
 impl Report {
-    /// Judges what was measured. The caller adds what it knows about the system.
+    /// Builds a report from the measurements, and checks them against the scenario's thresholds.
+    /// The caller fills in the details of the tested system.
     pub(crate) fn new(
         system: &str,
         scenario: Scenario,
@@ -149,7 +156,8 @@ impl Report {
         report
     }
 
-    /// Adds the verdict on the pods that had not begun when the time was up.
+    /// Checks the share of pods that had not been started when the run ended against
+    /// `limit_percent`, and adds the result.
     pub(crate) fn judge_skipped(&mut self, limit_percent: f64, skipped: u64, begun: u64) {
         let percent = 100.0 * skipped as f64 / (skipped + begun).max(1) as f64;
         self.add_verdicts([Verdict::new(
@@ -178,12 +186,12 @@ impl Report {
         self.passed = self.holds();
     }
 
-    /// Whether the run was complete and correct, and met its thresholds.
+    /// Returns true if the run was complete and correct, and met its thresholds.
     pub fn holds(&self) -> bool {
         !self.interrupted && self.is_correct() && self.thresholds.iter().all(|verdict| verdict.met)
     }
 
-    /// The conclusions, a line each. The last says whether the run passed.
+    /// Returns the report's conclusions, one per line. The last line states whether the run passed.
     pub fn summary(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.thresholds.iter().map(Verdict::line).collect();
         lines
@@ -208,7 +216,8 @@ impl Report {
             return "FAILED: addresses were assigned wrongly".to_owned();
         }
         let missed = self.thresholds.iter().filter(|verdict| !verdict.met);
-        // An interrupted run may not have reached what a threshold measures.
+        // Skip unmeasured thresholds if the run was interrupted, because it may not have reached
+        // the part that they measure.
         let missed = missed.filter(|verdict| verdict.measured.is_some() || !self.interrupted);
         let missed: Vec<&str> = missed.map(|verdict| verdict.name.as_str()).collect();
         let missed = (!missed.is_empty()).then(|| format!("missed {}", missed.join(", ")));
@@ -241,13 +250,14 @@ impl Report {
             .is_some_and(Correctness::has_faults)
     }
 
-    /// False also if the audit failed.
+    /// Returns false if an address was assigned incorrectly, or if the final comparison with the
+    /// servers could not be made.
     pub(crate) fn is_correct(&self) -> bool {
         let wrong = |correctness: &Correctness| !correctness.holds;
         !self.correctness.as_ref().is_some_and(wrong)
     }
 
-    /// What was tested.
+    /// Returns a line that describes the tested system and the kind of request.
     pub(crate) fn heading(&self) -> String {
         if self.system == "kubernetes" {
             return format!("{} {}, {}", self.system, self.version, self.request);
@@ -258,7 +268,8 @@ impl Report {
         )
     }
 
-    /// None in reports of older releases.
+    /// Returns a line with the run's start time and target. Returns `None` for reports from older
+    /// releases, which lack them.
     pub(crate) fn date_and_target(&self) -> Option<String> {
         Some(format!(
             "started {} against {}",
@@ -297,7 +308,7 @@ impl Report {
 }
 
 impl Round {
-    /// One line, for the moment when it ends.
+    /// Formats the round's results as one line, which is printed when the round ends.
     pub fn line(&self) -> String {
         let measured = self.latency.iter().filter(|(_, latency)| latency.count > 0);
         let latencies = measured.map(|(request, latency)| {
@@ -319,7 +330,7 @@ impl Round {
         )
     }
 
-    /// How many requests succeeded and failed whose names begin with `prefix`.
+    /// Returns the numbers of successful and failed requests whose names start with `prefix`.
     pub(crate) fn counts(&self, prefix: &str) -> (u64, u64) {
         let done = self
             .latency

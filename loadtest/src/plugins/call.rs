@@ -1,4 +1,4 @@
-//! One call of a plugin: environment and JSON in, JSON out, and how long the process lived.
+//! Runs one CNI plugin call as a process, and measures how long the process runs.
 
 use std::io::{Read, Write};
 use std::path::Path;
@@ -8,36 +8,37 @@ use std::time::{Duration, Instant};
 use crate::Error;
 use crate::random::mix;
 
-/// What a container runtime says of one sandbox.
+/// One CNI call for one sandbox, as a container runtime would make it.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) verb: &'static str,
-    /// Tells this sandbox from all others.
+    /// The sandbox's unique number, from which its container id and pod name are derived.
     pub(crate) number: u64,
-    /// The network configuration.
+    /// The CNI network configuration, which the plugin reads from its standard input.
     pub(crate) config: String,
 }
 
-/// What a plugin answered.
+/// The result of one CNI plugin call.
 #[derive(Clone, Debug)]
 pub(crate) struct Answer {
-    /// From before the process was made until it had ended.
+    /// The time from just before the process was spawned until it exited.
     pub(crate) took: Duration,
-    /// None = it succeeded; else what it said.
+    /// The plugin's error message, or `None` if the call succeeded.
     pub(crate) refused: Option<String>,
 }
 
 // === impl Call ===
 
 impl Call {
-    /// The program with everything but its standard streams.
+    /// Builds the command that runs `program` for this call. The caller sets up the standard
+    /// streams.
     pub(crate) fn command(&self, program: &Path) -> Command {
         let mut command = Command::new(program);
         self.describe(&mut command);
         command
     }
 
-    /// Sets the environment, and nothing else is in it.
+    /// Replaces the command's environment with the CNI variables for this call.
     pub(crate) fn describe(&self, command: &mut Command) {
         let container = crate::target::container_id(mix(self.number), self.number);
         let pod = format!(
@@ -55,7 +56,7 @@ impl Call {
             .env("CNI_ARGS", pod);
     }
 
-    /// Makes the call.
+    /// Runs the plugin `program` for this call, and waits for it to exit.
     pub(crate) fn make(&self, program: &Path) -> Result<Answer, Error> {
         let failed = |source| Error::File {
             path: program.to_owned(),
@@ -69,7 +70,8 @@ impl Call {
         let mut text = String::new();
         if let Some(mut input) = process.stdin.take() {
             match input.write_all(self.config.as_bytes()) {
-                // It ended before it read everything, and says why.
+                // Ignore a broken pipe. It means that the plugin exited before reading all its
+                // input, and its output explains why.
                 Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
                     return Err(failed(error));
                 }
@@ -88,7 +90,8 @@ impl Call {
     }
 }
 
-/// What an error document says; else what there is.
+/// Extracts the message from a CNI error document. If `text` is not such a document, the result
+/// quotes it.
 fn message(text: &str) -> String {
     let document: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
     let message = document["msg"].as_str().map(str::to_owned);

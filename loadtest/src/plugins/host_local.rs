@@ -1,4 +1,5 @@
-//! The CNI project's `host-local`: a file per address, in one directory per network.
+//! Sets up the CNI project's `host-local` plugin for the benchmark. That plugin stores one file per
+//! address, in one directory per network.
 
 use berth_conventions::output::note;
 use std::fs;
@@ -12,10 +13,11 @@ use super::series::Subject;
 use crate::Error;
 
 const NETWORK: &str = "plugins";
-/// Where it goes on to look.
+/// The file in which `host-local` stores its last assigned address. Its next search starts from
+/// there.
 const LAST_RESERVED: &str = "last_reserved_ip.0";
 
-/// The program with its files, which are removed with this.
+/// The `host-local` plugin and its data folder. The folder is removed when this value is dropped.
 pub(crate) struct HostLocal {
     program: PathBuf,
     folder: PathBuf,
@@ -26,7 +28,8 @@ pub(crate) struct HostLocal {
 // === impl HostLocal ===
 
 impl HostLocal {
-    /// Its files go into a folder of their own.
+    /// Creates a new data folder for the plugin under `data`. `size` is the number of addresses
+    /// that pods can get.
     pub(crate) fn make(program: &Path, data: &Path, size: u64) -> Result<Self, Error> {
         let folder = data.join(format!("host-local-{}", std::process::id()));
         let made = Self {
@@ -39,7 +42,8 @@ impl HostLocal {
         Ok(made)
     }
 
-    /// Writes files as it does itself (plugins/ipam/host-local/backend/disk of containernetworking/plugins 1.1).
+    /// Marks addresses as allocated until `in_use` of them are. It writes the files directly, in
+    /// the format of plugins/ipam/host-local/backend/disk in containernetworking/plugins 1.1.
     pub(crate) fn fill(&mut self, in_use: u64) -> Result<(), Error> {
         assert!(in_use <= self.size, "more than there are");
         while self.in_use < in_use {
@@ -66,7 +70,8 @@ impl HostLocal {
     }
 }
 
-/// Its first address is the one after the gateway's, as with Berth.
+/// Returns the pod address with the given index. The first one follows the gateway's address, as in
+/// Berth.
 fn address(number: u64) -> Ipv4Addr {
     Ipv4Addr::from_bits(FIRST.to_bits().wrapping_add(number as u32))
 }

@@ -1,20 +1,22 @@
-//! How many addresses are in use while a plugin is measured.
+//! Defines the levels of the plugin benchmark: how many addresses are in use while a plugin is
+//! measured.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// How many addresses are in use.
+/// The number of addresses that are already in use when a round of the plugin benchmark starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
     InUse(u64),
-    /// So many that the last ADD of a turn takes the last address.
+    /// The subnet is so full that the last ADD of a round takes the last free address.
     Full,
 }
 
 // === impl Level ===
 
 impl Level {
-    /// Addresses in use before a turn of so many calls.
+    /// Returns how many of the subnet's `size` addresses are in use before a round. It always
+    /// leaves room for the round's `calls` ADDs.
     pub(crate) fn in_use(self, size: u64, calls: u32) -> u64 {
         let most = size.saturating_sub(u64::from(calls));
         match self {

@@ -1,4 +1,5 @@
-//! Berth's side: a vSwitch of which so many addresses are in use.
+//! Sets up Berth for the plugin benchmark: a vSwitch in which a chosen number of addresses are in
+//! use.
 
 use std::cell::Cell;
 use std::net::Ipv4Addr;
@@ -17,34 +18,42 @@ use crate::load;
 use crate::setup::{self, Keep, Node, Prepared, Wanted};
 use crate::target::BerthAdd;
 
-/// 16,384 addresses: "10,000 in use" is not full.
+/// The benchmark's subnet. It has 16,384 addresses, so it is not yet full at the level of 10,000 in
+/// use.
 pub(crate) const CIDR: &str = "10.250.0.0/18";
+/// The total number of addresses in `CIDR`.
 const ADDRESSES: u64 = 16_384;
-/// After the network's and the gateway's.
+/// The first address that a pod can get, after the network address and the gateway.
 pub(crate) const FIRST: Ipv4Addr = Ipv4Addr::new(10, 250, 0, 2);
 const PREFIX: &str = "plugins";
-/// The pods of a full vSwitch, over nodes that have room for them.
+/// The number of nodes over which the pods are spread, which is enough to hold a full vSwitch.
 const NODES: u32 = 100;
-/// Short, so that a turn's addresses are free again before the next turn.
+/// The cooling period before a released address is reused. It is short, so that a round's addresses
+/// are free again before the next round.
 const COOLING_MS: u64 = 500;
+/// The number of concurrent ADDs while the subnet is filled to the next level.
 const IN_FLIGHT: u32 = 64;
-/// Long enough for a cooling that was begun on a busy machine.
+/// The longest wait for released addresses to become free again. It allows for slow cooling on a
+/// busy machine.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
+/// How often the vSwitch's address counts are polled while waiting for them to settle.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// As a runtime would say it.
+/// The deadline that berth-cni is configured with for each call, similar to a container runtime's.
 const DEADLINE_MS: u64 = 10_000;
 
-/// A vSwitch, and what is bound of it.
+/// The benchmark's vSwitch, and the number of its addresses that are in use.
 pub(crate) struct Pool {
     prepared: Arc<Prepared>,
-    /// The plugin sends this machine's boot id, and the fill another one. On the same node each would end the other's boot.
+    /// The nodes that the measured plugin uses, separate from those that fill the subnet. The
+    /// plugin sends this machine's boot id and the fill sends another, so on a shared node each
+    /// would look like a reboot to the other.
     plugin_nodes: Vec<Node>,
     next: Rc<Cell<u64>>,
     size: u64,
     in_use: u64,
 }
 
-/// `berth-cni` with its configuration.
+/// The `berth-cni` plugin, with the settings for its CNI configuration.
 pub(crate) struct Shim {
     program: PathBuf,
     prepared: Arc<Prepared>,
@@ -64,7 +73,8 @@ impl Pool {
             cooling_ms: COOLING_MS,
             seed: 1,
             calls: 2 * (ADDRESSES + turns * u64::from(plan.calls)),
-            // Only under reserved names may an administrator send DELs.
+            // With TLS, use the names reserved for load tests, because an administrator's
+            // certificate may send DELs only for those.
             keep: plan
                 .cluster
                 .options()
@@ -85,7 +95,7 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Addresses that pods can have.
+    /// Returns the number of addresses that pods can get.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
@@ -94,10 +104,11 @@ impl Pool {
         &self.prepared.version
     }
 
-    /// Binds until so many are in use; there is no way back.
+    /// Allocates addresses until `in_use` of them are in use. It never releases any.
     pub(crate) async fn fill(&mut self, in_use: u64) -> Result<(), Error> {
         let more = in_use.saturating_sub(self.in_use);
-        // Nothing answers the server's pings during a turn, so an earlier connection may be closed.
+        // Open a new connection. Nothing answers the server's pings while a round runs, so an
+        // earlier connection may have been closed.
         let target = BerthAdd::connect(Arc::clone(&self.prepared)).await?;
         let filled = load::counted(target, IN_FLIGHT, more, Rc::clone(&self.next)).await;
         if let Some((reason, count)) = filled.recorder.failures().into_iter().next() {
@@ -109,7 +120,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Waits until exactly so many are bound and all others can be had.
+    /// Waits until exactly `in_use` addresses are bound to pods, and all the others are free.
     pub(crate) async fn settled(&self, in_use: u64) -> Result<(), Error> {
         let until = Instant::now() + SETTLED_WITHIN;
         loop {
@@ -127,7 +138,7 @@ impl Pool {
         }
     }
 
-    /// The plugin that asks for addresses of it.
+    /// Returns the `berth-cni` at `program`, configured to get its addresses from this vSwitch.
     pub(crate) fn subject(&self, program: &Path) -> Shim {
         let nodes = self.plugin_nodes.iter();
         Shim {

@@ -1,4 +1,4 @@
-//! What the plugins showed, level by level.
+//! Collects and formats the results of the plugin benchmark, for each level of addresses in use.
 
 use serde::Serialize;
 
@@ -9,50 +9,51 @@ use super::{Level, Plan};
 use crate::Error;
 use crate::recorder::{Latency, Recorder};
 
-/// Everything about one measurement of plugins.
+/// The complete results of the CNI plugin benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plugins {
-    /// Of the server.
+    /// The version of Berth's server.
     pub version: String,
-    /// Addresses that pods can have, with either plugin.
+    /// The number of addresses that pods can get, which is the same for both plugins.
     pub addresses: u64,
-    /// Turns of each at each level.
+    /// The number of rounds that each plugin ran at each level.
     pub rounds: u32,
-    /// In order.
+    /// The results for each level of addresses in use, in the order in which they were measured.
     pub levels: Vec<AtLevel>,
-    /// What could not be measured, and why.
+    /// Notes on the plugins that could not be measured, and why.
     pub missing: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct AtLevel {
-    /// "0", "1000", "full"
+    /// The level as the user gave it, such as "0", "1000" or "full".
     pub level: String,
-    /// Addresses in use before each turn.
+    /// The number of addresses in use before each round.
     pub in_use: u64,
     pub plugins: Vec<OfPlugin>,
 }
 
-/// One plugin at one level.
+/// The results of one plugin at one level of addresses in use.
 #[derive(Clone, Debug, Serialize)]
 pub struct OfPlugin {
-    /// The program's name.
+    /// The plugin's name, either "berth-cni" or "host-local".
     pub name: String,
-    /// From `exec` to exit.
+    /// The run time of the ADD processes, from `exec` to exit.
     pub add: Latency,
-    /// From `exec` to exit.
+    /// The run time of the DEL processes, from `exec` to exit.
     pub del: Latency,
-    /// What was refused, by what it said.
+    /// The number of failed calls for each error message.
     pub failed: std::collections::BTreeMap<String, u64>,
-    /// The heaviest of some ADDs and DELs.
+    /// The highest peak memory among a few sample ADDs and DELs.
     pub resident_bytes: u64,
-    /// Below it nothing could be seen.
+    /// The lowest memory value that this method can measure, which is the memory of the process
+    /// that launched the plugin.
     pub resident_floor_bytes: u64,
-    /// Of an ADD: the median of some.
+    /// The median CPU time of a few sample ADDs.
     pub cpu_us: u64,
 }
 
-/// What a plugin did at one level so far.
+/// Accumulates one plugin's measurements over its rounds at one level.
 pub(crate) struct Turns {
     name: &'static str,
     pub(crate) add: Timed,
@@ -60,10 +61,10 @@ pub(crate) struct Turns {
     weights: Vec<(&'static str, Weight)>,
 }
 
-/// One verb.
+/// The latencies and failures of one CNI command, either ADD or DEL.
 pub(crate) struct Timed(Recorder);
 
-/// Sandboxes whose ADD and DEL are weighed.
+/// The number of extra sandboxes whose ADD and DEL are measured for memory and CPU time.
 const WEIGHED: u64 = 5;
 
 // === impl Plugins ===
@@ -98,7 +99,7 @@ impl Plugins {
         format!("{in_use} in use: {}", lines.join("; "))
     }
 
-    /// Whether every call succeeded.
+    /// Returns true if every plugin call succeeded.
     pub fn holds(&self) -> bool {
         let mut all = self.levels.iter().flat_map(|level| &level.plugins);
         all.all(|plugin| plugin.failed.is_empty())
@@ -144,7 +145,8 @@ impl Turns {
         }
     }
 
-    /// Some more sandboxes, not timed but weighed.
+    /// Measures the memory and CPU time of the ADD and DEL for a few extra sandboxes. These calls
+    /// do not count towards the latencies.
     pub(crate) fn weigh(&mut self, subject: &dyn Subject, next: &mut u64) -> Result<(), Error> {
         let ourselves = std::env::current_exe()?;
         for number in *next..*next + WEIGHED {

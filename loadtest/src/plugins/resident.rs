@@ -1,7 +1,8 @@
-//! What one process cost: the most memory it had, and its processor time.
+//! Measures the peak memory and CPU time of one process.
 //!
-//! The kernel counts what stood in a child's place before its `exec` as the child's: its parent's memory. So the child is
-//! started by a process that has done nothing yet, which is this program again.
+//! The kernel includes a child's memory from before its `exec`, which is its parent's memory, in
+//! the child's peak. So the measured process is started by a fresh instance of this program, which
+//! has allocated almost nothing.
 
 use berth_conventions::output::print;
 use std::ffi::OsString;
@@ -16,23 +17,26 @@ use serde::{Deserialize, Serialize};
 use super::call::Call;
 use crate::{Error, Watched};
 
-/// The hidden verb, which is looked for before anything else is done.
+/// The hidden subcommand that runs and measures one process. `main` checks for it before doing
+/// anything else.
 pub const VERB: &str = "weigh-one-process";
 
-/// What one process cost.
+/// The peak memory and CPU time of one process.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Weight {
-    /// The most that was resident; never less than `floor_bytes`, whatever the process was.
+    /// The process's peak resident memory. It is never less than `floor_bytes`, however small the
+    /// process is.
     pub resident_bytes: u64,
-    /// What the process that started it had, in whose place it began.
+    /// The peak memory of the parent process, which the child inherited until its `exec`.
     pub floor_bytes: u64,
-    /// Processor time, user and system.
+    /// The process's CPU time, in user and system mode together.
     pub cpu_us: u64,
-    /// Whether it succeeded.
+    /// True if the process exited successfully.
     pub success: bool,
 }
 
-/// Runs the program with our own environment and input, and prints its weight as JSON.
+/// Runs `command` with this process's environment and standard input, and prints its peak memory
+/// and CPU time as JSON.
 pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::Result<()> {
     let program = command.next().unwrap_or_default();
     let floor_bytes = Watched::ourselves().peak_bytes()?;
@@ -44,7 +48,7 @@ pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::
     let child = getrusage(UsageWho::RUSAGE_CHILDREN)?;
     let cpu_us = (child.user_time() + child.system_time()).num_microseconds();
     let weight = Weight {
-        // ru_maxrss is in KiB (getrusage(2)).
+        // Convert `ru_maxrss` from KiB, its unit according to getrusage(2).
         resident_bytes: u64::try_from(child.max_rss()).unwrap_or(0) * 1024,
         floor_bytes,
         cpu_us: u64::try_from(cpu_us).unwrap_or(0),
@@ -54,7 +58,8 @@ pub fn weigh_and_print(mut command: impl Iterator<Item = OsString>) -> std::io::
     Ok(())
 }
 
-/// What one call of a plugin costs; `ourselves` is this program.
+/// Measures the peak memory and CPU time of one plugin call. `ourselves` is the path of the load
+/// tester's own executable, which launches the plugin.
 pub(crate) fn weigh(call: &Call, ourselves: &Path, program: &Path) -> Result<Weight, Error> {
     let failed = |source| Error::File {
         path: program.to_owned(),

@@ -1,4 +1,4 @@
-//! One turn of a plugin: ADD after ADD, then the DEL of each.
+//! Runs one round of the plugin benchmark: a series of ADDs, followed by a DEL for each.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use super::call::Call;
 use super::report::Turns;
 use crate::Error;
 
-/// A plugin with its configuration.
+/// A CNI plugin to measure, together with its network configuration.
 pub(crate) trait Subject {
     fn program(&self) -> &Path;
-    /// For the sandbox of this number.
+    /// Returns the CNI network configuration for the sandbox with this number.
     fn config(&self, number: u64) -> String;
 
     fn call(&self, verb: &'static str, number: u64) -> Call {
@@ -23,21 +23,23 @@ pub(crate) trait Subject {
     }
 }
 
-/// How long a turn is.
+/// The limits on the length of one round of the plugin benchmark.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Series {
     pub(crate) calls: u32,
-    /// No ADD begins later, unless there were too few.
+    /// The time after which no further ADD is started, provided that at least `FEWEST` have run.
     pub(crate) longest: Duration,
 }
 
-/// So that a slow plugin has a median too.
+/// The number of ADDs that run even after the time limit, so that a slow plugin still gets a
+/// median.
 const FEWEST: u32 = 5;
 
 // === impl Series ===
 
 impl Series {
-    /// The sandboxes' numbers go on from `next`. What a plugin refuses is counted.
+    /// Runs one round, and records the latencies and failures in `turns`. The sandboxes are
+    /// numbered from `next`, which is advanced.
     pub(crate) fn turn(
         &self,
         subject: &dyn Subject,

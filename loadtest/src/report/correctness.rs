@@ -1,4 +1,4 @@
-//! Whether a run's addresses were right.
+//! Summarizes whether the addresses were assigned correctly during a run.
 
 use std::fmt::Write;
 
@@ -7,17 +7,17 @@ use serde::{Deserialize, Serialize};
 use crate::audit::Audit;
 use crate::book::Counts;
 
-/// What was right and wrong.
+/// The results of all correctness checks of a run.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Correctness {
-    /// Seen by the client as it went.
+    /// The counts that the load tester recorded during the run.
     #[serde(flatten)]
     pub counts: Counts,
-    /// Seen at the end, in the server's list.
+    /// The comparison with the server's list of allocations at the end of the run.
     pub audit: Audit,
-    /// In words; the first few.
+    /// Descriptions of the first few errors.
     pub faults: Vec<String>,
-    /// Whether all of it was checked, and is right.
+    /// True if all checks could be made, and none found an error.
     pub holds: bool,
 }
 
@@ -62,7 +62,7 @@ impl Correctness {
             self.audit.doubtful,
         );
         for fault in &self.faults {
-            // Writing to a String cannot fail.
+            // Writing to a `String` cannot fail.
             writeln!(text, "  {fault}").unwrap_or_default();
         }
         text

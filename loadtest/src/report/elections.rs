@@ -1,4 +1,4 @@
-//! Notices when the servers elect a leader during a run, which explains a peak of latency.
+//! Detects leader elections among the servers during a run, which can explain a latency spike.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -9,26 +9,32 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
+/// How often each server is asked for its current leader.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The timeout for asking one server for its leader.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// A dead server must not hold up the report.
+/// The timeout of the final check after the run. It is short so that a dead server does not delay
+/// the report.
 const LAST_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
-/// The start of a new leader's term.
+/// A leader election that was observed during a run.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Election {
-    /// When the load tester saw its result, counted from the start of the run.
+    /// The time at which the load tester first saw the new leader, in seconds since the start of
+    /// the run.
     pub at_seconds: f64,
     pub term: u64,
     pub leader: String,
 }
 
 pub(crate) trait Server {
-    /// The term and its leader's name. None without an answer or a leader.
+    /// Returns the current raft term and the leader's name, or `None` if the server does not answer
+    /// or has no leader.
     async fn leader(&self) -> Option<(u64, String)>;
 }
 
-/// Runs `load`, and returns the elections after `first_term`. Each server is asked on its own, so that a dead one delays no other.
+/// Runs `load`, and returns its result with the elections that happened after `first_term`. The
+/// servers are polled independently, so that a dead one does not delay the others.
 pub(crate) async fn watch<T, S: Server>(
     servers: &[S],
     first_term: u64,
@@ -58,7 +64,7 @@ pub(crate) async fn watch<T, S: Server>(
         }
     };
     let outcome = tokio::select! {
-        // The load comes last, because it may use up the task's budget.
+        // Poll the load last, because it may use up the task's cooperative scheduling budget.
         biased;
         _ = join_all(servers.iter().map(&follow)), if !servers.is_empty() => unreachable!("no server's loop ends"),
         outcome = load => outcome,

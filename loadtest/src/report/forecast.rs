@@ -1,4 +1,5 @@
-//! Judges the subnets by the addresses that the load needs in the long run, and names the size that is enough.
+//! Checks the subnets against the number of addresses that the load needs in the long run, and
+//! recommends a sufficient prefix length.
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
@@ -7,22 +8,26 @@ use super::thresholds::{FORECAST_NODE_USED_PERCENT, FORECAST_USED_PERCENT};
 use super::{Report, Verdict, limit};
 use crate::scenario::Thresholds;
 
-/// The peak use if the scenario goes on, and every pod gets its address at once.
+/// The estimated peak use of the subnets if the scenario keeps running and every pod gets its
+/// address immediately.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Forecast {
     pub subnets: Vec<SubnetForecast>,
-    /// The pods' share of all nodes' room, if the scenario limits that.
+    /// The peak number of pods as a percentage of all nodes' capacity. `None` if the scenario does
+    /// not limit the pods per node.
     pub node_used_percent: Option<f64>,
-    /// The forecast ended early at this time, because the scenario has too many steps.
+    /// The simulated time at which the forecast stopped, if the scenario had too many steps to
+    /// simulate.
     pub stopped_at_seconds: Option<u64>,
 }
 
-/// One entry of the scenario's `cidrs`.
+/// The forecast for one entry of the scenario's `cidrs`.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct SubnetForecast {
-    /// The peak of bound and held addresses.
+    /// The peak number of addresses that are bound to pods or kept for a static pod's replacement.
     pub pods: u64,
-    /// The peak including cooling addresses, in each family.
+    /// The peak number of addresses needed in each IP family. It includes released addresses that
+    /// are still in their cooling period.
     pub needed_addresses: u64,
     pub families: Vec<Family>,
 }
@@ -31,12 +36,15 @@ pub struct SubnetForecast {
 pub struct Family {
     pub cidr: String,
     pub usable_addresses: u64,
-    /// The longest prefix that holds the needed addresses within the thresholds.
+    /// The longest prefix whose subnet can hold the needed addresses without exceeding the
+    /// thresholds.
     pub sufficient_prefix_length: Option<u8>,
 }
 
 impl Report {
-    /// `played_cidrs` are the timeline's names of the subnets, which differ from the scenario's on a shared cluster.
+    /// Adds the forecast to the report, and checks it against the thresholds. `played_cidrs` are
+    /// the subnets that the run actually used, which differ from the scenario's on a shared
+    /// cluster.
     pub(crate) fn judge_forecast(&mut self, mut forecast: Forecast, played_cidrs: &[&str]) {
         let thresholds = self.scenario.thresholds();
         let limit_percent = thresholds
@@ -133,7 +141,8 @@ impl SubnetForecast {
     }
 }
 
-/// Pods get neither the first address, nor the gateway, nor IPv4's broadcast address. The tiniest subnets lack these.
+/// Returns how many addresses of a subnet pods can get. That excludes the network address, the
+/// gateway and the IPv4 broadcast address, unless the subnet is too small to have them.
 fn usable(address_bits: u8, prefix_length: u8) -> u64 {
     let size = 2_u64.saturating_pow((address_bits - prefix_length).into());
     let reserved = if address_bits == 32 { 3 } else { 2 };

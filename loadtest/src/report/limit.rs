@@ -1,4 +1,4 @@
-//! Names what gave way first.
+//! Determines which resource limited a run that missed a threshold.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,16 +12,17 @@ use super::thresholds::{
 use super::{NO_ROOM, Point, Report};
 use crate::scenario::FULL_PERCENT;
 
-/// Why a run missed a threshold.
+/// The resource that caused a run to miss a threshold.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Limit {
-    /// "addresses", "cooling", "node room", "hand-over", "time", "servers", "cluster" or "tester".
+    /// The kind of limit: "addresses", "cooling", "node room", "hand-over", "time", "servers",
+    /// "cluster" or "tester".
     pub kind: String,
-    /// The evidence, and what to change.
+    /// A description of the evidence, and advice on what to change.
     pub text: String,
 }
 
-/// One subnet at one moment.
+/// The number of addresses in each state, for one subnet at one moment.
 pub(super) struct Usage<'a> {
     subnet: &'a str,
     at_seconds: f64,
@@ -98,12 +99,14 @@ fn of_threshold(report: &Report, threshold: &str) -> (&'static str, &'static str
     }
 }
 
-/// Then ADDs are slow because they wait for cooling addresses.
+/// Returns true if a subnet was nearly full at some point. Slow ADDs are then explained by waiting
+/// for released addresses to finish their cooling period.
 fn ran_out(report: &Report) -> bool {
     usages(&report.timeline).any(|usage| usage.used_percent() > FULL_PERCENT)
 }
 
-/// A shorter cooling period does not help if pods alone fill the subnet.
+/// Decides whether a full subnet was too small, or was limited by the cooling period of released
+/// addresses. A shorter cooling period does not help if the pods alone fill the subnet.
 fn of_full_subnet(report: &Report) -> (&'static str, &'static str) {
     let allowed = report
         .scenario
@@ -146,12 +149,13 @@ fn slowest_part(report: &Report) -> (&'static str, &'static str) {
     }
 }
 
-/// The subnet and the moment with the largest share in use.
+/// Returns the subnet and moment with the highest share of addresses in use.
 pub(super) fn fullest(timeline: &[Point]) -> Option<Usage<'_>> {
     usages(timeline).min_by(|a, b| b.used_percent().total_cmp(&a.used_percent()))
 }
 
-/// Warm addresses do not count, because a full subnet takes them back.
+/// Returns the number of addresses that are unavailable to new pods. Warm (pre-allocated) addresses
+/// do not count, because a full subnet takes them back from the nodes.
 pub(super) fn used(states: &BTreeMap<String, u64>) -> u64 {
     let counts = ["bound", "held", "cooling"]
         .into_iter()

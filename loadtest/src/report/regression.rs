@@ -1,4 +1,5 @@
-//! Judges a run by how much worse it is than an earlier one.
+//! Compares a run with an earlier one, and checks whether it got worse by more than the allowed
+//! tolerance.
 
 use std::str::FromStr;
 
@@ -15,7 +16,8 @@ const FIGURES: [&str; 6] = [
     "needed_addresses",
 ];
 
-/// The percentage by which one figure, or every figure, may get worse.
+/// The percentage by which a figure may get worse. It applies to one named figure, or to all
+/// figures if `figure` is `None`.
 #[derive(Clone, Debug)]
 pub struct Tolerance {
     figure: Option<&'static str>,
@@ -24,7 +26,7 @@ pub struct Tolerance {
 
 struct Figure {
     name: &'static str,
-    /// The name, with the round if it has a load of its own.
+    /// The figure's name, followed by the round's load if the round has a specific one.
     label: String,
     value: f64,
 }
@@ -50,7 +52,8 @@ impl FromStr for Tolerance {
 }
 
 impl Report {
-    /// Adds a verdict for each of the baseline's figures that has a tolerance. Returns the comparison as text.
+    /// Compares this run with `baseline`, and adds a threshold result for each figure that has a
+    /// tolerance. Returns the comparison as text.
     pub fn judge_regression(
         &mut self,
         baseline: &Self,
@@ -93,7 +96,8 @@ impl Report {
                 continue;
             }
             let place = place.ok_or_else(|| format!("the second report has no {label}; compare runs of the same command and scenario"))?;
-            // Rounds may repeat a load, so each figure is compared once.
+            // Remove the matched figure. Several rounds may have the same load and label, and each
+            // must be compared only once.
             let after = later.remove(place).value;
             let loss = if name == RATE {
                 before - after
@@ -131,7 +135,8 @@ fn figures(report: &Report) -> Vec<Figure> {
             value,
         }));
     };
-    // Two searches end at different loads, so only their rates compare.
+    // For a search, compare only the best rate. Two searches end at different loads, so their
+    // latencies are not comparable.
     if !report.search.is_empty() {
         let best = report.search.iter().rfind(|trial| trial.passed);
         add(RATE, " (search)", best.map(|trial| trial.pods_per_second));

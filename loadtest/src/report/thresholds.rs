@@ -1,4 +1,4 @@
-//! Compares what was measured with a scenario's thresholds.
+//! Checks a run's measurements against the scenario's thresholds.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,16 +11,18 @@ pub(super) const FORECAST_USED_PERCENT: &str = "forecast_used_percent";
 pub(super) const FORECAST_NODE_USED_PERCENT: &str = "forecast_node_used_percent";
 pub(super) const SKIPPED_PERCENT: &str = "skipped_percent";
 pub(super) const HAND_OVER_P99_MS: &str = "hand_over_p99_ms";
-/// Initial or static pods stand in where no others start.
+/// The kinds of request that the ADD thresholds apply to, in order of preference. The ADDs of
+/// initial or static pods are used only if no other pods were started.
 pub(super) const ADDS: [&str; 4] = [ADD, TRANSACTION, ADD_INITIAL, ADD_STATIC];
 
-/// One threshold and its result.
+/// One threshold, and whether the run met it.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 pub struct Verdict {
-    /// Its key in the scenario.
+    /// The threshold's key in the scenario.
     pub name: String,
     pub limit: f64,
-    /// In the worst round. None if there was nothing to measure, which does not meet the threshold.
+    /// The value in the worst round. `None` if there was nothing to measure, which counts as
+    /// missing the threshold.
     pub measured: Option<f64>,
     pub met: bool,
 }
@@ -71,7 +73,8 @@ pub(super) fn judge(
     verdicts.collect()
 }
 
-/// A quantile of the first of these requests that ever succeeded.
+/// Returns a latency quantile in milliseconds, for the first kind in `requests` that has at least
+/// one success.
 pub(super) fn latency_ms(
     round: &Round,
     requests: &[&str],
@@ -83,7 +86,8 @@ pub(super) fn latency_ms(
     Some(quantile(latencies.find(|latency| latency.count > 0)?) as f64 / 1_000.0)
 }
 
-/// Of each kind of request, so that many good DELs or initial pods cannot hide failed ADDs.
+/// Returns the failure rate of each kind of request separately, so that many successful DELs or
+/// initial ADDs cannot hide failed ADDs.
 fn failed_percents(round: &Round) -> impl Iterator<Item = f64> {
     let [adds, initial, dels, nodes, transactions] =
         [ADD, ADD_INITIAL, DEL, NODE, TRANSACTION].map(|request| round.counts(request));

@@ -1,4 +1,5 @@
-//! Watches a run: its results over time, its progress, and whether the load tester keeps up.
+//! Monitors a run: it records the results over time, prints progress, and checks whether the load
+//! tester itself keeps up.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -14,62 +15,71 @@ use crate::recorder::{Latency, Recorder};
 use crate::report::{ADD, ADD_INITIAL, TRANSACTION, used_percent};
 use crate::{Watched, interrupt};
 
-/// No interval is longer than a second, or than the planned length divided by this.
+/// The number of timeline points to aim for. An interval is at most the planned length divided by
+/// this, but always at least one second.
 const POINTS_PLANNED: u32 = 600;
-/// Nor than the time so far divided by this, so that a long run shows progress early, and has charts if it is interrupted.
+/// Limits an interval to the elapsed time divided by this number. A long run then shows progress
+/// early, and has useful charts if it is interrupted.
 const POINTS_SO_FAR: u32 = 60;
+/// The number of timeline points between two progress lines.
 const PROGRESS_EVERY_POINTS: usize = 3;
-/// How often the tester checks that its timers are on time.
+/// How often the load tester checks whether its own timers fire on time.
 const TICK: Duration = Duration::from_millis(20);
+/// The pause between two samples of the subnets' address counts.
 const SAMPLE_PAUSE: Duration = Duration::from_millis(500);
+/// The CPU use, as a percentage of one core, from which the load tester counts as saturated.
 const SATURATED_CPU_PERCENT: f64 = 85.0;
-/// Timers of an idle process are up to this late on a shared machine.
+/// The timer delay that is not blamed on the load tester. Even an idle process's timers can be this
+/// late on a shared machine.
 const HARMLESS_LAG_US: u64 = 50_000;
 
-/// How many addresses each subnet has in each state.
+/// Maps each subnet to the number of its addresses in each state.
 pub type AddressStates = BTreeMap<String, BTreeMap<String, u64>>;
-/// Latencies by request, and failures by request and cause.
+/// The latency of each kind of request, and the number of failures for each request and cause.
 type Results = (BTreeMap<String, Latency>, BTreeMap<String, u64>);
 type Recorders = BTreeMap<&'static str, Recorder>;
 
-/// The requests that ended in one interval.
+/// One point of the timeline, which summarizes the requests that ended in one interval.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Point {
-    /// The interval's end, counted from the start of the run.
+    /// The end of the interval, in seconds since the start of the run.
     pub at_seconds: f64,
-    /// Its length.
+    /// The length of the interval.
     pub seconds: f64,
-    /// Successes, by request.
+    /// The rate of successful requests for each kind of request.
     pub per_second: BTreeMap<String, f64>,
     pub latency: BTreeMap<String, Latency>,
-    /// By request and cause.
+    /// The number of failures, keyed by "REQUEST: cause".
     pub failed: BTreeMap<String, u64>,
-    /// Those that have an address.
+    /// The number of pods that had an address at the end of the interval.
     pub pods: u64,
-    /// Each subnet at its fullest. Empty if the servers gave no answer in this interval.
+    /// Each subnet's address counts at its fullest moment in the interval. Empty if the servers did
+    /// not answer during the interval.
     pub addresses: AddressStates,
-    /// Of the one core that it can use.
+    /// The load tester's CPU use, as a percentage of the single core that it can use.
     pub tester_cpu_percent: f64,
 }
 
-/// How the load tester itself coped.
+/// Measurements of the load tester itself, which show whether it was the bottleneck.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct Tester {
-    /// For how long it used all of its core.
+    /// The total time during which the load tester's core was saturated.
     pub saturated_seconds: f64,
-    /// How late its timers were. Measured latencies include such delays.
+    /// The 99th percentile of the delay of the load tester's timers. The measured latencies include
+    /// such delays.
     pub lag_p99_us: u64,
     pub resident_peak_bytes: u64,
     pub is_bottleneck: bool,
 }
 
+/// Records a run's requests, both as totals and as a timeline.
 pub(crate) struct Monitor {
     begun: Instant,
     planned_length: Duration,
     unanswered: Cell<u64>,
     totals: RefCell<Recorders>,
     current: RefCell<Recorders>,
-    /// The time and the CPU time at which the current interval began.
+    /// The wall time and the thread's CPU time at the start of the current interval.
     since: Cell<(Instant, Duration)>,
     pods: Cell<u64>,
     addresses: RefCell<AddressStates>,
@@ -96,7 +106,7 @@ impl Monitor {
         }
     }
 
-    /// Makes the call and records it.
+    /// Awaits `call`, and records its outcome and its latency since `due`.
     pub(crate) async fn time(
         &self,
         request: &'static str,
@@ -110,7 +120,7 @@ impl Monitor {
         outcome
     }
 
-    /// Calls that are under way, or were cancelled.
+    /// Returns the number of calls that are still in flight or were cancelled.
     pub(crate) fn unanswered(&self) -> u64 {
         self.unanswered.get()
     }
@@ -131,7 +141,8 @@ impl Monitor {
         self.pods.set(self.pods.get().saturating_add_signed(change));
     }
 
-    /// Keeps the timeline and prints progress until `load` ends.
+    /// Runs `load`, and meanwhile records the timeline and prints progress. `addresses` samples the
+    /// subnets' address counts.
     pub(crate) async fn watch<T, F>(
         &self,
         load: impl Future<Output = T>,
@@ -141,7 +152,7 @@ impl Monitor {
         F: Future<Output = AddressStates>,
     {
         let outcome = tokio::select! {
-            // The load comes last, because it may use up the task's budget.
+            // Poll the load last, because it may use up the task's cooperative scheduling budget.
             biased;
             never = self.tick() => match never {},
             never = self.sample(&addresses) => match never {},
@@ -187,7 +198,7 @@ impl Monitor {
     }
 
     async fn tick(&self) -> Infallible {
-        // Missed ticks are made up for, so a stall counts by its length.
+        // The interval catches up on missed ticks, so a longer stall produces more late samples.
         let mut ticks = interval(TICK);
         loop {
             let due = ticks.tick().await;
@@ -209,7 +220,8 @@ impl Monitor {
         let (now, cpu) = (Instant::now(), cpu_time());
         let (since, cpu_before) = self.since.replace((now, cpu));
         let seconds = (now - since).as_secs_f64();
-        // The last interval can be so short that its rates would be noise.
+        // Divide by at least a quarter of a second. The last interval can be so short that its
+        // rates would be noise.
         let divisor = seconds.max(0.25);
         let (latency, failed) = results(&self.current.take());
         let rates = latency
@@ -253,7 +265,9 @@ impl Monitor {
 // === impl Tester ===
 
 impl Tester {
-    /// It was the bottleneck if its core was full for a tenth of the run, or if its own delays explain half of the ADDs' p99.
+    /// Evaluates the load tester's own performance. It counts as the bottleneck if its core was
+    /// saturated for over a tenth of the run, or if its timer delays exceed half of the ADDs' p99
+    /// latency.
     pub(crate) fn new(points: &[Point], lag_p99_us: u64, add_p99_us: u64) -> Self {
         let saturated = points
             .iter()
@@ -299,7 +313,7 @@ fn results(recorders: &Recorders) -> Results {
     (latency, failed)
 }
 
-/// Of this thread, on which the whole load runs.
+/// Returns the CPU time of the current thread, on which the whole load runs.
 fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }

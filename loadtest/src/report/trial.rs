@@ -1,15 +1,16 @@
-//! The result of one run of a search.
+//! Describes one trial of a search for the highest sustainable load.
 
 use serde::{Deserialize, Serialize};
 
 use super::Limit;
 
-/// One run of a search.
+/// The result of one run within a search for the highest sustainable load.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Trial {
-    /// The scenario's pods and rates were multiplied by this.
+    /// The factor by which the scenario's pod counts and rates were multiplied.
     pub factor: f64,
-    /// Pods that asked for an address, without those that run from the start. Single pods count by their mean rate.
+    /// The rate at which pods asked for an address, excluding the initial pods. Individually
+    /// arriving pods are counted by their mean rate.
     pub pods_per_second: f64,
     pub passed: bool,
     pub limit: Option<Limit>,
