@@ -1,4 +1,4 @@
-//! The values that all layers share. Pure.
+//! The data types that all layers of this crate share. This module does no I/O.
 
 pub mod attachment;
 pub mod cluster;

@@ -1,4 +1,5 @@
-//! Reads what `ethtool -k` shows. The numbers are those of linux/genetlink.h and ethtool_netlink.h.
+//! Reads an interface's offload features, which `ethtool -k` shows. The numeric constants come from
+//! `linux/genetlink.h` and `linux/ethtool_netlink.h`.
 
 use netlink_packet_core::NLM_F_ACK;
 use netlink_sys::protocols::NETLINK_GENERIC;
@@ -15,7 +16,8 @@ const LINK_INDEX: u16 = 1;
 const ACTIVE: u16 = 4;
 const BITS: u16 = 3;
 const BIT_NAME: u16 = 2;
-/// A new veth or VXLAN device has them. Without them the kernel completes and splits packets before the link sends them.
+/// The offloads that a new veth or VXLAN device has by default. If one is off, the kernel computes
+/// checksums or segments packets before the interface sends them.
 const USUAL: [&str; 3] = [
     "tx-checksum-ip-generic",
     "tx-tcp-segmentation",
@@ -29,7 +31,8 @@ pub struct Offloads {
 }
 
 impl Offloads {
-    /// None if the kernel does not tell them by netlink.
+    /// Opens a netlink socket for ethtool requests. Returns `None` if the kernel does not support
+    /// ethtool over netlink.
     pub fn open() -> Option<Self> {
         let mut socket = Socket::open(NETLINK_GENERIC).ok()?;
         let name = Attributes::new().text(FAMILY_NAME, "ethtool");
@@ -40,7 +43,8 @@ impl Offloads {
         Some(Self { socket, family })
     }
 
-    /// A usual offload that is off on this link.
+    /// Returns the name of a default offload that is switched off on this interface, if there is
+    /// one.
     pub fn missing(&mut self, link: u32) -> Option<&'static str> {
         let index = Attributes::new().bytes(LINK_INDEX, &link.to_ne_bytes());
         let header = Attributes::new().nested(HEADER, index);

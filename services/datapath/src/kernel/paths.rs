@@ -1,4 +1,4 @@
-//! Routes with any number of next hops.
+//! Reads and writes routes that can have any number of next hops.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -18,21 +18,23 @@ use crate::model::error::{During, Error};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NextHop {
     pub link: u32,
-    /// None = the destination is on the link.
+    /// The gateway, or `None` if the destination is directly connected.
     pub gateway: Option<IpAddr>,
 }
 
 pub type NextHops = BTreeSet<NextHop>;
 
+/// A route with all of its next hops.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Paths {
     pub table: u32,
     pub to: IpNet,
-    /// Empty = it forwards nothing. Berth writes that as a `throw`, which leaves the packet to the next rule.
+    /// The route's next hops. An empty set means that the route forwards nothing. Berth writes such
+    /// a route as a `throw`, which passes the packet on to the next routing rule.
     pub hops: NextHops,
 }
 
-/// Where a forwarded packet comes from.
+/// The source address and input interface of a forwarded packet, for a route lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
     pub address: IpAddr,
@@ -40,7 +42,7 @@ pub struct Origin {
 }
 
 impl Kernel {
-    /// The routes of this socket's protocol.
+    /// Returns the routes that have this socket's routing protocol number.
     pub fn own_paths(&mut self) -> Result<Vec<Paths>, Error> {
         let own = protocol(self.protocol);
         let mut question = RouteMessage::default();
@@ -50,7 +52,7 @@ impl Kernel {
         })
     }
 
-    /// Other programs' routes in the main table that `keep` accepts.
+    /// Returns the routes in the main table that are not Berth's and for which `keep` returns true.
     pub fn main_paths(
         &mut self,
         mut keep: impl FnMut(&Paths) -> bool,
@@ -63,12 +65,13 @@ impl Kernel {
         })
     }
 
-    /// The route that a packet would take; without an origin, one of the node's own. It sends none.
+    /// Looks up the route that a packet to `to` would take, without sending one. If `origin` is
+    /// `None`, the lookup is for a packet sent by the node itself.
     pub fn paths_to(&mut self, to: IpAddr, origin: Option<Origin>) -> Option<Paths> {
         let mut question = RouteMessage::default();
         question.header.flags = RouteFlags::FibMatch | RouteFlags::LookupTable;
         if to.is_ipv6() {
-            // IPv6 always names the table, and refuses this flag.
+            // An IPv6 lookup rejects this flag, and always reports the route's table anyway.
             question.header.flags.remove(RouteFlags::LookupTable);
         }
         if let Some(Origin { address, link }) = origin {
@@ -81,7 +84,7 @@ impl Kernel {
         read(&self.get_route(to, question)?)
     }
 
-    /// Adds the route, or replaces all its next hops at once.
+    /// Adds a route, or atomically replaces all next hops of an existing one.
     pub fn set_paths(&mut self, paths: &Paths) -> Result<(), Error> {
         let Paths { table, to, hops } = paths;
         let mut route = any_route(*to, *table, self.protocol);
@@ -108,7 +111,8 @@ impl Kernel {
     }
 }
 
-/// `onlink`, because the node may have no address in the gateway's network.
+/// Encodes a next hop. A gateway gets the `onlink` flag, because the node may have no address in
+/// the gateway's network.
 fn encode(hop: &NextHop) -> RouteNextHop {
     let mut encoded = RouteNextHop::default();
     encoded.interface_index = hop.link;

@@ -1,4 +1,5 @@
-//! Lets the kernel find out whether a neighbour answers ARP or ND (RFC 4861 §7.3).
+//! Uses the kernel's neighbour probing to find out whether a neighbour replies to ARP or ND (RFC
+//! 4861 §7.3).
 
 use std::net::IpAddr;
 
@@ -17,7 +18,7 @@ pub struct Neighbour {
     pub address: IpAddr,
 }
 
-/// A neighbour's entry in the kernel's cache.
+/// The state of a neighbour's entry in the kernel's neighbour cache.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Reachability {
     state: NeighbourState,
@@ -25,7 +26,8 @@ pub struct Reachability {
 }
 
 impl Reachability {
-    /// It has answered lately, or is never asked.
+    /// Returns true if the neighbour has replied recently, or if its entry is static and is never
+    /// probed.
     pub fn is_confirmed(self) -> bool {
         use NeighbourState::{Noarp, Permanent, Reachable};
         matches!(self.state, Reachable | Permanent | Noarp)
@@ -44,7 +46,7 @@ impl Kernel {
         }
     }
 
-    /// The resolved entries of one link's cache.
+    /// Returns the IP and MAC addresses of the resolved entries in one interface's neighbour cache.
     pub fn cached_macs(&mut self, link: u32) -> Result<Vec<(IpAddr, Mac)>, Error> {
         let mut question = NeighbourMessage::default();
         question.attributes = vec![NeighbourAttribute::IfIndex(link)];
@@ -54,7 +56,7 @@ impl Kernel {
         })
     }
 
-    /// Makes the kernel ask now. Packets keep flowing meanwhile.
+    /// Makes the kernel probe the neighbour now. Traffic to the neighbour is not interrupted.
     pub fn solicit(&mut self, neighbour: Neighbour) {
         use NeighbourState::{Delay, Failed, Probe, Reachable, Stale};
         let mut request = message(neighbour);
@@ -63,7 +65,9 @@ impl Kernel {
             NeighbourState::None | Failed => request.header.flags = NeighbourFlags::Use,
             _ => return,
         }
-        // It fails if the link or the entry has just gone, and then no answer comes. NLM_F_REPLACE would clear the entry's flag `router`.
+        // Ignore errors. The request fails if the interface or the entry has just been removed, and
+        // then the neighbour simply does not get confirmed. Do not use `NLM_F_REPLACE`, because it
+        // would clear the entry's `router` flag.
         drop(self.ask(Message::NewNeighbour(request), NLM_F_CREATE));
     }
 }

@@ -1,4 +1,4 @@
-//! Disconnects UDP sockets of a namespace by sock_diag.
+//! Disconnects UDP sockets in a network namespace, using the kernel's `sock_diag` interface.
 
 use std::io;
 
@@ -9,19 +9,20 @@ use rustix::io::Errno;
 use super::conntrack::UDP;
 use super::netlink::{self, HEADER_BYTES, Socket};
 
-// See linux/sock_diag.h and linux/inet_diag.h.
+// Constants from `linux/sock_diag.h` and `linux/inet_diag.h`.
 pub(super) const LIST: u16 = 20;
 const DESTROY: u16 = 21;
-/// AF_INET, AF_INET6
+/// The address families `AF_INET` and `AF_INET6`.
 pub(super) const FAMILIES: [u8; 2] = [2, 10];
-/// The bit of TCP_ESTABLISHED.
+/// The state filter bit for `TCP_ESTABLISHED`, which is also the state of a connected UDP socket.
 const CONNECTED: u32 = 1 << 1;
-/// Of struct inet_diag_sockid: addresses, ports and the socket's cookie.
+/// The size of `struct inet_diag_sockid`, which holds a socket's addresses, ports and cookie.
 pub(super) const ID_BYTES: usize = 48;
-/// In struct inet_diag_msg.
+/// The offset of the socket ID in `struct inet_diag_msg`.
 const ID_OFFSET: usize = 4;
 
-/// Fails on a kernel without the module udp_diag, or without CONFIG_INET_DIAG_DESTROY.
+/// Checks that the kernel can disconnect UDP sockets. This fails without the module `udp_diag`, or
+/// without `CONFIG_INET_DIAG_DESTROY`.
 pub fn check_support() -> io::Result<()> {
     let (mut socket, nobody) = (Socket::open(NETLINK_SOCK_DIAG)?, [0; ID_BYTES]);
     let list = request(LIST, NLM_F_DUMP, FAMILIES[0], &nobody);
@@ -29,7 +30,8 @@ pub fn check_support() -> io::Result<()> {
     destroy(&mut socket, FAMILIES[0], &nobody).map(drop)
 }
 
-/// Disconnects the sockets whose cookie `is_meant`, in the calling thread's namespace. Returns how many.
+/// Disconnects the UDP sockets in the calling thread's network namespace whose cookie matches the
+/// given predicate. Returns how many it disconnected.
 pub fn disconnect_udp(is_meant: impl Fn(u64) -> bool) -> io::Result<usize> {
     let (mut socket, mut count) = (Socket::open(NETLINK_SOCK_DIAG)?, 0);
     for family in FAMILIES {
@@ -46,7 +48,7 @@ pub fn disconnect_udp(is_meant: impl Fn(u64) -> bool) -> io::Result<usize> {
     Ok(count)
 }
 
-/// False if there is no such socket any more.
+/// Disconnects one socket. Returns false if the socket no longer exists.
 fn destroy(socket: &mut Socket, family: u8, id: &[u8]) -> io::Result<bool> {
     let destroy = request(DESTROY, NLM_F_ACK, family, id);
     match socket.exchange(&destroy, |_| None::<()>) {
@@ -58,7 +60,8 @@ fn destroy(socket: &mut Socket, family: u8, id: &[u8]) -> io::Result<bool> {
     }
 }
 
-/// A header, and struct inet_diag_req_v2.
+/// Builds a `sock_diag` request for connected UDP sockets: a netlink header followed by
+/// `struct inet_diag_req_v2`.
 fn request(kind: u16, flags: u16, family: u8, id: &[u8]) -> Vec<u8> {
     let body = [&[family, UDP, 0, 0], &CONNECTED.to_ne_bytes(), id].concat();
     netlink::request(kind, flags, &body)

@@ -1,4 +1,5 @@
-//! Changes to the node that no plan lists, because they are made once.
+//! One-time changes to the node's sysctls. They are not part of any pod's list of desired kernel
+//! state.
 
 use std::fs;
 
@@ -7,11 +8,15 @@ use tracing::{info, warn};
 use crate::kernel::{Item, Kernel, set, setting};
 use crate::model::attachment::is_veth_name;
 
-/// Each pod needs an entry on the node and one of its own, in a table that all namespaces share. The kernel allows 1,024.
+/// The neighbour table limits that Berth sets. The kernel's default of 1,024 entries is too low,
+/// because all network namespaces share the table, and each pod needs one entry on the node and one
+/// of its own.
 const NEIGHBOUR_LIMITS: [(&str, &str); 2] = [("gc_thresh2", "8192"), ("gc_thresh3", "16384")];
 
-/// Before IPv6 forwarding is turned on: with it, a link ignores router advertisements unless `accept_ra` is 2, and the node loses its
-/// routes. "default" covers links that are made later.
+/// Changes `accept_ra` from 1 to 2 on the node's interfaces. Call this before enabling IPv6
+/// forwarding. With forwarding on, an interface ignores router advertisements unless `accept_ra` is
+/// 2, and the node would lose its routes. The `default` entry is changed too, which covers
+/// interfaces that are created later.
 pub fn keep_router_advertisements(kernel: &mut Kernel) {
     let links = fs::read_dir("/proc/sys/net/ipv6/conf")
         .into_iter()
@@ -30,7 +35,8 @@ pub fn keep_router_advertisements(kernel: &mut Kernel) {
     }
 }
 
-/// It never lowers a limit. Only the machine's first network namespace has these settings.
+/// Raises the limits of the kernel's neighbour tables, but never lowers them. Only the machine's
+/// initial network namespace has these sysctls.
 pub fn enlarge_neighbour_tables(kernel: &mut Kernel) {
     for family in ["ipv4", "ipv6"] {
         for (key, value) in NEIGHBOUR_LIMITS {

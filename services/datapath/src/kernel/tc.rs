@@ -1,4 +1,5 @@
-//! Queueing disciplines, and the filters that run eBPF programs on a link.
+//! Manages queueing disciplines (qdiscs), and the tc filters that run eBPF programs on an
+//! interface.
 
 use std::io;
 
@@ -9,13 +10,14 @@ use super::bpf::Classifier;
 use super::netlink::{self, Attributes, find, find_text};
 use crate::model::error::{During, Error};
 
-/// Of Berth's filters. All others run first.
+/// The priority of Berth's tc filters. It is the highest possible number, so all other filters run
+/// first.
 pub const PRIORITY: u16 = u16::MAX;
 pub const CLSACT: &str = "clsact";
 const NAME_PREFIX: &str = "berth_";
 const HANDLE: u32 = 98;
 
-// See linux/rtnetlink.h, pkt_sched.h and pkt_cls.h.
+// Constants from `linux/rtnetlink.h`, `linux/pkt_sched.h` and `linux/pkt_cls.h`.
 const NEW_QDISC: u16 = 36;
 const DELETE_QDISC: u16 = 37;
 const GET_QDISC: u16 = 38;
@@ -32,10 +34,11 @@ const DIRECT_ACTION: u32 = 1;
 const CLSACT_HANDLE: u32 = 0xffff_0000;
 const CLSACT_PARENT: u32 = 0xffff_fff1;
 const ALL_PROTOCOLS: u16 = 3;
-/// The netlink header, and `struct tcmsg`.
+/// The combined size of the netlink header and `struct tcmsg`.
 const HEADER_BYTES: usize = 36;
 
-/// Where a filter runs.
+/// The side of an interface on which a tc filter runs. The values are the kernel's parent handles
+/// for the `clsact` qdisc.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
 pub enum Side {
@@ -56,11 +59,11 @@ pub struct Qdisc {
 #[derive(Clone, Debug)]
 pub struct Filter {
     pub priority: u16,
-    /// The id of its program. None = the filter is not Berth's.
+    /// The ID of the filter's eBPF program, or `None` if the filter is not Berth's.
     pub own_program: Option<u32>,
 }
 
-/// `struct tcmsg`
+/// The fields of the kernel's `struct tcmsg`, which starts every tc message.
 #[derive(Default)]
 struct Header {
     link: u32,
@@ -129,7 +132,8 @@ impl Kernel {
         let request =
             Header::all(link, side as u32).encode(GET_FILTER, NLM_F_DUMP, &Attributes::new());
         let listed = self.socket.exchange(&request, |message| {
-            // Each priority is listed once more, without a handle.
+            // Skip entries without a handle. The kernel lists one such extra entry for each
+            // priority.
             let (header, attributes) =
                 Header::decode(message).filter(|(header, _)| header.handle != 0)?;
             let is_own = find_text(attributes, &[KIND]) == Some("bpf")
@@ -161,7 +165,8 @@ impl Kernel {
         deleted.during("delete the qdisc clsact")
     }
 
-    /// Adds Berth's filter, or replaces its program between two packets.
+    /// Adds Berth's tc filter to an interface, or atomically replaces the program of the existing
+    /// one.
     pub fn set_filter(&mut self, link: u32, side: Side, program: Classifier) -> Result<(), Error> {
         let options = Attributes::new()
             .bytes(BPF_DESCRIPTOR, &program.descriptor.to_ne_bytes())
@@ -188,7 +193,8 @@ impl Kernel {
         deleted.during("delete a tc filter")
     }
 
-    /// Another program's.
+    /// Deletes all tc filters with the given priority. This is used to remove another program's
+    /// filters.
     pub fn delete_filters_at(&mut self, link: u32, side: Side, priority: u16) -> Result<(), Error> {
         let header = Header {
             info: u32::from(priority) << 16,

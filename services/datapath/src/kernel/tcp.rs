@@ -1,4 +1,4 @@
-//! Looks at single TCP connections of the calling thread's namespace, and resets them.
+//! Inspects and resets individual TCP connections in the calling thread's network namespace.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,30 +15,34 @@ use rustix::net::{
 use super::netlink::{self, HEADER_BYTES, Socket, find};
 use super::octets;
 
-// See linux/sock_diag.h and linux/inet_diag.h.
+// Constants from `linux/sock_diag.h` and `linux/inet_diag.h`.
 const GET: u16 = 20;
 const INFO: u16 = 2;
-/// Of struct inet_diag_msg.
+/// The size of `struct inet_diag_msg`.
 const MESSAGE_BYTES: usize = 72;
 const TCP: u8 = 6;
-/// TCP_CLOSE_WAIT, TCP_LAST_ACK, TCP_CLOSING
+/// The TCP states in which the peer has sent its FIN: `TCP_CLOSE_WAIT`, `TCP_LAST_ACK` and
+/// `TCP_CLOSING`.
 const CLOSED_BY_PEER: [u8; 3] = [8, 9, 11];
 
-/// Both addresses have the family of the packets, also for an IPv6 socket that carries IPv4.
+/// The two endpoints of a TCP connection. Both have the IP family of the packets on the wire, even
+/// for an IPv6 socket that carries IPv4.
 #[derive(Clone, Copy, Debug)]
 pub struct Ends {
     pub local: SocketAddr,
     pub peer: SocketAddr,
 }
 
+/// The current state of a TCP connection, as the kernel reports it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Progress {
     pub is_closed_by_peer: bool,
     pub has_unread_data: bool,
-    /// A retransmission, keepalive or window probe has no answer yet.
+    /// True if a retransmission, a keepalive or a window probe is still unanswered.
     pub is_retrying: bool,
     pub peer_silent_for: Duration,
-    /// With the FIN. It wraps like a sequence number.
+    /// The number of bytes received, counting a FIN as one. It wraps around like a TCP sequence
+    /// number.
     pub received_bytes: u32,
 }
 
@@ -49,9 +53,10 @@ impl Inspector {
         Socket::open(NETLINK_SOCK_DIAG).map(Self)
     }
 
-    /// None if the socket with this cookie no longer has that connection.
+    /// Returns the state of a connection, or `None` if the socket with this cookie no longer has
+    /// that connection.
     pub fn progress(&mut self, ends: Ends, cookie: u64) -> io::Result<Option<Progress>> {
-        // struct inet_diag_req_v2
+        // Build a `struct inet_diag_req_v2` that asks for the socket's `tcp_info`.
         let mut body = vec![ends.family().as_raw() as u8, TCP, 1 << (INFO - 1), 0];
         body.extend(u32::MAX.to_ne_bytes());
         body.extend(ends.local.port().to_be_bytes());
@@ -72,7 +77,8 @@ impl Inspector {
     }
 }
 
-/// From struct inet_diag_msg and struct tcp_info.
+/// Decodes a connection's state from a reply that contains `struct inet_diag_msg` and
+/// `struct tcp_info`.
 fn read_progress(message: &[u8]) -> Option<Progress> {
     let (head, attributes) = message
         .get(HEADER_BYTES..)?
@@ -109,7 +115,9 @@ impl Ends {
         )?)
     }
 
-    /// Sends the peer's RST over the loopback. It is ignored unless `sequence` is exactly the next one.
+    /// Resets the connection by sending the local socket an RST over the loopback interface, as if
+    /// it came from the peer. The kernel ignores the RST unless `sequence` is exactly the next
+    /// expected sequence number.
     pub fn reset(self, raw_socket: &OwnedFd, sequence: u32) -> io::Result<()> {
         let to = SocketAddr::new(self.local.ip(), 0);
         sendto(
@@ -135,7 +143,8 @@ impl Ends {
         let sum = checksum(&[&addresses[..], &[0, TCP, 0, SEGMENT_BYTES], &segment].concat());
         segment[16..18].copy_from_slice(&sum.to_be_bytes());
         let header: &[u8] = match self.peer.ip() {
-            // The kernel fills in the length and the checksum.
+            // The IPv4 header leaves the length and the checksum at zero, because the kernel fills
+            // them in.
             IpAddr::V4(_) => &[0x45, 0, 0, 0, 0, 0, 0, 0, HOPS, TCP, 0, 0],
             IpAddr::V6(_) => &[0x60, 0, 0, 0, 0, SEGMENT_BYTES, TCP, HOPS],
         };
@@ -143,7 +152,7 @@ impl Ends {
     }
 }
 
-/// The Internet checksum (RFC 1071) of an even number of bytes.
+/// Computes the Internet checksum (RFC 1071). `bytes` must have an even length.
 pub fn checksum(bytes: &[u8]) -> u16 {
     !bytes.as_chunks().0.iter().fold(0u16, |sum, word| {
         let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));

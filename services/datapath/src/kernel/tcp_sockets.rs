@@ -1,4 +1,5 @@
-//! Lists the TCP sockets of the calling thread's namespace that have a given port, and the addresses at which its programs listen.
+//! Lists sockets in the calling thread's network namespace: TCP sockets with a given port, and the
+//! addresses on which programs are listening.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
@@ -14,10 +15,10 @@ use super::netlink::{self, HEADER_BYTES, Socket};
 use super::sockets::{FAMILIES, ID_BYTES, LIST};
 use super::tcp::Ends;
 
-/// States, as bits.
+/// Socket states, as bits of a `sock_diag` state filter.
 pub const ESTABLISHED: u32 = 1 << 1;
 pub const SYN_SENT: u32 = 1 << 2;
-/// A UDP socket that is not connected has this state.
+/// The state of a UDP socket that is not connected.
 const CLOSE: u32 = 1 << 7;
 pub const LISTEN: u32 = 1 << 10;
 
@@ -35,7 +36,7 @@ pub struct TcpSocket {
 }
 
 impl TcpSocket {
-    /// Whether this process has it open.
+    /// Returns true if this process has the socket open.
     pub fn is_own(&self) -> bool {
         let name = PathBuf::from(format!("socket:[{}]", self.inode));
         let mut open = fs::read_dir("/proc/self/fd")
@@ -55,7 +56,8 @@ pub fn list(states: u32, port: Port) -> Vec<TcpSocket> {
     all
 }
 
-/// The addresses at which programs take TCP connections, or else UDP datagrams.
+/// Returns the addresses on which programs accept TCP connections, or receive UDP datagrams,
+/// depending on `protocol`.
 pub fn listeners(protocol: u8) -> Vec<SocketAddr> {
     let states = if protocol == TCP { LISTEN } else { CLOSE };
     let all = by_netlink(protocol, states, Port::Local(0))
@@ -63,7 +65,8 @@ pub fn listeners(protocol: u8) -> Vec<SocketAddr> {
     all.iter().map(|one| one.ends.local).collect()
 }
 
-/// Needs the module tcp_diag or udp_diag. Port 0 stands for any.
+/// Lists sockets through `sock_diag`, which needs the kernel module `tcp_diag` or `udp_diag`. Port
+/// 0 matches any port.
 pub fn by_netlink(protocol: u8, states: u32, port: Port) -> io::Result<Vec<TcpSocket>> {
     let mut id = [0; ID_BYTES];
     match port {
@@ -79,7 +82,7 @@ pub fn by_netlink(protocol: u8, states: u32, port: Port) -> io::Result<Vec<TcpSo
     Ok(all)
 }
 
-/// From struct inet_diag_msg.
+/// Decodes a socket from a `struct inet_diag_msg`.
 fn read_message(message: &[u8]) -> Option<TcpSocket> {
     let body: &[u8; 72] = message.get(HEADER_BYTES..)?.first_chunk()?;
     let address_bytes = if body[0] == FAMILIES[0] { 4 } else { 16 };
@@ -97,7 +100,8 @@ fn read_message(message: &[u8]) -> Option<TcpSocket> {
     })
 }
 
-/// Lists the sockets on a kernel without sock_diag's modules. That is slower, because it walks the machine's whole table of connections.
+/// Lists sockets from `/proc`, for kernels that lack the `sock_diag` modules. This is slower,
+/// because the kernel scans the connection table of the whole machine.
 fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
     let name = if protocol == TCP { "tcp" } else { "udp" };
     let is_wanted = |one: &TcpSocket| states & 1 << one.state != 0;
@@ -110,7 +114,8 @@ fn from_proc(protocol: u8, states: u32) -> Vec<TcpSocket> {
         let sockets = lines
             .map_while(Result::ok)
             .filter_map(|line| read_line(&line));
-        // The listening sockets come first, and the rest may be long.
+        // If only listening sockets are wanted, stop at the first other socket. The kernel lists
+        // listeners first, and the rest of the file may be long.
         all.extend(
             sockets
                 .take_while(|one| states != LISTEN || is_wanted(one))
@@ -132,7 +137,8 @@ fn read_line(line: &str) -> Option<TcpSocket> {
     })
 }
 
-/// The kernel prints each four bytes of an address as a number.
+/// Parses an address and port from `/proc/net/tcp` or a similar file. The kernel prints every four
+/// bytes of the address as a hexadecimal number in host byte order.
 fn parse(text: &str) -> Option<SocketAddr> {
     let (address, port) = text.split_once(':')?;
     let mut bytes = Vec::new();

@@ -1,4 +1,4 @@
-//! Where the links of a network namespace lead.
+//! Determines which other network namespaces the interfaces of a namespace are connected to.
 
 use std::os::fd::AsRawFd;
 
@@ -8,28 +8,33 @@ use netlink_packet_route::nsid::{NsidAttribute, NsidMessage};
 use super::{Kernel, Message, Namespace};
 use crate::model::error::{During, Error};
 
-/// Tells a node's containers from those of a node or runtime that is nested in the same kernel.
+/// Describes how a network namespace is connected. This distinguishes the node's own containers
+/// from those of another node or runtime that is nested in the same kernel.
 #[derive(Clone, Debug, Default)]
 pub struct Wiring {
-    /// A link's peer or parent is in the node's namespace.
+    /// True if some interface has its veth peer or its parent in the node's namespace.
     pub leads_to_node: bool,
-    /// One is in a third namespace. A physical device leads to neither.
+    /// True if some interface has its veth peer or its parent in a third namespace. A physical
+    /// device sets neither this flag nor `leads_to_node`.
     pub leads_elsewhere: bool,
-    /// The hardware addresses of all links, one after the other.
+    /// The MAC addresses of all interfaces, concatenated.
     pub macs: Vec<u8>,
-    /// The indexes of the peers and parents that are in the node's namespace.
+    /// The indexes, in the node's namespace, of the peers and parents that are located there.
     pub node_links: Vec<u32>,
-    /// The names of all links.
+    /// The names of all interfaces in the namespace.
     pub names: Vec<String>,
-    /// The bridges whose ports lead only to guests or nested containers, as with Docker in Docker.
+    /// The names of the bridges whose ports lead only to virtual machines or nested containers, as
+    /// with Docker in Docker.
     pub inner_bridges: Vec<String>,
 }
 
 impl Wiring {
-    /// Of the calling thread's namespace.
+    /// Reads how the calling thread's network namespace is connected. `node` is the node's
+    /// namespace.
     pub fn read(node: &Namespace) -> Result<Self, Error> {
         let mut kernel = Kernel::open()?;
-        // First, because the kernel numbers the other namespaces while it lists the links.
+        // List the interfaces before asking for the node's namespace ID, because the kernel assigns
+        // those IDs while it lists them.
         let links = kernel.dump(
             Message::GetLink(LinkMessage::default()),
             |message| match message {
@@ -85,7 +90,7 @@ fn name(link: &LinkMessage) -> Option<String> {
     })
 }
 
-/// None for a physical device.
+/// Returns the type of a virtual interface, or `None` for a physical device.
 fn kind(link: &LinkMessage) -> Option<&InfoKind> {
     let infos = link.attributes.iter().find_map(|one| match one {
         LinkAttribute::LinkInfo(infos) => Some(infos),

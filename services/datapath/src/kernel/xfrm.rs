@@ -1,4 +1,4 @@
-//! Reads IPsec policies. The numbers are those of linux/xfrm.h.
+//! Reads the kernel's IPsec policies. The numeric constants come from `linux/xfrm.h`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,7 +13,7 @@ use crate::model::error::{During, Error};
 
 const GET_POLICY: u16 = 0x15;
 const GET_DEFAULT: u16 = 0x28;
-/// Of `struct xfrm_userpolicy_info`.
+/// The size of `struct xfrm_userpolicy_info`.
 const INFO_BYTES: usize = 168;
 const BLOCK: u8 = 1;
 const TEMPLATES: u16 = 5;
@@ -26,13 +26,13 @@ pub enum Direction {
     Forward,
 }
 
-/// The packets that must not pass as they are.
+/// An IPsec policy that requires the matching packets to be encrypted or blocked.
 #[derive(Debug)]
 pub struct Policy {
     pub direction: Direction,
     pub from: IpNet,
     pub to: IpNet,
-    /// 0 = any.
+    /// The IP protocol number, or 0 to match any protocol.
     pub protocol: u8,
     port: u16,
     port_mask: u16,
@@ -54,18 +54,20 @@ impl fmt::Display for Policy {
     }
 }
 
-/// Those that encrypt or block. Not those of an xfrm interface, which apply only to what a route leads there.
+/// Returns the IPsec policies that encrypt or block packets. Policies that are bound to an xfrm
+/// interface are left out, because they apply only to packets that are routed to that interface.
 pub fn policies() -> Result<Vec<Policy>, Error> {
     let question = request(GET_POLICY, NLM_F_DUMP, &[]);
     let listed = Socket::open(NETLINK_XFRM).and_then(|mut socket| socket.exchange(&question, read));
     match listed.during("list the IPsec policies") {
-        // The kernel has no IPsec.
+        // This error means that the kernel was built without IPsec, so there are no policies.
         Err(error) if error.is(Errno::PROTONOSUPPORT) => Ok(Vec::new()),
         listed => Ok(defaults().into_iter().chain(listed?).collect()),
     }
 }
 
-/// What `ip xfrm policy setdefault` blocks. Older kernels refuse the question, and block nothing.
+/// Returns a policy for each direction that `ip xfrm policy setdefault` blocks. Older kernels
+/// reject this request, and block nothing by default.
 fn defaults() -> Vec<Policy> {
     let question = request(GET_DEFAULT, NLM_F_ACK, &[0; 4]);
     let read = |message: &[u8]| message.get(HEADER_BYTES..)?.first_chunk::<3>().copied();
@@ -93,7 +95,7 @@ fn read(message: &[u8]) -> Option<Policy> {
     let (info, attributes) = message
         .get(HEADER_BYTES..)?
         .split_first_chunk::<INFO_BYTES>()?;
-    // Higher numbers are for single sockets.
+    // Skip policies with a higher direction number, because they apply only to individual sockets.
     let direction =
         *[Direction::In, Direction::Out, Direction::Forward].get(usize::from(info[160]))?;
     let action = info[161];

@@ -1,4 +1,7 @@
-//! One interface of one sandbox: what was asked for, and what the node had at that moment. Stored as JSON: add fields with a default.
+//! Describes an attachment, which is one network interface of one pod sandbox. It consists of the
+//! request, and the state of the node when the request was accepted.
+//!
+//! Attachments are stored as JSON, so a new field must have a default.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,25 +10,32 @@ use berth_proto::v1::PolicyPod;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-/// The node's end of a veth that carries all of a pod's packets begins with this.
+/// The name prefix of the host-side end of a veth that carries all of a pod's traffic.
 pub(crate) const MAIN_PREFIX: &str = "berth";
-/// The same of a side link, which carries only node and Service traffic.
+/// The name prefix of the host-side end of a side link. That is an extra veth for a pod with a
+/// direct interface to the VPC, and it carries only traffic for the node and for Services.
 pub(crate) const SIDE_PREFIX: &str = "bside";
-/// The same of a veth that Terway has made.
+/// The name prefix of the host-side end of a veth that Terway created.
 pub(crate) const TERWAY_PREFIX: &str = "cali";
-/// The pod's end of the side link.
+/// The name, inside the pod, of the extra veth that carries traffic for the node and for Services.
 pub(crate) const SIDE_LINK: &str = "node0";
-/// Runtimes give this name to the interface of the cluster's network.
+/// The name that container runtimes give to a pod's interface in the cluster's main network.
 const FIRST_INTERFACE: &str = "eth0";
-/// First bytes of the MACs of a veth: unicast, locally administered.
+/// The first byte of the MAC address of a veth's host-side end. It marks the address as unicast and
+/// locally administered.
 const NODE_END: u8 = 0xbe;
+/// The first byte of the MAC address of a veth's pod-side end. It marks the address as unicast and
+/// locally administered.
 const POD_END: u8 = 0xba;
-/// The pods' IPv4 gateway. Every node has it on each pod's veth.
+/// The IPv4 gateway address of the pods. Every node assigns it to the host-side end of each pod's
+/// veth.
 pub const GATEWAY_IPV4: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
-/// Where NodeLocal DNSCache listens on every node, on ACK and in Kubernetes' manual.
+/// The address on which NodeLocal DNSCache listens on every node. Both Alibaba Cloud's ACK and the
+/// Kubernetes documentation use this address.
 pub const NODE_LOCAL_DNS: IpAddr = IpAddr::V4(Ipv4Addr::new(169, 254, 20, 10));
 
-/// The pod's gateway: the other end of its veth.
+/// Returns the pod's gateway address in the same IP family as `like`. The gateway is the host-side
+/// end of the pod's veth.
 pub fn node_hop(like: IpAddr) -> IpAddr {
     match like {
         IpAddr::V4(_) => GATEWAY_IPV4.into(),
@@ -36,41 +46,44 @@ pub fn node_hop(like: IpAddr) -> IpAddr {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Mac(pub [u8; 6]);
 
-/// How a pod's packets leave the node.
+/// The network mode of a pod, which determines how its packets leave the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mode {
-    /// By a veth and the node's uplink.
+    /// Packets pass through a veth and then the node's uplink.
     Routed,
-    /// By a veth and the overlay.
+    /// Packets pass through a veth and then the overlay network.
     Overlay,
-    /// By a veth and this ENI.
+    /// Packets pass through a veth and then the ENI with this MAC address, which several pods
+    /// share.
     Shared(Mac),
-    /// By an ipvlan link on this ENI.
+    /// Packets pass through an ipvlan interface on the ENI with this MAC address.
     Ipvlan(Mac),
-    /// By this ENI, which is inside the pod.
+    /// Packets pass through the ENI with this MAC address, which is moved into the pod's network
+    /// namespace.
     Exclusive(Mac),
-    /// By a VLAN link.
+    /// Packets pass through a VLAN interface on a trunk ENI.
     Trunk {
-        /// The ENI that the node has.
+        /// The MAC address of the trunk ENI, which is attached to the node.
         trunk: Mac,
-        /// The pod's own ENI.
+        /// The MAC address of the pod's own member ENI.
         member: Mac,
-        /// The member's id on the trunk.
+        /// The VLAN ID of the member ENI on the trunk.
         vlan: u16,
     },
 }
 
+/// Identifies an attachment by its container ID and interface name, as CNI does.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Owner {
-    /// `CNI_CONTAINERID`
+    /// The sandbox's container ID, from `CNI_CONTAINERID`.
     pub container_id: String,
-    /// `CNI_IFNAME`
+    /// The name of the interface inside the pod, from `CNI_IFNAME`.
     pub interface: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Address {
-    /// With its subnet's prefix length.
+    /// The pod's address, with the prefix length of its subnet.
     #[serde(with = "text")]
     pub address: IpNet,
     pub gateway: Option<IpAddr>,
@@ -80,23 +93,24 @@ pub struct Address {
 pub struct Route {
     #[serde(with = "text")]
     pub to: IpNet,
-    /// 0 = the interface's default.
+    /// The route's metric, or 0 to use the interface's default metric.
     pub metric: u32,
-    /// The node handles these packets, as with Services.
+    /// True if these packets must go through the node, as is needed for Services.
     pub via_node: bool,
 }
 
-/// A port of the node that leads to the pod.
+/// A host port: a port on the node that is forwarded to the pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPort {
     pub transport: Transport,
-    /// None = all of the node's. An unspecified address = all of its family.
+    /// The node address on which the port is open. `None` means all addresses, and an unspecified
+    /// address means all addresses of that IP family.
     pub host_address: Option<IpAddr>,
     pub host_port: u16,
     pub pod_port: u16,
 }
 
-/// With its IP protocol number.
+/// A transport protocol. The values are the IP protocol numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transport {
     Tcp = 6,
@@ -104,75 +118,94 @@ pub enum Transport {
     Sctp = 132,
 }
 
+/// Everything that the node needs in order to set up one interface of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     pub owner: Owner,
-    /// The CNI network, for GC.
+    /// The name of the CNI network. CNI GC uses it to select attachments.
     pub network: String,
-    /// "shop/web-0", or the id of a container that is no pod.
+    /// The pod as `NAMESPACE/NAME`, such as "shop/web-0". For a container that is not a pod, this
+    /// is the container ID.
     pub pod: String,
-    /// Empty = not known.
+    /// The pod's UID, or an empty string if it is unknown.
     #[serde(default)]
     pub pod_uid: String,
-    /// The ENI's id, for messages.
+    /// The ID of the pod's ENI, for use in messages.
     pub eni: String,
-    /// `CNI_NETNS`
+    /// The path of the pod's network namespace, from `CNI_NETNS`.
     pub netns: String,
-    /// When the runtime asked, boot-time clock. An older DEL does not end it.
+    /// The time at which the runtime sent the ADD, in milliseconds since boot. A DEL that was sent
+    /// earlier does not remove this attachment.
     pub invoked_at_ms: u64,
     pub mode: Mode,
-    /// At most one of each family.
+    /// The pod's addresses: at most one IPv4 and one IPv6 address.
     pub addresses: Vec<Address>,
-    /// They may move to another node while this sandbox still exists.
+    /// True if the addresses are static. They may then move to another node while this sandbox
+    /// still exists.
     pub is_static: bool,
-    /// Only of the families that the pod has.
+    /// The routes to add inside the pod. They cover only the IP families in which the pod has an
+    /// address.
     pub routes: Vec<Route>,
-    /// None = that of the ENI or the uplink.
+    /// The MTU of the pod's interface. If it is `None`, it is derived from the ENI or the uplink.
     pub mtu: Option<u32>,
-    /// None = the agent chooses.
+    /// The name of the node's uplink interface. If it is `None`, the agent chooses one.
     pub uplink: Option<String>,
-    /// Packets that leave the pods' subnets get the node's address.
+    /// True if packets to destinations outside the pod subnets are masqueraded to the node's
+    /// address.
     pub masquerade: bool,
-    /// Another plugin makes the owner's interface, and the pod gets its trunk member's VLAN beside that.
+    /// True if another CNI plugin creates the pod's interface, and Berth only adds a VLAN interface
+    /// for the pod's member ENI next to it.
     #[serde(default)]
     pub vlan_only: bool,
-    /// From the runtime's `portMappings`.
+    /// The pod's host ports, from the runtime's `portMappings`.
     #[serde(default)]
     pub host_ports: Vec<HostPort>,
-    /// Of the pod's end of its veth; none = one that follows from the owner.
+    /// The MAC address of the pod's end of its veth. If it is `None`, the address is derived from
+    /// the container ID and the interface name.
     #[serde(default)]
     pub mac: Option<Mac>,
-    /// It began as the target of a live migration. The node routes its addresses only when the upkeep hears that they are here.
+    /// True if the pod was created as the target of a live migration. The node routes the pod's
+    /// addresses only after the servers report that they have moved to this node.
     #[serde(default)]
     pub is_standby: bool,
-    /// The node's end of a veth that Terway has made. The pod knows its MAC, and a link that is up cannot be renamed.
+    /// The name and MAC address of the host-side end of a veth that was taken over from Terway.
+    /// Both are kept, because the pod has cached the MAC, and an interface that is up cannot be
+    /// renamed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub adopted_veth: Option<(String, Mac)>,
-    /// Its ENI's security groups do not follow the node's pool, so calls through Services must pass that ENI too.
+    /// True if the pod's ENI has its own security groups instead of those of the node's pool.
+    /// Connections through Services must then pass through that ENI too.
     #[serde(default)]
     pub has_own_groups: bool,
-    /// The pod may forward its own calls to Services for the sake of such groups. False for a virtual machine, and before 0.6.0.
+    /// True if the pod can forward its own Service connections through its ENI, so that security
+    /// groups apply to them. It is false for a virtual machine, and for pods created before release
+    /// 0.6.0.
     #[serde(default)]
     pub can_detour: bool,
 }
 
-/// A request that the node has accepted.
+/// A pod interface that the node has accepted: the request, plus the values that the node chose for
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attachment {
     pub request: Request,
-    /// The node's link to the other nodes.
+    /// The name of the interface that connects the node to the other nodes.
     pub uplink: String,
-    /// Of the pod's links.
+    /// The MTU of the pod's interfaces.
     pub mtu: u32,
-    /// Runtimes use paths again.
+    /// The inode number of the pod's network namespace. The path alone does not identify the
+    /// namespace, because runtimes reuse paths.
     pub netns_inode: u64,
-    /// The uplink's oldest address of each family.
+    /// The oldest IPv4 and the oldest IPv6 address of the uplink.
     pub(crate) node_addresses: Vec<IpAddr>,
-    /// How an exclusive ENI was before it went into the pod.
+    /// The state that an exclusive ENI had before it was moved into the pod, so that it can be
+    /// restored.
     pub(crate) before: Option<LinkState>,
-    /// Since when only that ENI's return is awaited, boot-time clock.
+    /// The time at which the attachment ended, in milliseconds since boot. If it is set, the record
+    /// is kept only until the pod's exclusive ENI has returned to the node.
     pub ended_at_ms: Option<u64>,
-    /// It was made before the node had a policy state, and is closed until there is one.
+    /// True if the pod was created before the node had any NetworkPolicy state. All its traffic is
+    /// blocked until that state arrives.
     #[serde(default)]
     pub(crate) starts_closed: bool,
 }
@@ -184,7 +217,8 @@ pub(crate) struct LinkState {
     pub mtu: u32,
 }
 
-/// Both ends follow from the owner, so a repeated ADD and a DEL find them.
+/// The names and MAC addresses of both ends of a pod's veth. They are derived from the container ID
+/// and the interface name, so that a repeated ADD or a DEL can find the veth.
 #[derive(Clone, Debug)]
 pub(crate) struct Veth {
     pub node_name: String,
@@ -194,7 +228,7 @@ pub(crate) struct Veth {
 }
 
 impl Mac {
-    /// "00:16:3e:0a:0b:0c", in either case.
+    /// Parses a MAC address such as "00:16:3e:0a:0b:0c", in upper or lower case.
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = text
             .split([':', '-'])
@@ -206,26 +240,30 @@ impl Mac {
             .map(Self)
     }
 
-    /// The same for every pod of a claim. It follows from the name, so it needs no row, and outlives a restore.
+    /// Returns the MAC address that every pod of the claim `name` uses. It is a hash of the name,
+    /// so it does not have to be stored, and it stays the same after a restore from backup.
     pub fn of_claim(name: &str) -> Self {
         let [a, b, c, d, e, ..] = *blake3::hash(name.as_bytes()).as_bytes();
         Self([POD_END, a, b, c, d, e])
     }
 
-    /// A link's name: the prefix and the last five bytes.
+    /// Builds an interface name from `prefix` and the last five bytes of this MAC address in
+    /// hexadecimal.
     pub(crate) fn name(self, prefix: &str) -> String {
         let digits = self.0[1..].iter().map(|byte| format!("{byte:02x}"));
         prefix.to_owned() + &digits.collect::<String>()
     }
 
-    /// The MAC of the node's end of the side link with this name.
+    /// Recovers the MAC address of a host-side veth end from its name, if the name has the prefix
+    /// `SIDE_PREFIX`.
     pub(crate) fn of_side_link(name: &str) -> Option<Self> {
         let digits = u64::from_str_radix(name.strip_prefix(SIDE_PREFIX)?, 16).ok()?;
         let [.., a, b, c, d, e] = digits.to_be_bytes();
         Some(Self([NODE_END, a, b, c, d, e]))
     }
 
-    /// Whether a link with this MAC and name is Berth's. Nobody else derives the one from the other in this way.
+    /// Returns true if an interface with this MAC address and `name` was created by Berth. No other
+    /// software derives an interface's name from its MAC in this way.
     pub(crate) fn marks(self, name: &str) -> bool {
         self.0[0] == NODE_END
             && [MAIN_PREFIX, SIDE_PREFIX]
@@ -234,7 +272,7 @@ impl Mac {
     }
 }
 
-/// Whether it looks like the node's end of a pod's veth.
+/// Returns true if `name` has the form that Berth uses for the host-side end of a pod's veth.
 pub(crate) fn is_veth_name(name: &str) -> bool {
     let mut rests = [MAIN_PREFIX, SIDE_PREFIX].into_iter();
     rests.any(|prefix| {
@@ -250,7 +288,8 @@ impl fmt::Display for Mac {
 }
 
 impl Mode {
-    /// The ENI that the node's kernel must show before the ADD.
+    /// Returns the MAC address of the ENI that must be present on the node before the pod can be
+    /// added.
     pub fn eni(self) -> Option<Mac> {
         match self {
             Self::Routed | Self::Overlay => None,
@@ -261,12 +300,14 @@ impl Mode {
         }
     }
 
-    /// The same, if it stays on the node.
+    /// Returns the MAC address of the pod's ENI, unless that ENI is moved into the pod's network
+    /// namespace.
     pub(crate) fn eni_on_node(self) -> Option<Mac> {
         self.eni().filter(|_| !matches!(self, Self::Exclusive(_)))
     }
 
-    /// The MAC of a pod's interface that bypasses the node's routing.
+    /// Returns the MAC address of the pod's interface if its packets bypass the node's routing, and
+    /// `None` otherwise.
     pub fn direct(self) -> Option<Mac> {
         match self {
             Self::Routed | Self::Overlay | Self::Shared(_) => None,
@@ -276,12 +317,14 @@ impl Mode {
 }
 
 impl Owner {
-    /// Whether it has the pod's default route, and a side link where one is needed.
+    /// Returns true if this is the pod's primary interface, `eth0`. That interface gets the default
+    /// route and, if needed, an extra veth to the node.
     pub fn is_first(&self) -> bool {
         self.interface == FIRST_INTERFACE
     }
 
-    /// The name of the node's end of its veth, if that carries all its packets.
+    /// Returns the name of the host-side end of the veth, for a pod whose traffic all passes
+    /// through that veth.
     pub fn veth_name(&self) -> String {
         self.node_mac().name(MAIN_PREFIX)
     }
@@ -300,7 +343,7 @@ impl Owner {
 }
 
 impl Request {
-    /// Without their prefix lengths.
+    /// Returns the pod's addresses without their prefix lengths.
     pub fn ips(&self) -> impl Iterator<Item = IpAddr> {
         self.addresses.iter().map(|one| one.address.addr())
     }
@@ -335,18 +378,20 @@ impl Request {
             .map_or_else(|| self.owner.node_mac(), |(_, mac)| *mac)
     }
 
-    /// The node's end of the pod's veth, if there is one.
+    /// Returns the name and MAC address of the host-side end of the pod's veth, if the pod has a
+    /// veth.
     pub fn node_link(&self) -> Option<(String, Mac)> {
         self.veth().map(|veth| (veth.node_name, veth.node_mac))
     }
 
-    /// The name of the node's end of the pod's side link, if there is one.
+    /// Returns the host-side name of the pod's side link, if it has one. That is the extra veth
+    /// through which a pod with a direct interface to the VPC reaches the node.
     pub(crate) fn side_link(&self) -> Option<String> {
         self.mode.direct()?;
         self.veth().map(|veth| veth.node_name)
     }
 
-    /// Where the pod sends packets from this address.
+    /// Returns the gateway to which the pod sends packets from `address`.
     pub fn next_hop(&self, address: &Address) -> IpAddr {
         let direct = self.mode.direct().and(address.gateway);
         direct.unwrap_or_else(|| node_hop(address.address.addr()))
@@ -371,7 +416,8 @@ impl Request {
     }
 }
 
-/// ipnet's own feature would bring serde into the ledger's build.
+/// Serialises an `IpNet` as text. The `serde` feature of `ipnet` is not used, because it would add
+/// serde to the build of the ledger's crate.
 mod text {
     use ipnet::IpNet;
     use serde::{Deserialize, Deserializer, Serializer, de::Error};

@@ -1,4 +1,5 @@
-//! Reads chains and rules, as far as Berth needs to understand them.
+//! Reads nftables tables, rules and set elements from the kernel. Rules are decoded only as far as
+//! Berth needs.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,25 +20,28 @@ pub(super) const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
 const GET_ELEMENTS: u16 = 13;
 pub(super) const DORMANT: u32 = 1;
-/// The kernel's time to list a set grows with the square of its size.
+/// The size of the largest plain set whose elements are counted when a table is verified. Larger
+/// sets are skipped, because the time that the kernel needs to list a set grows quadratically with
+/// its size.
 const COUNTED_MAX: usize = 1_024;
 
-/// One rule, still encoded.
+/// An nftables rule as the kernel listed it, still in netlink encoding.
 #[derive(Debug)]
 pub struct ListedRule(pub Vec<u8>);
 
-/// The key of a set that a rule fills. The fields that the set lacks are 0 or empty.
+/// A connection that an nftables rule has recorded in a set, decoded from the element's key. Fields
+/// that the set's key does not include are 0 or empty.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordedFlow {
     pub source: IpAddr,
     pub destination: IpAddr,
     pub protocol: u8,
     pub port: u16,
-    /// The link by which the packet left.
+    /// The name of the interface through which the packet left.
     pub link: String,
 }
 
-/// An element of a set that a rule fills.
+/// An element that an nftables rule has added to a set, with its packet counter.
 #[derive(Debug)]
 pub struct CountedElement {
     pub key: Vec<u8>,
@@ -63,14 +67,16 @@ impl Nftables {
         Ok(self.table(table)?.is_some())
     }
 
-    /// Its attributes.
+    /// Returns the netlink attributes of a table, or `None` if the table does not exist.
     fn table(&mut self, table: &TableId) -> io::Result<Option<Vec<u8>>> {
         let named = |_, one: &[u8]| (find_text(one, &[1])? == table.name).then(|| one.to_vec());
         let found = self.list(GET_TABLE, table.family as u8, Attributes::new(), named);
         Ok(found?.pop())
     }
 
-    /// Whether the kernel's table is active, and has as many rules, and as many elements in its maps and small sets.
+    /// Returns true if the kernel's table appears to match `table`. It must not be dormant, and
+    /// must have the same number of rules, and the same number of elements in its verdict maps and
+    /// small sets.
     pub fn is_intact(&mut self, table: &Table) -> bool {
         let is_counted = |set: &&Set| {
             set.kind == SetKind::Jumps
@@ -90,7 +96,8 @@ impl Nftables {
         flags.is_some_and(|flags| u32::from_be_bytes(*flags) & DORMANT != 0)
     }
 
-    /// Those of one chain, or of the whole table. Empty if it does not exist.
+    /// Returns the rules of one chain, or of the whole table if `chain` is `None`. The result is
+    /// empty if the chain or table does not exist.
     pub fn rules(&mut self, table: &TableId, chain: Option<&str>) -> io::Result<Vec<ListedRule>> {
         let filter = Attributes::new().text(1, &table.name);
         let filter = chain
@@ -101,7 +108,7 @@ impl Nftables {
         })
     }
 
-    /// Reads each element of a set that has not expired.
+    /// Calls `read` for each unexpired element of a set, and returns the values that it produces.
     pub(super) fn list_elements<T>(
         &mut self,
         table: &TableId,
@@ -120,7 +127,8 @@ impl Nftables {
         self.list_elements(table, set, |one| Some(find(one, &[1, 1])?.to_vec()))
     }
 
-    /// The flows that a rule has recorded in a set, each with its packets.
+    /// Returns the connections that an nftables rule has recorded in `set`, each with its packet
+    /// count.
     pub fn recorded_flows(
         &mut self,
         table: &TableId,
@@ -148,7 +156,7 @@ impl Nftables {
         })
     }
 
-    /// Deletes the rules of a chain that `is_meant` picks.
+    /// Deletes the rules of `chain` that match the given predicate.
     pub fn delete_rules(
         &mut self,
         table: &TableId,
@@ -165,7 +173,8 @@ impl Nftables {
 }
 
 impl RecordedFlow {
-    /// Each field of a key is padded to four bytes. An IPv4 key has 12, 16 or 32 bytes, and an IPv6 one more.
+    /// Decodes a set key, in which each field is padded to four bytes. The length shows the IP
+    /// family: an IPv4 key has 12, 16 or 32 bytes, and an IPv6 key is longer.
     pub fn decode(key: &[u8]) -> Option<Self> {
         let address_bytes = if key.len() > 32 { 16 } else { 4 };
         let (source, rest) = key.split_at_checked(address_bytes)?;
@@ -190,7 +199,7 @@ fn packets(expression: &[u8]) -> Option<u64> {
 }
 
 impl ListedRule {
-    /// By its first counter.
+    /// Returns the packet count of the rule's first counter.
     pub fn packets(&self) -> Option<u64> {
         attributes(find(&self.0, &[4])?).find_map(|(_, expression)| packets(expression))
     }
@@ -199,12 +208,14 @@ impl ListedRule {
         Some(u64::from_be_bytes(find(&self.0, &[3])?.try_into().ok()?))
     }
 
-    /// Whether a name, a comment or any other part of the rule has this text.
+    /// Returns true if `text` occurs anywhere in the rule, such as in a set's name or in the
+    /// comment.
     pub fn mentions(&self, text: &str) -> bool {
         self.contains(text.as_bytes())
     }
 
-    /// Whether it compares with these bytes, or translates to them.
+    /// Returns true if the rule contains `bytes` as a constant, such as an address that it compares
+    /// with or translates to.
     pub fn has_constant(&self, bytes: &[u8]) -> bool {
         self.contains(&data(bytes).0)
     }

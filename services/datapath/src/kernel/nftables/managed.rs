@@ -1,19 +1,21 @@
-//! The owner of one of Berth's tables. It writes, checks and deletes it.
+//! Manages one of Berth's nftables tables: writes it, verifies it and deletes it.
 
 use super::{Nftables, Table, TableId, Transaction, update};
 use crate::model::error::{During, Error};
 
-/// One table in the namespace of the thread that first uses it.
+/// One nftables table, in the network namespace of the thread that first uses this value.
 #[derive(Debug, Default)]
 pub struct ManagedTable {
-    /// The socket stays open, because closing it waits until the kernel has freed what was deleted.
+    /// The nftables socket. It is kept open, because closing it blocks until the kernel has freed
+    /// the objects that were deleted.
     socket: Option<Nftables>,
     written: Option<Table>,
     is_owned: bool,
 }
 
 impl ManagedTable {
-    /// A table that ends with this value or its process, and that no other program can change.
+    /// Creates a table that is owned by its socket. Other programs cannot change it, and the kernel
+    /// deletes it when this value is dropped or the process exits.
     pub fn owned() -> Self {
         Self {
             is_owned: true,
@@ -21,12 +23,15 @@ impl ManagedTable {
         }
     }
 
-    /// What the kernel has. None = an earlier run may have written the table, another program has changed it, or a write has failed.
+    /// Returns the table as it was last written to the kernel. Returns `None` if the kernel's table
+    /// is unknown: this process has not written it yet, another program has changed it, or a write
+    /// has failed.
     pub fn written(&self) -> Option<&Table> {
         self.written.as_ref()
     }
 
-    /// Makes the kernel's table equal to `wanted`, in one transaction that holds only the changes. A table without chains is deleted.
+    /// Updates the kernel's table to match `wanted`, in one transaction that contains only the
+    /// changes where possible. If `wanted` has no chains, the table is deleted.
     pub fn write(&mut self, wanted: Table) -> Result<(), Error> {
         if self.written() == Some(&wanted) {
             return Ok(());
@@ -35,9 +40,11 @@ impl ManagedTable {
         let is_owned = self.is_owned;
         let socket = self.socket()?;
         let is_done = match known.and_then(|known| update::between(&known, &wanted)) {
-            // The changes fail if another program has touched the table.
+            // An incremental update can fail if another program has changed the table. The whole
+            // table is then replaced below.
             Some(changes) => socket.commit(changes).is_ok(),
-            // Deleting a table makes the kernel wait, even if there was none.
+            // Skip deleting a table that does not exist. A deletion makes the kernel block even if
+            // there was no table.
             None => wanted.chains.is_empty() && !socket.has_table(&wanted.id).unwrap_or(false),
         };
         if !is_done {
@@ -54,15 +61,17 @@ impl ManagedTable {
         Ok(())
     }
 
-    /// Whether the kernel still has what was written. If not, the next write replaces the table.
+    /// Returns true if the kernel still has the table that was last written. If it does not, the
+    /// next write replaces the whole table.
     pub fn verify(&mut self) -> bool {
         let known = self.written.take();
         self.written = known.filter(|table| self.socket().is_ok_and(|it| it.is_intact(table)));
         self.written.is_some()
     }
 
-    /// Takes an earlier run's table for `wanted`, if it has the same chains with as many rules. Its sets then keep what they have
-    /// counted. Returns whether it did.
+    /// Reuses the table of an earlier agent process instead of rewriting it, so that its sets keep
+    /// their counters. This works only if it has the same chains as `wanted`, with the same numbers
+    /// of rules. Returns true if the table was reused.
     pub fn adopt(&mut self, wanted: &Table) -> Result<bool, Error> {
         let socket = self.socket()?;
         let is_same = socket.is_intact(wanted)
@@ -74,29 +83,33 @@ impl ManagedTable {
         Ok(is_same)
     }
 
-    /// Writes the table, also if another program has flushed it.
+    /// Verifies the kernel's table and then writes `wanted`. Unlike `write`, this also restores a
+    /// table that another program has flushed.
     pub fn repair(&mut self, wanted: Table) -> Result<(), Error> {
         self.verify();
         self.write(wanted)
     }
 
-    /// Lets the next write replace the table, which also empties the sets that its rules fill.
+    /// Makes the next write replace the whole table. That also empties the sets that the table's
+    /// rules fill.
     pub fn forget(&mut self) {
         self.written = None;
     }
 
-    /// The socket through which the table's sets and counters are read.
+    /// Returns the nftables socket, and opens it if necessary. Callers use it to read the table's
+    /// sets and counters.
     pub fn socket(&mut self) -> Result<&mut Nftables, Error> {
         let socket = self.socket.take().map_or_else(Nftables::open, Ok)?;
         Ok(self.socket.insert(socket))
     }
 
-    /// Gives up the socket, which would keep a pod's namespace alive. The next use opens another one.
+    /// Takes the socket out, so that the caller can close it. An open socket would keep a pod's
+    /// network namespace alive. The next operation opens a new one.
     pub fn close(&mut self) -> Option<Nftables> {
         self.socket.take()
     }
 
-    /// Deletes those of the tables that exist.
+    /// Deletes the given tables, skipping those that do not exist.
     pub fn remove(tables: impl IntoIterator<Item = TableId>) -> Result<(), Error> {
         let mut owner = Self::default();
         let mut tables = tables.into_iter();

@@ -1,4 +1,5 @@
-//! Rules as values, and their translation into the kernel's expressions. Pure.
+//! Represents nftables rules as values, and encodes them as the kernel's expressions. This module
+//! does no I/O.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -9,15 +10,16 @@ use crate::kernel::netlink::Attributes;
 use crate::kernel::octets;
 
 const VERDICT_REGISTER: u32 = 0;
-/// Sixteen bytes each.
+/// The number of the first 16-byte register. The next two constants are the following ones.
 const REGISTER: u32 = 1;
 const SECOND_REGISTER: u32 = 2;
 const THIRD_REGISTER: u32 = 3;
-/// The same memory in words of four bytes, which a key of two fields needs.
+/// The number of the first 4-byte register. These registers overlay the 16-byte ones, and are
+/// needed to build a key from several fields.
 const FIRST_WORD: u32 = 8;
 const SNAT: u32 = 0;
 const DNAT: u32 = 1;
-/// Flags of a translation. Without the first, the kernel ignores a range of ports.
+/// Flags for a NAT expression. Without `PORTS_SPECIFIED`, the kernel ignores a port range.
 const PORTS_SPECIFIED: u32 = 1 << 1;
 const FULLY_RANDOM: u32 = 1 << 4;
 const DROP: i32 = 0;
@@ -32,10 +34,11 @@ pub struct Rule {
     pub comment: Option<String>,
 }
 
-/// A match that ends the rule if it fails, or an action. `!` inverts a match.
+/// One step of an nftables rule: either a match, which ends the rule if it fails, or an action. The
+/// `!` operator inverts a match.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
-    /// Compares as many bytes as `value` has.
+    /// Compares the first `value.len()` bytes of `field` with `value`, after applying `mask`.
     Compare {
         field: Field,
         mask: Option<Vec<u8>>,
@@ -47,13 +50,15 @@ pub enum Step {
         set: String,
         is_member: bool,
     },
-    /// The first and the last value, both included.
+    /// Matches if the field lies between the two values, inclusive.
     Between(Field, Vec<u8>, Vec<u8>),
-    /// Matches a packet that the kernel has routed. A packet socket's frames have no route.
+    /// Matches a packet that the kernel has routed. Frames sent through a packet socket have no
+    /// route.
     HasRoute,
-    /// Jumps to the chain that this map has for the field, if any.
+    /// Looks the field up in the named verdict map, and jumps to the chain found there, if any.
     Dispatch(Field, String),
-    /// Counts the packet in this set, under these fields. It ends the rule if the set is full.
+    /// Adds a key made of these fields to the named set, and counts the packet under it. The rule
+    /// ends here if the set is full.
     Record(Vec<Field>, String),
     Count,
     AddMark(u32),
@@ -62,21 +67,21 @@ pub enum Step {
     AddConnectionMark(u32),
     NoTrack,
     Masquerade,
-    /// The same, with a port in this range.
+    /// Masquerades the connection, using a source port in this range.
     MasqueradePorts(u16, u16),
     Dnat(SocketAddr),
-    /// SNAT to this address, with a random port from the first to the last.
+    /// Translates the source to this address, with a random port in the given inclusive range.
     Snat(IpAddr, u16, u16),
-    /// DNAT to the same address, after which no other chain translates it.
+    /// Translates the destination to itself, which keeps later NAT chains from translating it.
     KeepDestination {
         is_ipv6: bool,
     },
-    /// The same for the source.
+    /// Translates the source to itself, which keeps later NAT chains from translating it.
     KeepSource {
         is_ipv6: bool,
     },
     Jump(String),
-    /// A jump that does not return.
+    /// Jumps to a chain without returning to the current one.
     Goto(String),
     Return,
     Accept,
@@ -125,16 +130,17 @@ impl std::ops::Not for Step {
     }
 }
 
-/// The kernel's name for it, and its attributes.
+/// An nftables expression: its name in the kernel, and its netlink attributes.
 pub(super) type Expression = (&'static str, Attributes);
 
 impl Step {
-    /// In a table of family `inet` it must come before any match on addresses.
+    /// Matches packets of one IP family. In an `inet` table, this step must come before any match
+    /// on addresses.
     pub fn family(is_ipv6: bool) -> Self {
         Field::Family.is(&[if is_ipv6 { 10 } else { 2 }])
     }
 
-    /// Matches if the set has these fields, one after the other.
+    /// Matches if `set` contains the key formed by concatenating `fields`.
     pub fn lookup(fields: Vec<Field>, set: &str) -> Self {
         Self::Lookup {
             fields,
@@ -222,7 +228,8 @@ impl Step {
     }
 }
 
-/// Loads the fields one after the other, for an expression that takes a key.
+/// Returns expressions that load `fields` into consecutive registers, followed by `user`, which
+/// reads them as a key.
 fn with_key(fields: &[Field], user: Expression) -> Vec<Expression> {
     let loads = fields.iter().scan(FIRST_WORD, |next, field| {
         let register = std::mem::replace(next, *next + field.words());
@@ -244,7 +251,8 @@ fn lookup(set: &str) -> Attributes {
     Attributes::new().text(1, set).number(2, REGISTER)
 }
 
-/// Operation 1 adds the element, or renews its timeout.
+/// Builds the expression that records a packet in `set`. Operation 1 (update) adds the element, or
+/// resets its timeout if it exists.
 fn record(set: &str) -> Expression {
     let update = Attributes::new()
         .text(1, set)
@@ -256,7 +264,8 @@ fn record(set: &str) -> Expression {
     ("dynset", update.nested(7, counter))
 }
 
-/// `meta rtclassid >= 0`: reading the route's class ends the rule if there is no route.
+/// Builds the match `meta rtclassid >= 0`, which tests whether a packet has a route. Reading the
+/// route's class ends the rule if there is no route.
 fn has_route() -> Vec<Expression> {
     let start = || Attributes::new().number(1, REGISTER);
     let at_least = start().number(2, 5).nested(3, data(&[0; 4]));
@@ -301,7 +310,7 @@ fn masquerade_ports(first: u16, last: u16) -> Vec<Expression> {
     ]
 }
 
-/// register = (register & mask) ^ xor
+/// Builds the expression `register = (register & mask) ^ xor`.
 fn bitwise(mask: &[u8], xor: &[u8]) -> Expression {
     let attributes = Attributes::new()
         .number(1, REGISTER)
@@ -324,7 +333,7 @@ pub(super) fn data(value: &[u8]) -> Attributes {
     Attributes::new().bytes(1, value)
 }
 
-/// The value of an element in a map of chains.
+/// Encodes a jump to `chain`, as the value of an element in a verdict map.
 pub(super) fn jump(chain: &str) -> Attributes {
     Attributes::new().nested(2, code(JUMP).text(2, chain))
 }

@@ -1,4 +1,5 @@
-//! Sets and their elements as values, and in the kernel's encoding. Pure.
+//! Represents nftables sets and their elements as values, and encodes them for the kernel. This
+//! module does no I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -10,18 +11,20 @@ use super::rule::{data, jump};
 use crate::kernel::netlink::Attributes;
 use crate::kernel::octets;
 
-/// Flags of a set.
+/// The kernel's flags for an nftables set.
 const INTERVALS: u32 = 0x04;
 const MAP: u32 = 0x08;
 const TIMEOUTS: u32 = 0x10;
 const FILLED_BY_RULES: u32 = 0x20;
 const VERDICT_TYPE: u32 = 0xffff_ff00;
-/// The size of a [`SetKind::Recent`].
+/// The maximum number of elements in a set of kind [`SetKind::Recent`].
 pub const RECENT_MAX: u32 = 512;
-/// The time-out of a set of recent packets. It spans several readings of the set.
+/// The element timeout in a set of kind [`SetKind::Recent`]. It is long enough for the agent to
+/// read the set several times before an element expires.
 pub const RECENT_FOR_MS: u64 = 10_000;
 
-/// The types of a key's parts: nft's number, without which it cannot list the set, and the padded length.
+/// The data types of a key's fields. Each is a pair of the type number that `nft` needs to list the
+/// set, and the field's padded length in bytes.
 const IPV4: (u32, u32) = (7, 4);
 const IPV6: (u32, u32) = (8, 16);
 const MAC: (u32, u32) = (9, 8);
@@ -34,11 +37,13 @@ pub struct Set {
     pub name: String,
     pub key: Key,
     pub kind: SetKind,
-    /// Shared, so that a large set that has not changed costs nothing to copy or compare.
+    /// The set's elements. They are reference-counted, so that a large unchanged set is cheap to
+    /// clone and to compare.
     pub elements: Arc<BTreeSet<Element>>,
 }
 
-/// Each part is padded to a multiple of four bytes.
+/// The type of a set's key. In a key with several fields, each field is padded to a multiple of
+/// four bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Key {
     Address {
@@ -50,27 +55,27 @@ pub enum Key {
     AddressAndPort {
         is_ipv6: bool,
     },
-    /// Source, destination, and their ports.
+    /// Source address, destination address, source port and destination port.
     Connection {
         is_ipv6: bool,
     },
-    /// Or any other number of two bytes. A single part is not padded.
+    /// A port, or any other 2-byte number. It is not padded, because it is the key's only field.
     Port,
     Link,
     LinkAndAddress {
         is_ipv6: bool,
     },
-    /// Source, destination, protocol, and perhaps the destination's port.
+    /// Source address, destination address, protocol and, if `has_port` is true, destination port.
     Flow {
         is_ipv6: bool,
         has_port: bool,
     },
-    /// A flow, and then its source before any translation.
+    /// The fields of `Flow`, followed by the source address before NAT.
     TranslatedFlow {
         is_ipv6: bool,
         has_port: bool,
     },
-    /// A flow with its port, and then a link's name.
+    /// The fields of `Flow` including the port, followed by an interface name.
     FlowAndLink {
         is_ipv6: bool,
     },
@@ -79,15 +84,16 @@ pub enum Key {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetKind {
     Plain,
-    /// Each element is added with a timeout.
+    /// A set in which each element is added with its own timeout.
     Expiring,
-    /// Each element begins or ends a range.
+    /// An interval set, in which each element is the start or the end of a range.
     Ranges,
-    /// Each element names a chain.
+    /// A verdict map, in which each element jumps to a chain.
     Jumps,
-    /// Rules add the elements and count their packets. The set is small, and an idle element expires.
+    /// A small set to which rules add elements and in which they count packets. An element expires
+    /// when it has matched no packet for a while.
     Recent,
-    /// A recent set with a time-out and a size of its own.
+    /// Like `Recent`, but with a custom timeout and capacity.
     RecentFor {
         timeout_ms: u64,
         size: u32,
@@ -97,7 +103,7 @@ pub enum SetKind {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Element {
     key: Vec<u8>,
-    /// The key is the first one after a range.
+    /// True if this element ends a range. Its key is then the first value after the range.
     ends_range: bool,
     chain: Option<Box<str>>,
 }
@@ -133,7 +139,7 @@ impl Element {
         }
     }
 
-    /// All that a deletion needs.
+    /// Encodes only the element's key, which is enough to delete it.
     pub(super) fn encode_key(&self) -> Attributes {
         let key = Attributes::new().nested(1, data(&self.key));
         match self.ends_range {
@@ -182,7 +188,7 @@ impl Key {
 }
 
 impl Set {
-    /// A plain set with those of the addresses that are of this family.
+    /// Builds a plain set from those `addresses` that have the given IP family.
     pub fn of_addresses<'a>(
         name: &str,
         is_ipv6: bool,
@@ -199,7 +205,7 @@ impl Set {
         }
     }
 
-    /// A set of ranges with those of the networks that are of this family.
+    /// Builds an interval set from those `networks` that have the given IP family.
     pub fn of_networks(name: &str, is_ipv6: bool, networks: &[IpNet]) -> Self {
         let same = networks
             .iter()
@@ -207,7 +213,8 @@ impl Set {
         let mut elements = BTreeSet::new();
         for block in IpNet::aggregate(&same.copied().collect()) {
             let first = octets(block.network());
-            // A block that begins where the last one ended continues its range.
+            // If this network starts exactly where the previous range ended, extend that range
+            // instead of starting a new one.
             if !elements.remove(&Element::range_end(first.clone())) {
                 elements.insert(Element::from(first));
             }
@@ -221,7 +228,7 @@ impl Set {
         }
     }
 
-    /// Without its elements.
+    /// Encodes the set's definition, without its elements.
     pub(super) fn encode(&self) -> Attributes {
         let parts = self.key.parts();
         let key_type = parts.iter().fold(0, |all, (number, _)| all << 6 | number);
@@ -230,7 +237,8 @@ impl Set {
             .number(4, key_type)
             .number(5, parts.iter().map(|(_, bytes)| bytes).sum());
         if self.key == Key::Link {
-            // Tells nft that the key is in the host's byte order. Else it lists the names as empty.
+            // Add user data that tells `nft` that the key is in host byte order. Without it, `nft`
+            // lists the interface names as empty.
             set = set.bytes(13, &[&[0, 4][..], &1u32.to_ne_bytes()].concat());
         }
         match self.kind {
@@ -244,7 +252,8 @@ impl Set {
     }
 }
 
-/// None after the last address. A range without an end reaches that far.
+/// Returns the address after `address`, or `None` if it is the highest one. A range without an end
+/// element extends to the highest address.
 fn successor(mut address: Vec<u8>) -> Option<Vec<u8>> {
     let at = address.iter().rposition(|byte| *byte != u8::MAX)?;
     address[at] += 1;

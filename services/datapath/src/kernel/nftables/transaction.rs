@@ -1,4 +1,4 @@
-//! Changes to nftables, encoded as one batch. Pure.
+//! Encodes a list of nftables changes as one netlink batch. This module does no I/O.
 
 use netlink_packet_core::{NLM_F_APPEND, NLM_F_CREATE};
 
@@ -18,9 +18,10 @@ const NEW_SET: u16 = 9;
 const DELETE_SET: u16 = 11;
 const NEW_ELEMENTS: u16 = 12;
 const DELETE_ELEMENTS: u16 = 14;
-/// NFT_TABLE_F_OWNER
+/// The table flag `NFT_TABLE_F_OWNER`, which ties a table to the socket that created it.
 const OWNED: u32 = 2;
-/// So many fit into one attribute.
+/// The maximum number of set elements in one message. They must all fit into a single netlink
+/// attribute.
 const ELEMENTS_PER_MESSAGE: usize = 500;
 
 #[derive(Debug, Default)]
@@ -31,7 +32,8 @@ impl Transaction {
         self.0.is_empty()
     }
 
-    /// The kernel checks and then discards a batch that has no end.
+    /// Encodes the batch. If `commits` is false, the end marker is left out, so the kernel
+    /// validates the batch and then discards it.
     pub fn encode(self, commits: bool) -> Vec<u8> {
         let marker = |kind| netfilter_message(kind, 0, (0, SUBSYSTEM), &[]);
         let end = if commits {
@@ -42,7 +44,7 @@ impl Transaction {
         [marker(BATCH_BEGIN), self.0, end].concat()
     }
 
-    /// Attribute 1 of every message names the table.
+    /// Appends one message to the batch. Every message starts with the table's name as attribute 1.
     fn push(&mut self, kind: u16, flags: u16, table: &TableId, rest: Attributes) {
         let body = [Attributes::new().text(1, &table.name).0, rest.0].concat();
         let family = (table.family as u8, 0);
@@ -54,18 +56,21 @@ impl Transaction {
         ));
     }
 
-    /// It need not exist.
+    /// Deletes a table. It is created first, so that the deletion succeeds even if the table did
+    /// not exist.
     pub fn delete_table(&mut self, table: &TableId) {
         self.push(NEW_TABLE, NLM_F_CREATE, table, Attributes::new());
         self.push(DELETE_TABLE, 0, table, Attributes::new());
     }
 
-    /// A table without chains is only deleted.
+    /// Deletes the table and creates it again with the given contents. A table without chains is
+    /// only deleted.
     pub fn replace_table(&mut self, table: &Table) {
         self.replace_table_with(table, Attributes::new());
     }
 
-    /// The kernel deletes such a table when the socket closes that has sent this. It needs Linux 5.12.
+    /// Replaces the table with one that is owned by the socket that sends this transaction. The
+    /// kernel deletes it when that socket is closed. This needs Linux 5.12.
     pub(super) fn replace_owned_table(&mut self, table: &Table) {
         self.replace_table_with(table, Attributes::new().number(2, OWNED));
     }
@@ -77,7 +82,7 @@ impl Transaction {
             return;
         }
         self.push(NEW_TABLE, NLM_F_CREATE, id, flags);
-        // Chains first, because elements and rules may jump to any of them.
+        // Add all chains first, because set elements and rules may jump to any of them.
         for chain in &table.chains {
             self.add_chain(id, chain);
         }
@@ -89,9 +94,10 @@ impl Transaction {
         }
     }
 
-    /// With its elements.
+    /// Adds a set together with its elements.
     pub(super) fn add_set(&mut self, table: &TableId, set: &Set) {
-        // The kernel wants an id that is unique in the batch.
+        // The kernel requires an ID that is unique within the batch, so use the batch's current
+        // length.
         let attributes = set.encode().number(10, self.0.len() as u32);
         self.push(NEW_SET, NLM_F_CREATE, table, attributes);
         self.add_elements(table, &set.name, &*set.elements, None);
@@ -111,7 +117,7 @@ impl Transaction {
         }
     }
 
-    /// Without its rules.
+    /// Adds a chain, without its rules.
     pub(super) fn add_chain(&mut self, table: &TableId, chain: &Chain) {
         let mut attributes = Attributes::new().text(3, &chain.name);
         if let Some((kind, hook, priority)) = &chain.base {
@@ -133,7 +139,8 @@ impl Transaction {
         self.push(NEW_CHAIN, NLM_F_CREATE, table, attributes);
     }
 
-    /// Before the rule with the handle `before`, or at the end.
+    /// Inserts a rule before the rule whose handle is `before`. If `before` is `None`, appends it
+    /// to the chain.
     pub fn add_rule(&mut self, table: &TableId, chain: &str, rule: &Rule, before: Option<u64>) {
         let mut attributes = Attributes::new().text(2, chain).nested(4, rule.encode());
         if let Some(comment) = &rule.comment {

@@ -1,11 +1,13 @@
-//! The transaction that turns one version of a table into another. Pure.
+//! Computes the transaction that changes one version of an nftables table into another. This module
+//! does no I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Chain, Set, Table, Transaction};
 
-/// None if only a replacement will do.
+/// Returns the changes that turn `old` into `new`. Returns `None` if that cannot be done
+/// incrementally, so that the whole table must be replaced.
 pub fn between(old: &Table, new: &Table) -> Option<Transaction> {
     if old.chains.is_empty() || new.chains.is_empty() {
         return None;
@@ -17,7 +19,7 @@ pub fn between(old: &Table, new: &Table) -> Option<Transaction> {
         .map(|chain| (&*chain.name, chain))
         .collect();
     let (id, mut changes) = (&new.id, Transaction::default());
-    // Chains first, then sets, then rules: each may name the ones before.
+    // Add chains first, then sets, and then rules, because each may refer to the kinds before it.
     let mut to_fill = Vec::new();
     for chain in &new.chains {
         match old_chains.remove(&*chain.name) {
@@ -42,7 +44,8 @@ pub fn between(old: &Table, new: &Table) -> Option<Transaction> {
     to_fill
         .into_iter()
         .for_each(|chain| changes.add_rules(id, chain));
-    // The reverse order, because the kernel deletes nothing that is still named.
+    // Delete obsolete rules first, then sets, and then chains, because the kernel refuses to delete
+    // anything that is still referenced.
     old_chains
         .keys()
         .for_each(|chain| changes.flush_chain(id, chain));
