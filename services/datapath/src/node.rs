@@ -1,4 +1,5 @@
-//! All attachments of a node: ADD, CHECK and DEL. Every method blocks.
+//! Manages all pod interfaces (attachments) on a node, and implements CNI ADD, CHECK and DEL for
+//! them. All methods block.
 
 mod alias;
 mod connections;
@@ -46,10 +47,12 @@ use crate::{Error, Host, Outside, OwnSources, Settings, Uplink};
 use connections::{forget_connections, forget_transit, forget_udp_flows};
 use filters::Filters;
 
-/// An exclusive ENI that is not back by then was detached in the cloud.
+/// How long to wait for an exclusive ENI to return to the node after its pod has ended. An ENI that
+/// takes longer is assumed to have been detached in the cloud.
 const RETURNS_WITHIN_MS: u64 = 3_600_000;
 
-/// The data path of the calling thread's network namespace.
+/// The data path of one node: its pod attachments, and the kernel state that they need. It operates
+/// on the calling thread's network namespace.
 #[derive(Debug)]
 pub struct Node {
     host: &'static Host,
@@ -57,33 +60,41 @@ pub struct Node {
     records: Box<dyn Records>,
     has_made_links: bool,
     attachments: BTreeMap<Owner, Attachment>,
-    /// What each needed on the node when it was last looked at. After its ENI has gone, that cannot be planned again.
+    /// The routes, rules and other kernel objects that each attachment needed on the node when it
+    /// was last planned. They are stored because they cannot be computed again once the pod's ENI
+    /// is gone.
     planned: BTreeMap<Owner, Items>,
-    /// Their links at that time, and the node's addresses.
+    /// The node-side interfaces of each attachment when it was last planned. `addresses` holds the
+    /// node's addresses at that time.
     links: BTreeMap<Owner, NodeLinks>,
     addresses: Vec<(u32, IpNet)>,
-    /// The index of kube-proxy's link, in its mode `ipvs`.
+    /// The index of the interface `kube-ipvs0`, if kube-proxy runs in IPVS mode.
     ipvs_link: Option<u32>,
-    /// What other programs' routing rules ask of a packet's mark.
+    /// The conditions on the packet mark in other programs' routing rules.
     foreign_marks: Vec<Mark>,
-    /// Routes to `pod_cidrs`.
+    /// The routes to the subnets in `pod_cidrs`.
     subnets: Items,
-    /// The subnets that have a route on an uplink, for the pods or for `pod_cidrs`.
+    /// The subnets that have a route on an uplink, either for a pod or because they are in
+    /// `pod_cidrs`.
     on_link: netfilter::OnLink,
-    /// The routed subnets that lie in a network of the node.
+    /// The subnets of routed pods that lie inside one of the node's own networks.
     in_lan: netfilter::OnLink,
-    /// Among the links of those two.
+    /// The bridges among the interfaces in `on_link` and `in_lan`.
     bridges: Bridges,
     own_sources: Arc<OwnSources>,
     cluster: ClusterSubnets,
     egress: egress_ip::State,
-    /// The subnets' settings and the pods of shared subnets, as the running flows have them.
+    /// The subnets' settings for outside hosts, and the pod addresses in subnets shared with other
+    /// hosts, as last applied to existing connections.
     applied_outside: Option<(BTreeMap<IpNet, Outside>, BTreeSet<IpAddr>)>,
-    /// Their static addresses may be on another node by now.
+    /// The attachments whose routes are withdrawn, because their static addresses may be on another
+    /// node.
     withdrawn: BTreeSet<Owner>,
-    /// Where each ENI was last seen: a list of all links takes milliseconds on a full node.
+    /// Caches the interface index of each ENI, because listing all interfaces takes milliseconds on
+    /// a full node.
     enis: BTreeMap<Mac, u32>,
-    /// A pod runs whose record was lost. It may need anything that pods share.
+    /// True if a pod is running whose attachment record was lost. That pod may need any of the
+    /// kernel objects that pods share, so those must not be removed.
     has_unrecorded: bool,
     table: ManagedTable,
     source_table: ManagedTable,
@@ -95,7 +106,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// `found`: what an earlier run recorded in this boot. It changes nothing in the kernel.
+    /// Creates the node's data path without changing anything in the kernel. `found` holds the
+    /// attachments that an earlier agent process recorded since the last boot.
     pub fn open(
         host: &'static Host,
         records: Box<dyn Records>,
@@ -142,20 +154,21 @@ impl Node {
         Ok(node)
     }
 
-    /// False where Berth only assigns addresses. Then nothing on the node is this agent's.
+    /// Returns true if Berth manages pod interfaces or routes on this node. It is false where Berth
+    /// only assigns addresses, in which case nothing in the node's kernel belongs to this agent.
     pub fn is_used(&self) -> bool {
         self.has_made_links
             || !self.settings.pod_cidrs.is_empty()
             || self.settings.overlay.is_some()
     }
 
-    /// Those that have not ended.
+    /// Returns the attachments that have not ended.
     pub fn attachments(&self) -> impl Iterator<Item = &Attachment> + Clone {
         let all = self.attachments.values();
         all.filter(|one| one.ended_at_ms.is_none())
     }
 
-    /// What they were asked for.
+    /// Returns the requests of the attachments that have not ended.
     pub fn requests(&self) -> impl Iterator<Item = &Request> + Clone {
         self.attachments().map(|one| &one.request)
     }
@@ -167,7 +180,8 @@ impl Node {
             .cloned()
     }
 
-    /// What can be refused before the pod has an address.
+    /// Runs the checks for an ADD that are possible before the pod has an address: the namespace
+    /// must be usable, and the interface name must be free.
     pub fn admit(&self, owner: &Owner, network: &str, netns: &str) -> Result<(), Error> {
         match self
             .living(owner)
@@ -178,7 +192,8 @@ impl Node {
         }
     }
 
-    /// ADD. After an error nothing is left of a new attachment.
+    /// Handles CNI ADD by creating and configuring the pod's interface. If a new attachment fails,
+    /// everything that was created for it is removed.
     pub fn attach(&mut self, mut request: Request) -> Result<Attachment, Error> {
         let kernel = &mut Kernel::open()?;
         request.uplink = request.uplink.or_else(|| self.settings.uplink.clone());
@@ -197,7 +212,8 @@ impl Node {
         let eni = request.mode.eni().map(find).transpose()?;
         let side = request.veth().map(|veth| veth.pod_name).unwrap_or_default();
         let pod = survey::sandbox(&request.netns, &[&request.interface(), &side])?;
-        // First, because a lease's default route would make the ENI look like the uplink.
+        // Clear the ENI before choosing the uplink. A default route from a DHCP lease would make
+        // the ENI look like the uplink.
         if let Some(eni) = eni
             .as_ref()
             .filter(|eni| request.uplink.as_ref() != Some(&eni.name))
@@ -211,7 +227,8 @@ impl Node {
         }
         let mut attachment = survey::accept(request, (uplink, eni.as_ref()), &pod)?;
         attachment.starts_closed = self.lacks_policy_state();
-        // First, so that a DEL after a crash finds what was begun.
+        // Save the record before creating anything, so that a DEL after a crash can find the partly
+        // created interface.
         self.remember(attachment.clone())?;
         let made = links::make(kernel, &attachment, eni.as_ref(), &pod)
             .and_then(|()| self.configure(kernel, &attachment, &pod));
@@ -223,7 +240,8 @@ impl Node {
         made.map(|()| attachment)
     }
 
-    /// The same ADD again completes what is there, and interrupts no packet.
+    /// Handles a repeated ADD for an existing attachment. It adds whatever is missing, without
+    /// interrupting traffic. Returns `None` if the attachment must be created from scratch.
     fn repeat(
         &mut self,
         kernel: &mut Kernel,
@@ -248,7 +266,9 @@ impl Node {
         Ok(Some(known))
     }
 
-    /// The ledger has given the address to this sandbox, so an earlier holder is over even if its DEL never comes.
+    /// Removes earlier attachments that have the same container ID and interface, or one of the
+    /// same addresses. The ledger has given the address to the new sandbox, so its previous pod has
+    /// ended, even if that pod's DEL never arrives.
     fn make_way(&mut self, kernel: &mut Kernel, request: &Request) -> Result<(), Error> {
         let is_earlier = |known: &&Request| {
             known.owner == request.owner
@@ -283,7 +303,8 @@ impl Node {
         if request.is_standby {
             self.withdrawn.insert(request.owner.clone());
         }
-        // First, because it guards what a setting of the link opens.
+        // Write the nftables table first, because it blocks traffic that a sysctl on the pod's
+        // interface would otherwise let in.
         match self.write_table() {
             Err(error) if self.needs_table(request) => return Err(error),
             Err(reason) => {
@@ -292,10 +313,11 @@ impl Node {
             }
             Ok(()) => {}
         }
-        // Before the pod has an address or a route.
+        // Install the NetworkPolicy rules before the pod has an address or a route.
         self.filter_new_pod(attachment, pod)?;
         self.prepare_detours(attachment)?;
-        // After a failure all packets take the ordinary path, and the node reports why.
+        // Ignore errors. After a failure, all packets use ordinary kernel routing, and the node
+        // reports the cause.
         drop(self.write_fast_path());
         let added = { items.iter().filter(|item| !request.defers(item)) }
             .try_for_each(|item| kernel.add(item));
@@ -307,7 +329,7 @@ impl Node {
         Ok(())
     }
 
-    /// CHECK: names everything that is missing.
+    /// Handles CNI CHECK. The error lists everything that is missing from the pod's network setup.
     pub fn check(&mut self, owner: &Owner) -> Result<(), Error> {
         let broken = |what: &str| Error::Broken(vec![what.to_owned()]);
         let attachment = self
@@ -339,7 +361,8 @@ impl Node {
         }
     }
 
-    /// DEL and GC. Needs neither the pod's namespace nor its ENI.
+    /// Handles CNI DEL and GC by removing the attachments that match the given predicate. This
+    /// works even if the pod's network namespace or its ENI is gone.
     pub fn detach(&mut self, is_meant: impl Fn(&Request) -> bool) -> Result<(), Error> {
         let meant: Vec<Owner> = self
             .requests()
@@ -351,7 +374,8 @@ impl Node {
             .try_for_each(|owner| self.end(&mut Kernel::open()?, owner))
     }
 
-    /// DEL of a sandbox whose record was lost: its veth is known by its name. The next upkeep finds the rest.
+    /// Handles CNI DEL for a sandbox whose record was lost. It finds the pod's veth by name and
+    /// deletes it. The next periodic repair removes everything else.
     pub fn detach_unrecorded(&self, owner: &Owner) -> Result<(), Error> {
         if self.attachments.contains_key(owner) || !self.is_used() {
             return Ok(());
@@ -401,11 +425,13 @@ impl Node {
         } else {
             self.remember(attachment.clone())?;
         }
-        // A runtime repeats a DEL until it succeeds, and rules that match nothing do no harm.
+        // Only log an error here. The runtime would repeat a failed DEL until it succeeds, and
+        // leftover rules that match nothing are harmless.
         if let Err(reason) = self.write_table().and(self.write_filters()) {
             warn!(%reason, "cannot remove a deleted pod's nftables rules; they stay until the next update");
         }
-        // Last, when no rule can make a new one. Those of a moved address are its next holder's by now.
+        // Delete the conntrack entries last, when no rule can create new ones. Skip this for an
+        // address that has moved, because its entries now belong to the pod that has it.
         if was_living && !self.withdrawn.remove(owner) {
             forget_connections(&attachment.request);
         }

@@ -1,4 +1,5 @@
-//! What a node knows about its cluster: the other nodes, the subnets, and where each address is. Pure.
+//! A node's view of its cluster: the nodes, the subnets, and the node on which each pod address is.
+//! This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,80 +11,93 @@ use crate::{Announce, GATEWAY_IPV4, Mac, Outside};
 
 pub type NodeId = u64;
 
+/// A node of the cluster, as the servers describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Peer {
     /// The name under which the node is registered in the ledger.
     pub name: String,
-    /// Tunnels use the first. Empty = its agent has not reported any.
+    /// The node's IP addresses. The first is its tunnel endpoint. The list is empty if the node's
+    /// agent has not reported any.
     pub addresses: Vec<IpAddr>,
-    /// 0 = it has no overlay.
+    /// The UDP port of the node's VXLAN tunnel, or 0 if the node has no overlay.
     pub vxlan_port: u16,
-    /// Set if another machine may have had its address. See [`Peer::tunnel_mac`].
+    /// A number that changes the node's tunnel MAC address. It is set if another machine may have
+    /// used the same IP address before. See [`Peer::tunnel_mac`].
     pub tunnel_epoch: Option<u64>,
-    /// See [`crate::NodeNetworks::lans`].
+    /// The networks that the node shares with other machines, as reported by
+    /// [`crate::NodeNetworks::lans`].
     pub networks: Vec<IpNet>,
-    /// See [`crate::NodeNetworks::macs`]. Empty = its agent or the servers are too old.
+    /// The MAC addresses that the node uses on its LANs, as reported by
+    /// [`crate::NodeNetworks::macs`]. The list is empty if its agent or the servers are too old to
+    /// report them.
     pub macs: Vec<Mac>,
-    /// The static addresses that it has lost although their pods may still run there, by the generation of their binds.
+    /// The static addresses that were taken away from this node although their pods may still be
+    /// running there. They are keyed by the generation number of the allocation.
     pub fenced: BTreeMap<u64, Vec<IpAddr>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Location {
-    /// The node that has bound it, or keeps it warm.
+    /// The node on which the address is bound to a pod, or is kept warm (pre-allocated) for one.
     pub node: NodeId,
-    /// It can move while its old sandbox still exists.
+    /// True if the address is static. It can then move to another node while its old sandbox still
+    /// exists.
     pub is_static: bool,
-    /// Grows with each hand-over of a static address that BGP announces. Otherwise 0.
+    /// For a static address that BGP announces, a counter that increases each time the address is
+    /// handed over. It is 0 for all other addresses.
     pub handover: u32,
 }
 
-/// The input of the overlay's plan.
+/// The cluster's nodes, subnets and address locations. The overlay's routes are computed from this.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterState {
     pub own_name: String,
-    /// Every node of the cluster, this one included.
+    /// All nodes of the cluster, including this one.
     pub nodes: BTreeMap<NodeId, Peer>,
-    /// Each with the CNI networks that have pods in it.
+    /// Maps each subnet to the names of the CNI networks that have pods in it.
     pub subnets: BTreeMap<IpNet, Vec<String>>,
-    /// Of the subnets that have such settings.
+    /// The settings for traffic with outside hosts, for each subnet that has any.
     pub outside: BTreeMap<IpNet, Outside>,
     locations: BTreeMap<IpAddr, Location>,
-    /// So that a change does not have to search all locations.
+    /// An index of the static addresses in `locations`, so that they can be listed without scanning
+    /// all locations.
     statics: BTreeSet<IpAddr>,
 }
 
-/// What has to be planned again.
+/// Describes which parts of the cluster state have changed, so that only those are applied to the
+/// kernel again.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// These came, moved or went.
+    /// The addresses that were added, moved or removed.
     pub addresses: BTreeSet<IpAddr>,
-    /// One of them is or was static.
+    /// True if any of the changed addresses is static, or was static before.
     pub statics: bool,
-    /// A node or a subnet changed.
+    /// True if a node or a subnet has changed.
     pub topology: bool,
     pub everything: bool,
 }
 
-/// Something that keeps the node from carrying its pods' packets.
+/// A problem that keeps the node from carrying its pods' traffic correctly.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// The kind of problem, which decides its severity.
+    /// The kind of problem, which determines its severity.
     pub reason: Reason,
-    /// The cause, and what to do.
+    /// A message for the user that explains the cause and the remedy.
     pub message: String,
-    /// The other node's name, if it concerns one.
+    /// The name of the other node, if the problem concerns one.
     pub peer: Option<String>,
 }
 
 impl Peer {
-    /// The MAC of its VXLAN device.
+    /// Returns the MAC address of this node's VXLAN device.
     pub fn tunnel_mac(&self) -> Option<Mac> {
         Some(tunnel_mac(*self.addresses.first()?, self.tunnel_epoch))
     }
 }
 
-/// The MAC follows from the node's address, so nodes need not exchange it. An epoch tells the heir of an address from the old machine.
+/// Derives the MAC address of a node's VXLAN device from its IP address, so that nodes do not have
+/// to exchange MACs. `epoch` gives a new machine a different MAC than the old machine that had the
+/// same IP address.
 pub fn tunnel_mac(node: IpAddr, epoch: Option<u64>) -> Mac {
     let mut input = match node {
         IpAddr::V4(address) => address.octets().to_vec(),
@@ -98,7 +112,7 @@ pub fn tunnel_mac(node: IpAddr, epoch: Option<u64>) -> Mac {
 }
 
 impl ClusterState {
-    /// A state without nodes or pods, before the first update.
+    /// Creates an empty state, for use before the first update arrives.
     pub fn new(own_name: String) -> Self {
         Self {
             own_name,
@@ -106,7 +120,8 @@ impl ClusterState {
         }
     }
 
-    /// Moves an address, or removes it. Returns where it was.
+    /// Sets the location of an address, or removes the address if `location` is `None`. Returns its
+    /// previous location.
     pub fn locate(&mut self, address: IpAddr, location: Option<Location>) -> Option<Location> {
         match location.is_some_and(|location| location.is_static) {
             true => self.statics.insert(address),
@@ -118,7 +133,8 @@ impl ClusterState {
         }
     }
 
-    /// Gives all nodes ids that no ledger has, so that what is kept of one cluster does not mix with another's.
+    /// Changes all node IDs to values that no ledger uses, so that nodes remembered from one
+    /// cluster cannot be confused with those of another.
     pub fn renumber(&mut self) {
         let far = |node: NodeId| node.wrapping_add(1 << 48);
         let nodes = std::mem::take(&mut self.nodes).into_iter();
@@ -128,29 +144,29 @@ impl ClusterState {
             .for_each(|at| at.node = far(at.node));
     }
 
-    /// None = it is on no node.
+    /// Returns the location of `address`, or `None` if it is not on any node.
     pub fn location(&self, address: IpAddr) -> Option<Location> {
         self.locations.get(&address).copied()
     }
 
-    /// In the order of the addresses.
+    /// Returns all addresses with their locations, sorted by address.
     pub fn locations(&self) -> impl ExactSizeIterator<Item = (IpAddr, Location)> {
         let all = self.locations.iter();
         all.map(|(address, location)| (*address, *location))
     }
 
-    /// The nodes that have an address of this subnet.
+    /// Returns the nodes that have at least one pod address in `subnet`.
     pub fn holders(&self, subnet: IpNet) -> BTreeSet<NodeId> {
         let inside = self.locations.range(subnet.network()..=subnet.broadcast());
         inside.map(|(_, location)| location.node).collect()
     }
 
-    /// Whether the address is on this node; none = it is on no node.
+    /// Returns whether `address` is on this node, or `None` if it is not on any node.
     pub fn is_local(&self, address: IpAddr) -> Option<bool> {
         Some(self.holder(address)?.name == self.own_name)
     }
 
-    /// Those that are on a node.
+    /// Returns the addresses in `subnet` that are located on some node.
     pub(crate) fn addresses_in(&self, subnet: IpNet) -> impl Iterator<Item = IpAddr> {
         let inside = self.locations.range(subnet.network()..=subnet.broadcast());
         inside.map(|(address, _)| *address)
@@ -174,19 +190,23 @@ impl ClusterState {
         all.filter_map(|address| Some((*address, self.holder(*address)?)))
     }
 
-    /// This node, as the others know it.
+    /// Returns this node's own entry, which describes it as the other nodes see it.
     pub fn own(&self) -> Option<&Peer> {
         self.nodes.values().find(|peer| peer.name == self.own_name)
     }
 
-    /// The other nodes with fenced addresses.
+    /// Returns the other nodes that have fenced addresses, whose traffic must be dropped.
     pub fn fenced_peers(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         let peers = self.nodes.iter().map(|(id, peer)| (*id, peer));
         peers.filter(|(_, peer)| !peer.fenced.is_empty() && peer.name != self.own_name)
     }
 
-    /// The sources to drop in a fenced node's tunnel packets. Among them are its devices' addresses, behind which kube-proxy may hide
-    /// the old pod. Before cluster version 11, a replacement with the node's address has its MAC too, so that one's sources are left out.
+    /// Returns the source addresses to drop in tunnel packets from the fenced node `peer`. Besides
+    /// its fenced addresses, these include the node's own addresses, because kube-proxy may
+    /// masquerade the old pod behind them.
+    ///
+    /// Before cluster version 11, a replacement machine with the same IP address also has the same
+    /// tunnel MAC. In that case, the addresses that the replacement uses are left out.
     pub fn fenced_sources(&self, peer: &Peer) -> Vec<IpAddr> {
         let is_replacement =
             |other: &Peer| other.name != peer.name && other.tunnel_mac() == peer.tunnel_mac();
@@ -207,7 +227,7 @@ impl ClusterState {
 }
 
 impl Problem {
-    /// One of this node alone.
+    /// Creates a problem that concerns only this node.
     pub fn new(reason: Reason, message: String) -> Self {
         Self {
             reason,

@@ -1,4 +1,5 @@
-//! An address that pods share for their outgoing calls, as one node sees it. Pure.
+//! An egress claim from one node's point of view. An egress claim is a fixed source address that
+//! selected pods share for their outgoing connections. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,31 +7,33 @@ use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
-/// One egress claim.
+/// An egress claim: a fixed source address that selected pods share for their outgoing connections.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EgressIp {
-    /// The claim's name, for messages.
+    /// The claim's name, for use in messages.
     pub name: String,
-    /// At most one address of each family.
+    /// The claim's addresses: at most one IPv4 and one IPv6 address.
     pub addresses: Vec<IpAddr>,
-    /// The hosts that see the addresses. Empty = all outside the cluster.
+    /// The destinations for which the claim's addresses are used. An empty list means all hosts
+    /// outside the cluster.
     pub destinations: Vec<IpNet>,
-    /// This node's block. Without one, its pods' calls are dropped.
+    /// The block of source ports that this node may use. If it has none, the outgoing connections
+    /// of its selected pods are dropped.
     pub own_ports: Option<RangeInclusive<u16>>,
-    /// The other nodes' blocks, by their names.
+    /// The blocks of source ports that the other nodes use, keyed by node name.
     pub other_ports: BTreeMap<String, RangeInclusive<u16>>,
-    /// The addresses of this node's selected pods, each with its sandbox's container id.
+    /// Maps the address of each selected pod on this node to its sandbox's container ID.
     pub pods: BTreeMap<IpAddr, String>,
 }
 
 impl EgressIp {
-    /// The claim's address of this family.
+    /// Returns the claim's address in the given IP family.
     pub fn address(&self, is_ipv6: bool) -> Option<IpAddr> {
         let mut all = self.addresses.iter().copied();
         all.find(|address| address.is_ipv6() == is_ipv6)
     }
 
-    /// Whether the claim has this pod and this destination.
+    /// Returns true if the claim applies to connections from `pod` to the destination `to`.
     pub(crate) fn covers(&self, pod: IpAddr, to: IpAddr) -> bool {
         let mut destinations = self.destinations.iter();
         self.pods.contains_key(&pod)

@@ -1,10 +1,11 @@
-//! A message that is kept in its wire format, which takes a quarter of the memory. Pure.
+//! Stores a protobuf message in its wire format, which needs a quarter of the memory of the decoded
+//! form. This module does no I/O.
 
 use std::marker::PhantomData;
 
 use prost::Message;
 
-/// Equal bytes mean equal messages.
+/// A protobuf message in its wire format. Two values with equal bytes hold equal messages.
 #[derive(Debug, PartialEq)]
 pub struct Encoded<T>(Box<[u8]>, PhantomData<fn() -> T>);
 
@@ -13,13 +14,13 @@ impl<T: Message + Default> Encoded<T> {
         Self(message.encode_to_vec().into(), PhantomData)
     }
 
-    /// Whether no field is set.
+    /// Returns true if no field of the message is set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     pub fn decode(&self) -> T {
-        // The bytes come from `new`, so this cannot fail.
+        // Decoding cannot fail, because `new` produced these bytes from a valid message.
         T::decode(&self.0[..]).unwrap_or_default()
     }
 }

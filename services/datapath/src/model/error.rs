@@ -1,36 +1,38 @@
-//! Why a pod has no working link.
+//! The errors that can occur while setting up or checking a pod's network.
 
 use std::io;
 
 use crate::Mac;
 
-/// Each message names the cause and the next step.
+/// An error in the data path. Each message names the cause and tells the user what to do next.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The runtime named a namespace or an interface that cannot be used.
+    /// The container runtime passed a network namespace or an interface name that cannot be used.
     #[error("{0}")]
     Sandbox(String),
-    /// The configuration does not fit this node.
+    /// The configuration does not work on this node.
     #[error("{0}")]
     Config(String),
-    /// The ENI may still appear.
+    /// The node has no interface with the ENI's MAC address. This may be temporary, because the ENI
+    /// can still appear.
     #[error(
         "this node has no interface with the ENI's MAC address {0}; run `berthctl check --cloud` to see whether the ENI was detached"
     )]
     EniMissing(Mac),
-    /// What CHECK found.
+    /// The pod's network setup is incomplete. The list describes what is missing, as found by CNI
+    /// CHECK.
     #[error("{}. berth-agent repairs the node's network setup within seconds; if the error persists, delete the pod", .0.join("; "))]
     Broken(Vec<String>),
-    /// The kernel or the disk refused a step.
+    /// A system call to the kernel, or a disk operation, failed.
     #[error("cannot {step}: {source}; if this persists, check the node's kernel log (dmesg)")]
     System {
-        /// "add route 10.0.3.7/32"
+        /// The operation that failed, such as "add route 10.0.3.7/32".
         step: String,
         source: io::Error,
     },
 }
 
-/// Names the step that an error belongs to.
+/// Adds context to an I/O error by naming the operation that failed.
 pub(crate) trait During<T> {
     fn during(self, step: impl std::fmt::Display) -> Result<T, Error>;
 }

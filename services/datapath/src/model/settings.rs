@@ -1,50 +1,53 @@
-//! The node's own settings, which hold whether or not it has pods.
+//! The node-wide settings of the data path, which apply whether or not the node has pods.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
 
-/// From the agent's command line.
+/// The data path's settings, taken from the agent's command line.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// Subnets of routed or overlay pods.
+    /// The subnets of pods in routed or overlay mode.
     pub pod_cidrs: Vec<IpNet>,
-    /// The pod ranges of another plugin's network in the same cluster.
+    /// The pod ranges of another CNI plugin that runs in the same cluster.
     pub beside_cidrs: Vec<IpNet>,
-    /// The link to the other nodes, by name.
+    /// The name of the interface that connects this node to the other nodes.
     pub uplink: Option<String>,
-    /// The addresses by which Kubernetes knows the node, the primary one first.
+    /// The node's addresses as Kubernetes knows them, with the primary address first.
     pub node_ips: Vec<IpAddr>,
-    /// Without `uplink` and `node_ips`, the overlay uses the link that leads to these.
+    /// The addresses of Berth's servers. If neither `uplink` nor `node_ips` is set, the overlay
+    /// uses the interface that leads to them.
     pub servers: Vec<IpAddr>,
-    /// The cluster IP of the Service `kubernetes`. The chart sets it, and takes `pod_cidrs` from values that the servers may refuse.
+    /// The cluster IP of the `kubernetes` Service. Only the Helm chart sets it, so it also
+    /// indicates that `pod_cidrs` comes from Helm values, which the servers may still reject.
     pub api_service_ip: Option<IpAddr>,
-    /// None = the node has no overlay.
+    /// The overlay's settings, or `None` if the node has no overlay.
     pub overlay: Option<OverlaySettings>,
-    /// None = the node ignores NetworkPolicies.
+    /// How the node applies NetworkPolicies, or `None` if it ignores them.
     pub policy: Option<PolicyMode>,
-    /// Where DataPath V2 pins its maps and links. None = the node does not use it.
+    /// The directory in which the eBPF fast path (DataPath V2) pins its maps and programs, or
+    /// `None` if the node does not use the fast path.
     pub bpf_dir: Option<PathBuf>,
 }
 
-/// What the node does with a connection that no policy allows.
+/// What the node does with a connection that no NetworkPolicy allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyMode {
-    /// It drops the packets, and records them.
+    /// The node drops the connection's packets and records them.
     Enforce,
-    /// It only records them.
+    /// The node records the connection's packets, but lets them pass.
     Audit,
 }
 
-/// How the node reaches other nodes' pods.
+/// The settings of the overlay network, through which the node reaches pods on other nodes.
 #[derive(Clone, Debug)]
 pub struct OverlaySettings {
-    /// Nodes on the same link are reached without the tunnel.
+    /// True if nodes on the same layer 2 network are reached directly, without the tunnel.
     pub direct_routes: bool,
-    /// The same on all nodes.
+    /// The UDP port of the VXLAN tunnel. It must be the same on all nodes.
     pub port: u16,
-    /// The CNI networks whose subnets it carries, beside `pod_cidrs`.
+    /// The CNI networks whose subnets the overlay carries, in addition to `pod_cidrs`.
     pub networks: Vec<String>,
 }
 
@@ -53,7 +56,8 @@ impl Settings {
         self.policy == Some(PolicyMode::Enforce)
     }
 
-    /// Whether the overlay carries a subnet in which these CNI networks have pods.
+    /// Returns true if the overlay carries `subnet`. `networks` lists the CNI networks that have
+    /// pods in that subnet.
     pub fn carries(&self, subnet: IpNet, networks: &[String]) -> bool {
         self.overlay.as_ref().is_some_and(|overlay| {
             networks.iter().any(|name| overlay.networks.contains(name))

@@ -1,4 +1,5 @@
-//! The alias of a pod's veth says whose it is. That lasts as long as the pod, even if both the ledger and the agent lose their records.
+//! Writes the pod's identity into the alias of its veth. The alias lasts as long as the pod, so the
+//! pod can be identified even if both the ledger and the agent lose their records.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,28 +12,31 @@ use crate::kernel::{Item, Kernel, Link};
 use crate::model::attachment::{Owner, Request};
 use crate::pods::plan::NodeLinks;
 
-/// IFALIASZ is 256, and the kernel counts the terminator that is sent, and adds its own.
+/// The maximum length of an interface alias. The kernel's limit `IFALIASZ` is 256, but it counts
+/// the terminating zero that we send, and adds another of its own.
 const ALIAS_BYTES_MAX: usize = 254;
 
-/// A pod's veth, as the kernel shows it.
+/// A pod's veth, as reconstructed from its alias and routes in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodLink {
     pub owner: Owner,
-    /// The CNI network.
+    /// The name of the CNI network.
     pub network: String,
-    /// "shop/web-0", or the id of a container that is no pod.
+    /// The pod as `NAMESPACE/NAME`, such as "shop/web-0". For a container that is not a pod, this
+    /// is the container ID.
     pub pod: String,
-    /// Empty = not known.
+    /// The pod's UID, or an empty string if it is unknown.
     pub pod_uid: String,
-    /// When the runtime asked for it, boot-time clock.
+    /// The time at which the runtime sent the ADD, in milliseconds since boot.
     pub invoked_at_ms: u64,
-    /// Empty = none.
+    /// The ID of the pod's ENI, or an empty string if it has none.
     pub eni: String,
-    /// Those that the node routes to it.
+    /// The addresses that the node routes to this veth.
     pub addresses: BTreeSet<IpAddr>,
 }
 
-/// In the calling thread's network namespace. Blocks.
+/// Returns the pod veths in the calling thread's network namespace that have an alias written by
+/// Berth. This call blocks.
 pub fn pod_links() -> Result<Vec<PodLink>, Error> {
     let mut kernel = Kernel::open()?;
     let (links, items) = (kernel.links()?, kernel.items()?);
@@ -64,7 +68,8 @@ fn read(veth: &Link, items: &BTreeSet<Item>) -> Option<PodLink> {
     (found.owner.node_mac() == veth.mac || veth.is_adopted()).then_some(found)
 }
 
-/// The pod works without it, so a failure is left to the next upkeep.
+/// Writes the pod's identity into the alias of its veth. The pod works without the alias, so an
+/// error is only logged, and the next periodic repair tries again.
 pub(super) fn write(kernel: &mut Kernel, request: &Request, links: &NodeLinks) {
     let Request {
         pod,
@@ -89,7 +94,8 @@ pub(super) fn write(kernel: &mut Kernel, request: &Request, links: &NodeLinks) {
 }
 
 impl Node {
-    /// For the pods that an older release has started.
+    /// Writes any missing or outdated veth aliases. This is needed for pods that an older release
+    /// started.
     pub(super) fn keep_up_aliases(&self, kernel: &mut Kernel) {
         for request in self.requests() {
             if let Some(links) = self.links.get(&request.owner) {

@@ -1,4 +1,5 @@
-//! Tracked connections that must not outlive a pod or its masquerading, or precede the pod.
+//! Deletes conntrack entries that would be wrong after a pod is added or removed, or after its
+//! masquerading changes.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -9,7 +10,8 @@ use crate::kernel::conntrack::{self, Flow, SCTP, TCP};
 use crate::pods::masquerade::Masquerading;
 use crate::{OwnSources, Request, Transport};
 
-/// The address's next holder must not get this pod's packets.
+/// Deletes the conntrack entries of a pod that has ended, so that the next pod with this address
+/// does not receive its packets.
 pub fn forget_connections(request: &Request) {
     if let Err(reason) = request.ips().try_for_each(conntrack::delete_address) {
         warn!(%reason, pod = request.pod, "cannot delete the pod's conntrack entries, which stay until they expire; load the kernel module \
@@ -28,8 +30,9 @@ pub fn forget_udp_flows(request: &Request) {
     }
 }
 
-/// While the address was on another node, this one may have tracked one direction of its connections. Those entries would make the
-/// packets invalid now, or turn the pod's requests into replies.
+/// Deletes unanswered conntrack entries for a pod's addresses. While an address was on another
+/// node, this node may have forwarded and tracked one direction of its connections. Those entries
+/// would now make packets invalid, or make the pod's requests look like replies.
 pub fn forget_transit(request: &Request) {
     if let Err(reason) = request.ips().try_for_each(conntrack::delete_unanswered) {
         warn!(%reason, pod = request.pod, "cannot delete older conntrack entries for the pod's address, so its connections to outside hosts \
@@ -37,7 +40,9 @@ pub fn forget_transit(request: &Request) {
     }
 }
 
-/// Another program may have translated flows of datagrams before Berth's rules were there, and those may never end.
+/// Deletes the conntrack entries of datagram flows that another program masqueraded before Berth's
+/// rules were installed. Such flows may never end by themselves, so they would keep the wrong
+/// source address.
 pub fn forget_foreign_sources(sources: &OwnSources) {
     let forget = |is_ipv6| {
         conntrack::delete_translated_datagrams(is_ipv6, |pod, to| sources.enforces(pod, to))
@@ -48,7 +53,9 @@ pub fn forget_foreign_sources(sources: &OwnSources) {
     }
 }
 
-/// A flow of datagrams may never end, so it takes its new source at once. A connection would break, and keeps its old one.
+/// Deletes the conntrack entries of datagram flows whose masquerading has changed. Such a flow may
+/// never end, so it must switch to its new source address immediately. TCP and SCTP connections
+/// keep their old source, because a change would break them.
 pub fn forget_old_sources(pods: &BTreeSet<IpAddr>, old: &Masquerading, new: &Masquerading) {
     let is_outdated = |flow: &Flow| {
         let (from, to) = (flow.source, flow.destination);

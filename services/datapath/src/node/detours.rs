@@ -1,4 +1,6 @@
-//! Prepares pods for [the detour](crate::pods::detour) that security groups need. It does not depend on NetworkPolicies.
+//! Prepares pods to send their Service connections out through their own ENI, so that security
+//! groups apply to them. See [the detour](crate::pods::detour). This is independent of
+//! NetworkPolicies.
 
 use std::thread;
 
@@ -10,7 +12,9 @@ use crate::pods::{detour, netfilter};
 use crate::{Attachment, Error, Request};
 
 impl Node {
-    /// For an ADD. The detour turns connection tracking on in a pod, so ordinary pods get it only beside one with its own groups.
+    /// Prepares pods to forward their Service connections through their own ENI, during the ADD of
+    /// `new`. This enables connection tracking in a pod, so it is done only if some pod on this
+    /// node has its own security groups.
     pub(super) fn prepare_detours(&self, new: &Attachment) -> Result<(), Error> {
         let has_groups = |one: &Request| one.has_own_groups && one.side_link().is_some();
         let others = self
@@ -30,13 +34,15 @@ impl Node {
                 }
             }
         }
-        // Closing them waits for the kernel, and the ADD need not.
+        // Close the sockets on another thread. Closing them blocks in the kernel, and the ADD
+        // should not wait for that.
         drop(thread::Builder::new().spawn(move || drop(sockets)));
         Ok(())
     }
 }
 
-/// Returns the socket that it has used; none for a pod that takes no detour, or is gone.
+/// Installs the nftables rules and sysctls that let a pod forward its Service connections through
+/// its own ENI. Returns the socket that was used, or `None` if the pod cannot do this or is gone.
 fn prepare(pod: &Attachment) -> Result<Option<Nftables>, Error> {
     let request = &pod.request;
     let takes_detour = request.can_detour && request.side_link().is_some();

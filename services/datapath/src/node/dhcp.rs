@@ -1,7 +1,7 @@
-//! Undoes what a DHCP client does to Berth's ENIs.
+//! Removes the addresses and routes that a DHCP client adds to Berth's ENIs.
 //!
-//! Cloud images configure every new ENI. The node then has an address that Berth gives to a pod, and routes that lead its own packets to
-//! the wrong ENI.
+//! Cloud images configure every new ENI automatically. The node then has an address that Berth
+//! assigns to a pod, and routes that send the node's own packets through the wrong ENI.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -15,7 +15,8 @@ use crate::kernel::{Item, Kernel, Link, MAIN, set, setting};
 use crate::{Error, Mac};
 
 impl Node {
-    /// Clears these ENIs, and all that have pods. A failure on one does not spare the others.
+    /// Removes DHCP configuration from the ENIs in `macs`, and from all ENIs that have pods. An
+    /// error on one ENI does not keep the others from being cleared.
     pub fn clear_enis(&self, mut macs: BTreeSet<Mac>) -> Result<(), Error> {
         macs.extend(self.requests().filter_map(|one| one.mode.eni_on_node()));
         if macs.is_empty() {
@@ -40,7 +41,8 @@ impl Node {
         for lease in &leases {
             kernel.remove_address(eni.index, *lease)?;
         }
-        // At once: with a link's last IPv4 address the kernel removes all its routes, also when a lease expires.
+        // Add the pods' routes again immediately. The kernel deletes all of an interface's routes
+        // when its last IPv4 address is removed, which also happens when a lease expires.
         for route in routes {
             kernel.add(route)?;
         }
@@ -52,11 +54,14 @@ impl Node {
         if setting(&format!("ipv6/conf/{}/accept_ra", eni.name)).is_some() {
             kernel.add(&set("ipv6/conf", &eni.name, "accept_ra", "0"))?;
         }
-        // Other tables serve rules for the ENI's addresses. They mislead Berth's pods, but another main plugin may need them.
+        // Routes in other tables exist for routing rules that match the ENI's addresses. They would
+        // misroute Berth's pods, but another main plugin may need them. So remove them only if
+        // Berth's pods use this ENI.
         let has_pods = self
             .requests()
             .any(|one| one.mode.eni() == Some(eni.mac) && !one.vlan_only);
-        // Terway's pods need its table until they are adopted.
+        // Keep Terway's table for this ENI, because Terway's pods need it until Berth has taken
+        // them over.
         let spared = [LOCAL_TABLE, terway::TABLES + eni.index];
         kernel.remove_foreign_routes(eni.index, |table, to| {
             is_network(to) && (table == MAIN || has_pods && !spared.contains(&table))
@@ -74,7 +79,8 @@ impl Node {
                 .any(|lease| self.settings.node_ips.contains(&lease.addr()))
     }
 
-    /// A link that is down can have none.
+    /// Returns the routes through `eni` that the pods need. The result is empty if the ENI is down,
+    /// because it cannot have routes then.
     fn planned_routes(&self, eni: &Link) -> BTreeSet<&Item> {
         let owners = self
             .planned
@@ -87,7 +93,8 @@ impl Node {
     }
 }
 
-/// Terway's copy of the node's address is none. It does no harm, and Terway's pods would lose their routes with it.
+/// Returns the addresses on `eni` that came from DHCP. Terway's copy of the node's address is not
+/// included. It is harmless, and removing it would also delete the routes of Terway's pods.
 fn leases(all: &[(u32, IpNet)], eni: &Link) -> Vec<IpNet> {
     let is_copy = |one: IpNet| {
         !is_network(one)
@@ -101,7 +108,8 @@ fn leases(all: &[(u32, IpNet)], eni: &Link) -> Vec<IpNet> {
     own.map(|(_, one)| *one).collect()
 }
 
-/// Neither a single address nor IPv6's link-local prefix, which every link has.
+/// Returns true if `prefix` is a real network: not a single address, and not the IPv6 link-local
+/// prefix that every interface has.
 fn is_network(prefix: IpNet) -> bool {
     prefix.prefix_len() < prefix.max_prefix_len()
         && !matches!(prefix.addr(), IpAddr::V6(address) if address.is_unicast_link_local())

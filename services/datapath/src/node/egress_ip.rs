@@ -1,4 +1,5 @@
-//! The egress claims that the pods' table translates for.
+//! Tracks the egress claims (fixed source addresses for outgoing traffic) for which the nftables
+//! table `inet berth` performs source NAT.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -11,14 +12,17 @@ use crate::{EgressIp, EgressNat, Error, Request};
 #[derive(Debug, Default)]
 pub(super) struct State {
     claims: Vec<EgressIp>,
-    /// The addresses of all nodes, which are not outside.
+    /// The addresses of all nodes. Connections to them stay inside the cluster, so they do not use
+    /// an egress address.
     nodes: BTreeSet<IpAddr>,
-    /// The kernel's table translates for claims that the agent has no record of, so it must stay as it is.
+    /// True if the kernel's table has NAT rules for egress claims of which the agent has no record.
+    /// The table must then be left unchanged.
     pub(super) is_unrecorded: bool,
 }
 
 impl Node {
-    /// It takes effect with the next write of the pods' table.
+    /// Replaces the egress claims. The change takes effect when the nftables table `inet berth` is
+    /// next written.
     pub fn set_egress(&mut self, claims: Vec<EgressIp>, nodes: BTreeSet<IpAddr>) {
         self.egress = State {
             claims,
@@ -27,7 +31,8 @@ impl Node {
         };
     }
 
-    /// Keeps an earlier run's translations until [`Self::set_egress`], if no claim is known. Returns whether there are any.
+    /// If no egress claims are known yet, preserves the NAT rules that an earlier agent process
+    /// wrote for them until [`Self::set_egress`] is called. Returns true if there are such rules.
     pub fn keep_unrecorded_egress(&mut self) -> bool {
         self.egress.is_unrecorded = self.egress.claims.is_empty()
             && self.table.socket().is_ok_and(|socket| {
@@ -37,13 +42,14 @@ impl Node {
         self.egress.is_unrecorded
     }
 
-    /// Writes the pods' table. Returns false if it must stay as it is, for pods whose records are lost.
+    /// Writes the nftables table `inet berth`, which includes the NAT rules for egress claims.
+    /// Returns false if the table had to be left unchanged because some pods' records are lost.
     pub fn write_egress(&mut self) -> Result<bool, Error> {
         self.write_table()?;
         Ok(self.table.written().is_some())
     }
 
-    /// What the table translates.
+    /// Returns the source NAT that the current egress claims require for this node's pods.
     pub fn egress_nat(&self) -> EgressNat {
         if self.egress.claims.is_empty() {
             return EgressNat::default();

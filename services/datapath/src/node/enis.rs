@@ -1,4 +1,4 @@
-//! Finds the node's ENIs by their MACs.
+//! Finds the node's ENIs by their MAC addresses.
 
 use super::Node;
 use crate::kernel::{Kernel, Link};
@@ -6,7 +6,9 @@ use crate::pods::links;
 use crate::{Attachment, Error, Mac};
 
 impl Node {
-    /// The kernel returns the links of a deleted namespace a moment later, under names of its own.
+    /// Returns true if the attachment's exclusive ENI is back on the node, or if it had none. A
+    /// returned ENI is restored to its earlier name and state. The kernel returns the interfaces of
+    /// a deleted namespace only after a delay, and under a generated name.
     pub(super) fn is_eni_back(
         &mut self,
         kernel: &mut Kernel,
@@ -21,7 +23,8 @@ impl Node {
         })
     }
 
-    /// Whether the kernel shows this ENI, on the node or in the pod that has it.
+    /// Returns true if the ENI exists, either on the node or inside the pod that uses it
+    /// exclusively.
     pub fn has_eni(&mut self, mac: Mac) -> Result<bool, Error> {
         let lent = self
             .attachments

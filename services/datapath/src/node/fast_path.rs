@@ -1,4 +1,5 @@
-//! Keeps DataPath V2's hooks and maps as the attachments and their policies need them.
+//! Keeps the eBPF programs and maps of the fast path (DataPath V2) in sync with the node's pods and
+//! their NetworkPolicies.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,21 +17,24 @@ use crate::model::attachment::{Address, Attachment, Mode};
 use crate::pods::plan::NodeLinks;
 use crate::{DEVICE, Error, PolicyMode, Problem};
 
-/// What the node knows about its fast path.
+/// The state of the node's eBPF fast path.
 #[derive(Debug, Default)]
 pub struct State {
-    /// None = it is off, or the node has fallen back.
+    /// The loaded programs and maps. It is `None` if the fast path is disabled or could not be
+    /// loaded.
     loaded: Option<FastPath>,
-    /// The overlay's.
+    /// The overlay's VXLAN device.
     device: Option<Link>,
-    /// Why packets take the ordinary path.
+    /// The error that currently makes packets use ordinary kernel routing.
     error: Option<String>,
-    /// The servers have said in this run which static addresses the node still holds.
+    /// True once the servers have told this agent process which static addresses the node still
+    /// holds.
     pub is_confirmed: bool,
 }
 
 impl Node {
-    /// Takes over the programs of an earlier run, or removes them if V2 is off or the kernel refuses it.
+    /// Loads the fast path, replacing the programs of an earlier agent process. If the fast path is
+    /// disabled or the kernel rejects it, removes those programs instead.
     pub fn start_fast_path(&mut self, bpf_dir: &Path) {
         if self.settings.bpf_dir.is_none() {
             return log_removal(fast_path::remove(bpf_dir));
@@ -54,12 +58,13 @@ impl Node {
         }
     }
 
-    /// Whether the programs are loaded.
+    /// Returns true if the fast path's eBPF programs are loaded.
     pub fn has_fast_path(&self) -> bool {
         self.fast_path.loaded.is_some()
     }
 
-    /// Why the node uses the ordinary path although V2 is on.
+    /// Returns the reason why some or all traffic uses ordinary kernel routing although the fast
+    /// path is enabled.
     pub fn fast_path_problem(&self) -> Option<Problem> {
         let State { loaded, error, .. } = &self.fast_path;
         let of_hooks = loaded.as_ref().and_then(|loaded| loaded.hooks.problem());
@@ -70,13 +75,15 @@ impl Node {
         fault.or_else(|| self.limits.problem())
     }
 
-    /// Moves pods to the fast path that are older than [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
+    /// Moves new pods to the fast path once they are older than
+    /// [`HOOK_PODS_AFTER`](crate::HOOK_PODS_AFTER).
     pub fn hook_new_pods(&mut self) -> Result<(), Error> {
         self.hook(&mut Kernel::open()?, &ChangedLinks::default())?;
         self.write_fast_path()
     }
 
-    /// Obeys what was just set on these links.
+    /// Reads the settings of the `changed` interfaces again, and updates the fast path so that it
+    /// does not bypass them.
     pub fn observe_links(&mut self, changed: &ChangedLinks) -> Result<(), Error> {
         let mut loaded = self.fast_path.loaded.iter();
         if !loaded.any(|loaded| loaded.hooks.observes_any(changed)) {
@@ -160,7 +167,8 @@ impl Node {
         roles
     }
 
-    /// Every change of a pod or of its rules ends here.
+    /// Writes the current pods, policy rules and restrictions to the fast path's eBPF maps. This
+    /// runs after every change to a pod or to its rules.
     pub(super) fn write_fast_path(&mut self) -> Result<(), Error> {
         let Some(mut loaded) = self.fast_path.loaded.take() else {
             return Ok(());
@@ -203,7 +211,8 @@ impl Node {
     fn fast_config(&self) -> Config {
         let device = self.fast_path.device.clone().unwrap_or_default();
         Config {
-            // A pod that the maps lack would look like one on another node.
+            // Disable the fast path while any pod's record is lost. A pod that is missing from the
+            // maps would be mistaken for one on another node.
             is_enabled: !self.has_unrecorded
                 && self.knows_the_kernels_rules()
                 && !self.limits.has(Traffic::Node),
@@ -246,7 +255,8 @@ impl Node {
             pod.egress = lists.add(policies, isolation.egress);
         }
         let is_held = match request.is_static && !self.fast_path.is_confirmed {
-            // An earlier run may have withdrawn it.
+            // Until the servers confirm a static address, keep the pod on the fast path only if it
+            // is already there. An earlier agent process may have withdrawn the address.
             true => request
                 .ips()
                 .all(|address| loaded.is_fast(address, veth.index)),
@@ -260,7 +270,9 @@ impl Node {
         pod
     }
 
-    /// Larger packets pass the stack, which fragments or refuses them as its links and routes say.
+    /// Returns the size of the largest packet that the fast path forwards for a pod's address.
+    /// Larger packets go through the network stack, which fragments or rejects them according to
+    /// its interfaces and routes.
     fn fast_mtu(&self, loaded: &FastPath, one: &Attachment, address: IpNet) -> u32 {
         let mode = one.request.mode;
         let Some((veth, out)) = self
@@ -291,7 +303,8 @@ impl Node {
             .iter()
             .all(|own| own.gateway.is_some());
         match one.request.mode {
-            // Without an overlay nobody updates the routes.
+            // An overlay pod can use the fast path only if this node has the overlay enabled.
+            // Otherwise the eBPF map of routes is not kept up to date.
             Mode::Overlay if self.settings.overlay.is_some() => PodMode::Overlay,
             Mode::Routed => PodMode::Routed,
             Mode::Shared(_) if has_gateways => PodMode::Shared,
@@ -308,7 +321,8 @@ fn with_address(pod: &Pod, address: &Address) -> Pod {
     }
 }
 
-/// The veth, and the link by which the pod's packets leave. None if they bypass the node.
+/// Returns the pod's veth and the interface through which its packets leave the node. Returns
+/// `None` if the pod's packets bypass the node's network stack.
 pub(super) fn way(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
     let out = match mode {
         Mode::Routed | Mode::Overlay => &links.uplink,
@@ -318,13 +332,13 @@ pub(super) fn way(mode: Mode, links: &NodeLinks) -> Option<(&Link, &Link)> {
     links.veth.as_ref().zip(out.as_ref())
 }
 
-/// Whether the pod has sent or received TCP or UDP.
+/// Returns true if the pod has sent or received any TCP or UDP packet.
 fn has_traffic(pod: &Attachment) -> bool {
     let read = || std::fs::read_to_string("/proc/thread-self/net/snmp");
     let Some(Ok(Ok(text))) = pod.namespace().map(|namespace| namespace.run(read)) else {
         return false;
     };
-    // Lines of names and lines of values alternate.
+    // In `/proc/net/snmp`, each line of counter names is followed by a line of their values.
     let words = |first| {
         text.lines()
             .skip(first)

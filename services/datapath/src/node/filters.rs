@@ -1,4 +1,5 @@
-//! Keeps the policy tables of the node and of its pods as the attachments and the policy state need them.
+//! Keeps the NetworkPolicy nftables tables on the node and inside its pods in sync with the
+//! attachments and the policy state.
 
 mod filter;
 mod gaps;
@@ -24,36 +25,42 @@ use sandbox::SandboxFilter;
 #[derive(Debug, Default)]
 pub struct Filters {
     pub policies: Policies,
-    /// What the ledger has bound on this node, also without a link of Berth's. None = the servers have not said it.
+    /// The pods to which the ledger has bound an address on this node, including pods whose
+    /// interface Berth did not create. It is `None` until the servers have reported them.
     bound: Option<Vec<(Owner, PolicyPod)>>,
-    /// Those of them whose link a DEL has removed. They stay bound until the servers have answered it.
+    /// The pods in `bound` whose interface a DEL has already removed. They stay in `bound` until
+    /// the servers have processed that DEL.
     detached: BTreeSet<Owner>,
     node: Filter,
-    /// The isolated pods whose table the last upkeep did not find as it was written.
+    /// The isolated pods whose policy table the last periodic repair found missing or changed.
     unfiltered: Vec<PolicyPod>,
-    /// By container id.
+    /// The policy tables inside pods, keyed by container ID.
     pods: BTreeMap<String, SandboxFilter>,
 }
 
 impl Node {
-    /// The new state takes effect at once. After an error the last rules stay, and the upkeep tries again.
+    /// Applies a new policy state immediately. After an error, the previous rules stay in place,
+    /// and the periodic repair tries again.
     pub fn set_policies(&mut self, state: NodeState) -> Result<(), Error> {
         let running = self.requests().filter_map(Request::policy_pod).collect();
         self.filters.policies.set(state, running);
         self.write_filters().and(self.forget_closed_starts())
     }
 
-    /// The rules that the node has worked out by itself, and that the servers' state has not superseded yet.
+    /// Returns the policy rules that this node has computed itself, and that the state from the
+    /// servers has not superseded yet.
     pub fn local_rules(&self) -> &HashMap<PolicyPod, PodPolicy> {
         self.filters.policies.local()
     }
 
-    /// Replaces them. They reach the kernel with the next ADD, state or upkeep.
+    /// Replaces the policy rules that this node has computed itself. They are written to the kernel
+    /// at the next ADD, policy update or periodic repair.
     pub fn set_local_rules(&mut self, rules: HashMap<PolicyPod, PodPolicy>) {
         self.filters.policies.set_local(rules);
     }
 
-    /// Else these pods would be closed again whenever the node has no state, as when policies are switched off and on.
+    /// Clears the `starts_closed` flag of all attachments. Otherwise these pods would be blocked
+    /// again whenever the node has no policy state, such as after policies are switched off and on.
     fn forget_closed_starts(&mut self) -> Result<(), Error> {
         let closed = self.attachments().filter(|one| one.starts_closed).cloned();
         Vec::from_iter(closed).into_iter().try_for_each(|mut one| {
@@ -70,7 +77,8 @@ impl Node {
         self.settings.policy.is_some() && !self.filters.policies.is_known()
     }
 
-    /// The pods that have an address on this node, whoever made their links.
+    /// Records the pods that have an address on this node, whichever plugin created their
+    /// interfaces.
     pub fn set_bound_pods(&mut self, pods: Vec<(Owner, PolicyPod)>) {
         let is_bound = |owner: &Owner| pods.iter().any(|(bound, _)| bound == owner);
         self.filters.detached.retain(is_bound);
@@ -83,7 +91,8 @@ impl Node {
         }
     }
 
-    /// Restores tables that another program has removed. With policies off, it removes those of an earlier run.
+    /// Restores policy tables that another program has changed or removed. If policies are switched
+    /// off, removes the tables of an earlier agent process instead.
     pub fn keep_up_filters(&mut self) -> Result<(), Error> {
         if self.settings.policy.is_none() {
             return self.remove_filters();
@@ -99,7 +108,7 @@ impl Node {
         self.write_filters()
     }
 
-    /// What was denied since the last call.
+    /// Returns the packets that NetworkPolicies have denied since the last call.
     pub fn take_denials(&mut self) -> Result<Denials, Error> {
         let mut denials = Denials::default();
         self.filters.node.read(&mut denials)?;
@@ -110,7 +119,7 @@ impl Node {
         Ok(denials)
     }
 
-    /// Pods that a policy selects, and that the node cannot hold to it.
+    /// Returns the pods that a NetworkPolicy selects, but for which this node cannot enforce it.
     pub fn unenforced_pods(&self) -> Vec<UnenforcedPod> {
         let (policies, bound) = (&self.filters.policies, self.filters.bound.iter().flatten());
         let selected = bound.filter(|(_, pod)| !policies.isolation(pod, false).is_open());
@@ -145,7 +154,8 @@ impl Node {
         ))
     }
 
-    /// For an ADD, which must fail if its pod would start open.
+    /// Installs the NetworkPolicy rules for a pod during its ADD. Returns an error if the pod would
+    /// otherwise start without its policies being enforced.
     pub(super) fn filter_new_pod(
         &mut self,
         new: &Attachment,
@@ -155,7 +165,8 @@ impl Node {
             return Ok(());
         };
         if new.request.mode.direct().is_some() {
-            // Most kernels hook only into a link that exists.
+            // Give the pod's interface its final name first, because most kernels can attach a
+            // `netdev` chain only to an interface that already exists.
             pod.inside(|pod| links::name_interface(pod, new))?;
         }
         let written = match self.knows_the_kernels_rules() {
@@ -177,7 +188,8 @@ impl Node {
         self.settings.policy.is_none() || self.knows_all_rules() || !self.has_rules_to_lose()
     }
 
-    /// Whether the kernel has rules of an earlier run that this one could not write again.
+    /// Returns true if the kernel has policy rules from an earlier agent process that this process
+    /// could not recreate.
     fn has_rules_to_lose(&self) -> bool {
         let has_older_pods =
             self.has_unrecorded || self.attachments().any(|one| !one.starts_closed);
@@ -186,7 +198,8 @@ impl Node {
         has_older_pods && !self.filters.node.is_written() && has_rules()
     }
 
-    /// While the agent knows less than the kernel may have, the last rules stay.
+    /// Writes the policy tables and then the fast path's maps. The existing tables are left
+    /// unchanged while the agent lacks the information needed to recreate their rules.
     pub(super) fn write_filters(&mut self) -> Result<(), Error> {
         let is_own = self.filters.node.is_taken_over() && !self.has_unrecorded;
         let mode = self
@@ -194,7 +207,8 @@ impl Node {
             .policy
             .filter(|_| self.knows_all_rules() || is_own);
         let written = mode.map_or(Ok(()), |mode| self.write_all(mode, None));
-        // Last: a request that the fast path no longer allows goes to nftables, and would stay there if that still passed it.
+        // Update the fast path last. It passes a request that it no longer allows to nftables. If
+        // nftables still had the old rules and accepted it, the connection would stay on that path.
         written.and(self.write_fast_path())
     }
 
@@ -202,9 +216,12 @@ impl Node {
         self.filters.policies.is_known() && (!self.has_unrecorded || self.filters.bound.is_some())
     }
 
-    /// One namespace's failure does not keep the others from their rules. With `only`, no other sandbox's counts.
+    /// Writes the policy tables of all pods and of the node. An error in one namespace does not
+    /// keep the others from being written. If `only` is set, errors from other sandboxes are
+    /// ignored.
     fn write_all(&mut self, mode: PolicyMode, only: Option<&str>) -> Result<(), Error> {
-        // The pods first: the node may send only those on the detour that are ready for it.
+        // Write the pods' tables first. The node may route a pod's Service connections back through
+        // that pod only after the pod has the rules to forward them.
         let in_pods = self.write_in_pods(Some(mode), only);
         let wanted = self.node_table(mode);
         let sources = self.write_source_check();
@@ -243,7 +260,8 @@ impl Node {
         table
     }
 
-    /// The link of a pod whose record was lost has one of two names.
+    /// Returns the possible interfaces of pods whose attachment record was lost. Such a pod's veth
+    /// has one of two names, so both are listed.
     fn unrecorded_links(&self) -> impl Iterator<Item = Link<'_>> {
         let bound = self.filters.bound.iter().flatten();
         let lost =
@@ -257,7 +275,8 @@ impl Node {
         })
     }
 
-    /// Without a mode it removes the tables.
+    /// Writes the policy tables inside the pods whose packets bypass the node. If `mode` is `None`,
+    /// removes those tables.
     fn write_in_pods(&mut self, mode: Option<PolicyMode>, only: Option<&str>) -> Result<(), Error> {
         let Filters { policies, pods, .. } = &mut self.filters;
         let mut sandboxes: BTreeMap<&str, Vec<&Attachment>> = BTreeMap::new();

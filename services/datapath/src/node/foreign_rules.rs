@@ -1,4 +1,5 @@
-//! Tells `foreign_rules` which packets skip netfilter, and applies what it finds.
+//! Describes which of the node's traffic bypasses netfilter on the fast path, so that other
+//! programs' netfilter rules can be checked against it. It then applies the result of that check.
 
 use std::collections::BTreeSet;
 
@@ -15,25 +16,28 @@ use crate::{Error, Mode};
 
 #[derive(Debug, Default)]
 pub struct State {
-    /// What the next proof must cover.
+    /// The traffic that the next check of the netfilter rules must cover.
     wanted: Bypass,
-    /// What `unproven` was found for.
+    /// The traffic that the last check covered. `unproven` is the result of that check.
     proven: Bypass,
     unproven: Unproven,
 }
 
 impl Node {
-    /// A copy, so that reading many rules holds up no ADD.
+    /// Returns the traffic for which the netfilter rules must be checked. It is a copy, so that the
+    /// check can run without the node's lock and does not delay an ADD.
     pub fn bypass(&self) -> Bypass {
         self.foreign_rules.wanted.clone()
     }
 
-    /// Whether pods wait for a proof, as the first one of a subnet or of an ENI does.
+    /// Returns true if some pods are waiting for a check of the netfilter rules before they can use
+    /// the fast path. This happens for the first pod of a subnet or of an ENI.
     pub fn needs_proof(&self) -> bool {
         self.foreign_rules.wanted != self.foreign_rules.proven
     }
 
-    /// Takes the result of a proof, unless the node needs a wider one by now.
+    /// Applies the result of checking the netfilter rules for `bypass`. The result is discarded if
+    /// the traffic that must be checked has changed in the meantime.
     pub fn set_unproven(&mut self, bypass: Bypass, unproven: Unproven) -> Result<(), Error> {
         let state = &mut self.foreign_rules;
         if state.wanted != bypass || state.proven == bypass && state.unproven == unproven {
@@ -44,7 +48,9 @@ impl Node {
         self.write_fast_path()
     }
 
-    /// Sets the limits, and returns the exceptions. None = the last proof does not cover all pods, so nothing may become faster.
+    /// Updates the fast path's restrictions from the last check of the netfilter rules, and returns
+    /// the flows that must stay off the fast path. Returns `None` if that check does not cover all
+    /// current pods. No further traffic may then move to the fast path.
     pub(super) fn obey_foreign_rules(
         &mut self,
         device: Option<Link>,
@@ -115,7 +121,8 @@ impl Node {
                 });
             }
         }
-        // The node's pods talk to each other across subnets.
+        // Add all local subnets to each group's peers, because pods on this node also use the fast
+        // path between subnets.
         let subnets = Vec::from_iter(bypass.groups.iter().map(|group| group.subnet));
         let with_neighbours = |mut group: Group| {
             group.peers.extend(&subnets);

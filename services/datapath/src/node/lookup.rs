@@ -1,4 +1,4 @@
-//! Finds the links that an attachment has on the node.
+//! Finds the node-side interfaces that an attachment uses.
 
 use super::Node;
 use crate::host::uplink;
@@ -36,7 +36,9 @@ impl Node {
         })
     }
 
-    /// The link that the pod began with, or the bridge that it has joined. If that is gone, the one that a new pod would get.
+    /// Returns the uplink that the pod was created with, or the bridge that this uplink has since
+    /// joined. If that interface is gone or has no address, returns the uplink that a new pod would
+    /// get.
     pub(super) fn uplink_of(
         &self,
         kernel: &mut Kernel,

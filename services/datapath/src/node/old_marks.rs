@@ -1,4 +1,5 @@
-//! Takes over from release 0.3.0, whose policy table gave packets on the detour one of Talos' marks.
+//! Handles upgrades from release 0.3.0. That release marked Service connections that are routed
+//! back through their pod with a bit that Talos also uses.
 
 use tracing::warn;
 
@@ -9,7 +10,8 @@ use crate::pods::plan::{Items, rule};
 const OLD_MARK: Mark = Mark::with(0x40);
 
 impl Node {
-    /// Call it before the policy table is written, which then sets the new mark.
+    /// Adds routing rules for the new packet mark next to those for the old one. Call this before
+    /// writing the policy table, which then sets the new mark.
     pub fn upgrade_rules(&self) {
         if !self.is_used() {
             return;
@@ -26,7 +28,8 @@ impl Node {
         }
     }
 
-    /// The old table stays until the agent knows the policies, and needs its rules for so long.
+    /// Returns the routing rules for the old packet mark that must be kept. They are needed until
+    /// the agent has received the policies and replaced the old policy table.
     pub(super) fn old_rules_in_use(&self, present: &Items) -> Items {
         let old = present.iter().filter(|item| successor(item).is_some());
         old.filter(|_| !self.has_written_policy_table())

@@ -1,4 +1,5 @@
-//! Asks the kernel where it sends the packets for the node's own pods. Berth's route may be there, and lose against another program's.
+//! Asks the kernel where it really routes packets for the node's own pods. Berth's route may exist
+//! but be overridden by another program's.
 
 use std::net::IpAddr;
 
@@ -7,14 +8,16 @@ use crate::kernel::Kernel;
 use crate::{Error, Request};
 
 impl Node {
-    /// Whether the node is sure that it should route the pod's addresses.
+    /// Returns true if the node is certain that it should route the pod's addresses.
     pub(super) fn is_routed(&self, request: &Request) -> bool {
-        // Before the servers have spoken, a static address may be one that an earlier run has withdrawn.
+        // Until the servers confirm a static address, it may be one that an earlier agent process
+        // has withdrawn.
         let is_unsure = request.is_static && !self.fast_path.is_confirmed;
         !is_unsure && !self.withdrawn.contains(&request.owner)
     }
 
-    /// The addresses whose packets do not go to their pods' links, with the pods' names. Call it after the upkeep.
+    /// Returns the pod addresses that the kernel does not route to their pod's veth, each with the
+    /// pod's name. Call this after the periodic repair.
     pub fn unrouted(&self) -> Result<Vec<(IpAddr, String)>, Error> {
         let mut kernel = Kernel::open()?;
         let mut unrouted = Vec::new();

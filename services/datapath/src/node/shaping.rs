@@ -1,4 +1,4 @@
-//! Sees whose bandwidth a chained plugin limits.
+//! Detects which pods have a bandwidth limit that a chained CNI plugin has set.
 
 use std::collections::BTreeMap;
 
@@ -6,19 +6,21 @@ use super::Node;
 use crate::kernel::Kernel;
 use crate::{Error, Owner};
 
-/// The limits on one pod.
+/// The bandwidth limits that apply to one pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shaping {
-    /// On what the pod receives.
+    /// True if the traffic that the pod receives is limited.
     pub limits_ingress: bool,
-    /// On what it sends.
+    /// True if the traffic that the pod sends is limited.
     pub limits_egress: bool,
-    /// Its packets pass no link of the node that could limit them.
+    /// True if the pod's packets bypass the node's interfaces, so that they cannot be limited
+    /// there.
     pub bypasses_node: bool,
 }
 
 impl Node {
-    /// Of each pod's first interface, if Berth has made it. A pod that is adopted from Terway keeps Terway's limits.
+    /// Returns the bandwidth limits on each pod's primary interface, if Berth created that
+    /// interface. Pods taken over from Terway are left out, because they keep Terway's limits.
     pub fn shaping(&self) -> Result<BTreeMap<Owner, Shaping>, Error> {
         let qdiscs = Kernel::open()?.qdiscs()?;
         let own = self
@@ -35,7 +37,8 @@ impl Node {
             };
             let shaping = Shaping {
                 limits_ingress: has("tbf") || has("htb"),
-                // The veth's ingress is the pod's egress, which `bandwidth` redirects to a device of its own.
+                // What the pod sends arrives on the veth's ingress side, from where the `bandwidth`
+                // plugin redirects it to a separate device.
                 limits_egress: has("ingress"),
                 bypasses_node,
             };

@@ -1,4 +1,4 @@
-//! One policy table in the kernel, and what its counters said.
+//! Manages one NetworkPolicy table in the kernel, and reads its counters of denied packets.
 
 use crate::Error;
 use crate::features::policy::denials::{Counters, Denials};
@@ -10,7 +10,7 @@ pub struct Filter {
     pub table: ManagedTable,
     is_taken_over: bool,
     counters: Counters,
-    /// The last denials of sets that have been deleted.
+    /// The denied packets that were read from the table's sets just before those sets were deleted.
     unread: Denials,
 }
 
@@ -19,12 +19,13 @@ impl Filter {
         self.table.written().is_some()
     }
 
-    /// This run has written the table, or tried to. So it has no rules of an earlier run that must stay.
+    /// Returns true if this process has written the table or tried to. The table then has no rules
+    /// from an earlier process that must be preserved.
     pub fn is_taken_over(&self) -> bool {
         self.is_taken_over
     }
 
-    /// Another program has changed the table, or the last write has failed.
+    /// Returns true if another program has changed the table, or if the last write failed.
     pub fn is_lost(&self) -> bool {
         self.is_taken_over && !self.is_written()
     }
@@ -33,7 +34,7 @@ impl Filter {
         self.table.written() == Some(table)
     }
 
-    /// Whether it isolates a pod, and so can have denied something.
+    /// Returns true if the table isolates at least one pod, and so may have denied packets.
     pub fn has_rules(&self) -> bool {
         let written = self.table.written();
         written.is_some_and(|table| !table.sets.is_empty())
@@ -46,7 +47,9 @@ impl Filter {
         } else if wanted.sets.is_empty()
             && let Ok(socket) = self.table.socket()
         {
-            // The sets go with the last isolated pod. A failed reading must not keep the old rules.
+            // The last isolated pod is going away, which deletes the counting sets, so read them
+            // one last time. Ignore errors, because a failed read must not keep the old rules in
+            // place.
             drop(self.counters.read(socket, &mut self.unread));
         }
         self.table.write(wanted)

@@ -1,4 +1,4 @@
-//! The pods that the node does not filter as their policies say.
+//! Finds the pods whose traffic the node is not filtering as their NetworkPolicies require.
 
 use berth_proto::v1::PolicyPod;
 
@@ -6,12 +6,13 @@ use super::sandbox::SandboxFilter;
 use crate::{Attachment, Node};
 
 impl Node {
-    /// The running pods whose rules the servers have yet to send.
+    /// Returns the running pods whose policy rules the servers have not sent yet.
     pub fn pods_awaiting_rules(&self) -> Vec<PolicyPod> {
         self.pods_where(|pod, one| self.filters.policies.awaits_rules(pod, one.starts_closed))
     }
 
-    /// Those of them that may be denied what their policies allow.
+    /// Returns the pods that are still waiting for their rules, and may meanwhile be denied traffic
+    /// that their policies allow.
     pub fn closed_pods(&self) -> Vec<PolicyPod> {
         let policies = &self.filters.policies;
         self.pods_where(|pod, one| {
@@ -20,7 +21,8 @@ impl Node {
         })
     }
 
-    /// The isolated pods whose filter [`Self::keep_up_filters`] last found missing or changed, before it wrote the filter again.
+    /// Returns the isolated pods whose policy table was missing or changed when
+    /// [`Self::keep_up_filters`] last checked, before it rewrote the table.
     pub fn unfiltered_pods(&self) -> &[PolicyPod] {
         &self.filters.unfiltered
     }
@@ -34,7 +36,8 @@ impl Node {
         })
     }
 
-    /// By namespace and name, and each once.
+    /// Returns the pods for which `holds` returns true, sorted by namespace and name and without
+    /// duplicates.
     fn pods_where(&self, holds: impl Fn(&PolicyPod, &Attachment) -> bool) -> Vec<PolicyPod> {
         let pod_of = |one: &Attachment| one.request.policy_pod().filter(|pod| holds(pod, one));
         let mut pods = Vec::from_iter(self.attachments().filter_map(pod_of));

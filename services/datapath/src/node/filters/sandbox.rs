@@ -1,4 +1,4 @@
-//! The policy tables inside a sandbox whose packets bypass the node.
+//! Manages the NetworkPolicy tables inside a pod whose packets bypass the node's network stack.
 
 use std::thread;
 
@@ -15,13 +15,15 @@ use crate::{Attachment, Error, PolicyMode};
 
 #[derive(Debug)]
 pub struct SandboxFilter {
-    /// Any of the sandbox's, to find its namespace.
+    /// Any one of the sandbox's attachments. It is used to find the sandbox's network namespace.
     attachment: Attachment,
     rules: Filter,
     sources: Filter,
-    /// The source checks that this kernel has refused.
+    /// The anti-spoofing table that the kernel has rejected, if any. It is stored so that the same
+    /// table is not tried again.
     refused: Option<Table>,
-    /// The node's end of the side link, while new connections to Services leave by the pod's ENI.
+    /// The host-side name of the pod's extra veth to the node. It is set while the pod's new
+    /// Service connections are routed back through the pod and out of its ENI.
     detour_link: Option<String>,
 }
 
@@ -48,7 +50,8 @@ impl SandboxFilter {
         self.detour_link.clone()
     }
 
-    /// Without a mode or attachments it removes the tables.
+    /// Writes the policy table and the anti-spoofing table inside the pod. If `mode` is `None` or
+    /// `attachments` is empty, removes them.
     pub fn write(
         &mut self,
         policies: &Policies,
@@ -68,7 +71,8 @@ impl SandboxFilter {
         let first = attachments
             .iter()
             .find(|one| can_forward && one.request.veth().is_some());
-        // They stay after the last policy, for the connections that are open.
+        // Keep the chains that forward Service connections even when no policies remain, because
+        // open connections still need them.
         rules
             .chains
             .extend(first.into_iter().flat_map(|_| detour::in_pod(is_confined)));
@@ -90,12 +94,14 @@ impl SandboxFilter {
             this.detour_link = detour_link;
             Ok(())
         })?;
-        // Closing them waits for the kernel to free what was deleted, and the next pod need not.
+        // Close the sockets on another thread. Closing them blocks until the kernel has freed the
+        // deleted objects, and the next pod should not wait for that.
         drop(thread::Builder::new().spawn(move || drop(sockets)));
         Ok(())
     }
 
-    /// Their hook came with Linux 5.16. Without it the pod still has its rules.
+    /// Writes the anti-spoofing table, which needs the `egress` hook of Linux 5.16. A failure is
+    /// only logged, because the pod's policy rules still work without this table.
     fn write_sources(&mut self, sources: Table) {
         if let Err(reason) = self.sources.write(sources.clone()) {
             warn!(%reason, pod = self.attachment.request.pod, "cannot install the pod's anti-spoofing rules, so with NET_RAW it can bypass \
@@ -104,7 +110,8 @@ impl SandboxFilter {
         }
     }
 
-    /// After another program's change, the next write replaces the table.
+    /// Checks whether another program has changed the pod's tables. If so, the next write replaces
+    /// them.
     pub fn verify(&mut self) -> Result<(), Error> {
         let verified = self.inside(|this| {
             this.rules.table.verify();
@@ -121,7 +128,8 @@ impl SandboxFilter {
         self.inside(|this| this.rules.read(into)).map(drop)
     }
 
-    /// Returns the sockets that the work has used. It skips a sandbox that is gone.
+    /// Runs `work` in the pod's network namespace, unless the sandbox is gone. Returns the nftables
+    /// sockets that it used, so that the caller can close them.
     fn inside(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<(), Error> + Send,
