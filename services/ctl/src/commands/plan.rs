@@ -1,4 +1,4 @@
-//! What is not made yet: does it go together?
+//! Implements `berthctl plan`, which checks the network layout of a cluster before it is created.
 
 mod check;
 mod file;
@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be asked of a plan.
+/// The subcommands of `berthctl plan`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Check(check::Check),

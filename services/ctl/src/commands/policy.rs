@@ -1,4 +1,5 @@
-//! Rules by labels for where pods' addresses come from, and whether they keep them.
+//! Implements `berthctl policy`, which manages PodNetworking rules. A rule selects pods by label,
+//! and determines where their addresses come from and whether they are static.
 
 mod delete;
 mod list;
@@ -12,7 +13,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with PodNetworkings.
+/// The subcommands of `berthctl policy`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Set(Box<set::Set>),

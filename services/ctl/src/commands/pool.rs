@@ -1,4 +1,5 @@
-//! Pools of nodes whose pods take addresses of ENIs.
+//! Implements `berthctl pool`, which manages node pools: groups of cloud nodes whose pods get their
+//! addresses from ENIs.
 
 mod delete;
 mod list;
@@ -11,7 +12,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with node pools.
+/// The subcommands of `berthctl pool`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Set(set::Set),

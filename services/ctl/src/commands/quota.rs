@@ -1,4 +1,4 @@
-//! `berthctl quota`: how many addresses a namespace may have.
+//! Implements `berthctl quota`, which limits how many addresses a namespace may use.
 
 use berth_proto::v1;
 use clap::{Args, Subcommand};
@@ -19,7 +19,7 @@ Examples:
 A limit that you omit is unchanged. A limit below the current usage does not take addresses away from pods. The IPv4 and IPv6
 address of one interface count as one.";
 
-/// What can be done with quotas.
+/// The subcommands of `berthctl quota`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Set or change how many addresses a namespace may use
@@ -33,13 +33,13 @@ pub enum Command {
     Delete {
         /// NAMESPACE, or CLUSTER/NAMESPACE
         namespace: String,
-        /// Why, and the request id.
+        /// The `--reason` and `--request-id` options.
         #[command(flatten)]
         change: Change,
     },
 }
 
-/// See [`Command::Set`].
+/// The arguments of `berthctl quota set`.
 #[derive(Debug, Args)]
 pub struct Set {
     /// NAMESPACE, or CLUSTER/NAMESPACE
@@ -47,7 +47,8 @@ pub struct Set {
     /// The maximum number of addresses, dynamic and static together, or "none" for no limit
     #[arg(long, value_name = "COUNT", value_parser = limit, required_unless_present = "static_addresses")]
     addresses: Option<Limit>,
-    /// The maximum number of static addresses (claims, whether or not a pod uses them), or "none" for no limit
+    /// The maximum number of static addresses (claims, whether or not a pod uses them), or "none"
+    /// for no limit
     #[arg(long, value_name = "COUNT", value_parser = limit)]
     static_addresses: Option<Limit>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! The replicas and their log.
+//! Implements `berthctl raft`, which shows the servers' Raft state and transfers the leadership.
 
 mod status;
 mod transfer;
@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be asked of the replicas.
+/// The subcommands of `berthctl raft`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Status(status::Status),

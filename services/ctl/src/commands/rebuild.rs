@@ -1,8 +1,12 @@
-//! `kubectl berth restore` and `kubectl berth recover`: new servers on Kubernetes, from a backup or from the last server's data.
+//! Implements `kubectl berth restore` and `kubectl berth recover`. They rebuild Berth's servers on
+//! Kubernetes, from a backup or from the data of the last surviving server.
 //!
-//! Both stop the servers, set their volumes aside, let `berthd` write a new cluster into a new volume of the first server, and
-//! start the others empty. No data are deleted or overwritten. Until the first server starts, every step can be done again;
-//! an annotation of the StatefulSet says when that point is past.
+//! Both commands stop the servers and set their volumes aside. They then run `berthd` to write a
+//! new cluster into a new volume for the first server, and start the other servers empty. No data
+//! is deleted or overwritten.
+//!
+//! Every step can be repeated until the first server starts. An annotation on the StatefulSet
+//! records when that point has been passed.
 
 mod copy;
 mod lock;
@@ -29,11 +33,14 @@ use crate::time;
 use servers::{Progress, Servers};
 use task::Task;
 
+/// The interval between checks while waiting for Kubernetes or for the nodes' reports.
 const POLL_EVERY: Duration = Duration::from_secs(1);
+/// The default for `--step-timeout`, the longest time to wait for each step of a restore or
+/// recovery.
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const AGAIN: &str = "then run this command again; it continues where it stopped";
 
-/// What both commands take.
+/// The options that `restore` and `recover` share.
 #[derive(Debug, Default, PartialEq, Args)]
 pub struct Options {
     /// Print the plan without replacing any data
@@ -45,7 +52,8 @@ pub struct Options {
     /// The reason, up to 256 bytes; recorded in the history
     #[arg(long, value_name = "TEXT", value_parser = crate::commands::options::change::reason)]
     pub reason: Option<String>,
-    /// Confirm that every machine that runs this cluster's pods is a Node in Kubernetes. New pods get no addresses until this is confirmed
+    /// Confirm that every machine that runs this cluster's pods is a Node in Kubernetes. New pods
+    /// get no addresses until this is confirmed
     #[arg(long)]
     pub confirm_unknown_nodes: bool,
     /// Berth's namespace [default: the namespace that contains the StatefulSet berth]
@@ -56,15 +64,16 @@ pub struct Options {
     pub step_timeout: Option<Duration>,
 }
 
-/// What the new cluster is made from.
+/// Describes the data from which the new cluster is created.
 struct Source {
-    /// Of `berthd`, without `--into`.
+    /// The arguments of the `berthd` command that writes the new cluster, except for `--into`.
     arguments: Vec<String>,
-    /// The only node that has the backup.
+    /// The node on which that command must run, if the backup is stored on only one node.
     node: Option<String>,
-    /// The volume or folder with the last server's data.
+    /// For a recovery, the volume or directory that holds the surviving server's data.
     survivor: Option<String>,
-    /// The user wants the source's claims and settings, also if Kubernetes has newer ones.
+    /// True if the user wants to keep the source's claims and settings, even if the copy stored in
+    /// Kubernetes is newer.
     ignores_copy: bool,
 }
 
@@ -86,7 +95,8 @@ impl Options {
         change.reason_or_default()
     }
 
-    /// An error unless `--yes` or the user agrees.
+    /// Asks the user to confirm `question`, unless `--yes` was given. Returns an error if the user
+    /// declines.
     fn agree(&self, question: &str) -> Result<(), Error> {
         match self.yes || ask(question)? {
             true => Ok(()),
@@ -111,13 +121,14 @@ impl Options {
         ))
     }
 
-    /// Shows the plan, and asks.
+    /// Prints `plan`, and asks the user to confirm it.
     fn agree_to(&self, plan: &Plan) -> Result<(), Error> {
         note(&format!("{}\n", plan.text()));
         self.agree("Run this plan?")
     }
 
-    /// Everything up to the point after which the new cluster exists.
+    /// Runs the first half of a rebuild. Stops the servers, sets their volumes aside, and writes
+    /// the new cluster's data to a new volume.
     fn replace_data(&self, servers: &Servers, source: Source) -> Result<(), Error> {
         let user = servers.kubectl.username()?;
         servers.forbid_bootstrap()?;
@@ -153,7 +164,8 @@ impl Options {
         servers.scale(0, Some(Progress::Starting))
     }
 
-    /// Everything after that point.
+    /// Runs the second half of a rebuild, after the new cluster's data has been written. Starts the
+    /// servers, and waits for the nodes to report their pods.
     async fn start(
         &self,
         servers: &Servers,
@@ -173,7 +185,8 @@ impl Options {
         })?))
     }
 
-    /// For a command that finds the new cluster written already.
+    /// Continues an interrupted run that has already written the new cluster's data, by just
+    /// starting the servers.
     async fn resume(
         &self,
         servers: &Servers,
@@ -192,7 +205,8 @@ impl Options {
     }
 }
 
-/// False if there is nobody to ask.
+/// Asks a yes/no question on the terminal, and returns true for yes. Returns false without asking
+/// if stdin is not a terminal.
 pub(super) fn ask(question: &str) -> Result<bool, Error> {
     if !stdin().is_terminal() {
         return Ok(false);
@@ -203,10 +217,10 @@ pub(super) fn ask(question: &str) -> Result<bool, Error> {
     Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// One look at something that takes time.
+/// The result of checking once whether a step that takes time has finished.
 enum Look<T> {
     Done(T),
-    /// With what is still missing.
+    /// The step has not finished. Contains a description of what it is waiting for.
     Waiting(String),
 }
 

@@ -1,9 +1,9 @@
-//! The period of `--since` and `--until`.
+//! Represents and validates the time period that the user gives with `--since` and `--until`.
 
 use crate::output::view::moment;
 use crate::time::Moment;
 
-/// Both ends are included; none = no bound.
+/// A time period that includes both of its ends. An end that is `None` is unbounded.
 #[derive(Debug, Clone, Copy)]
 pub struct Period {
     pub since: Option<Moment>,
@@ -11,7 +11,7 @@ pub struct Period {
 }
 
 impl Period {
-    /// As on the wire: 0 = no bound.
+    /// Returns the start time as the API expects it: in milliseconds since 1970, or 0 if unbounded.
     pub fn since_wall_ms(&self) -> u64 {
         self.since.map_or(0, |since| since.0)
     }
@@ -20,7 +20,8 @@ impl Period {
         self.until.map_or(0, |until| until.0)
     }
 
-    /// Why nothing can have happened in it.
+    /// Returns a message if the period cannot contain any events, because it ends before it starts
+    /// or starts in the future.
     pub fn mistake(&self) -> Option<String> {
         let future = self.since.filter(|since| *since > Moment::now());
         let future = future.map(|since| {
@@ -32,7 +33,8 @@ impl Period {
         self.reversal().or(future)
     }
 
-    /// At noon, `--since 9:00 --until 17:00` ends yesterday.
+    /// Returns a message if the period ends before it starts. This can happen by accident: at noon,
+    /// `--since 9:00 --until 17:00` means from this morning until yesterday afternoon.
     pub fn reversal(&self) -> Option<String> {
         let since = self.since?;
         let until = self.until.filter(|until| *until < since)?;
@@ -43,7 +45,8 @@ impl Period {
         ))
     }
 
-    /// Shows which day and zone were understood. None = all time.
+    /// Describes the period in words, so that the user can see which date and time zone were
+    /// assumed. Returns `None` if the period is unbounded at both ends.
     pub fn in_words(&self) -> Option<String> {
         let since = moment(self.since_wall_ms());
         let until = moment(self.until_wall_ms());

@@ -1,10 +1,11 @@
-//! An option that also takes "default" or '', to undo an earlier setting.
+//! Supports options that also accept "default" or `''`, which resets a setting to its default
+//! value.
 
-/// None = back to the default.
+/// The value of an option that can be reset. `None` means that the user asked for the default.
 #[derive(Clone, Copy, Debug)]
 pub struct Resettable<T>(pub Option<T>);
 
-/// Wraps a value's parser, for clap.
+/// Wraps a clap value parser so that it also accepts "default" or an empty string as a reset.
 pub fn or_default<T>(
     parse: fn(&str) -> Result<T, String>,
 ) -> impl Fn(&str) -> Result<Resettable<T>, String> + Clone {

@@ -1,4 +1,5 @@
-//! `berthctl plan check`
+//! Implements `berthctl plan check`, which validates a planned cluster's network layout from a TOML
+//! file.
 
 use std::path::PathBuf;
 
@@ -48,7 +49,8 @@ pub struct Check {
 // === impl Check ===
 
 impl Check {
-    /// Reads the file and asks any server.
+    /// Reads the plan file and has any server validate it. If no server is reachable, the plan is
+    /// validated locally.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let path = self.file;
         let text = match text_file(&path) {
@@ -71,7 +73,7 @@ impl Check {
     }
 }
 
-/// On one line, where toml's own words take five.
+/// Formats a TOML parse error as a single line. The `toml` crate's own message takes five lines.
 fn reason(text: &str, error: &toml::de::Error) -> String {
     let start = error.span().map_or(0, |span| span.start);
     let before = text.bytes().take(start).filter(|byte| *byte == b'\n');

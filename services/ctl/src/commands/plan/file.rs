@@ -1,11 +1,11 @@
-//! A plan as it stands in a file.
+//! Defines the TOML file format of the cluster plan that `berthctl plan check` reads.
 
 use berth_proto::v1;
 use serde::Deserialize;
 
 use crate::commands::capacity::Mode;
 
-/// The whole file. A key that is not known is refused: it may be one that was mistyped.
+/// The contents of a plan file. Unknown keys are rejected, because they may be typos.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Plan {
@@ -38,7 +38,7 @@ struct Pool {
     rdma: bool,
     #[serde(default)]
     acceleration: bool,
-    /// Has no effect; older plans have it.
+    /// Has no effect. It is still accepted because older plan files contain it.
     #[serde(default)]
     network_policy: bool,
     #[serde(default)]
@@ -48,7 +48,7 @@ struct Pool {
 // === impl Plan ===
 
 impl Plan {
-    /// The question to the server.
+    /// Converts the plan to a validation request for the API.
     pub(super) fn to_wire(&self) -> v1::ValidatePlanRequest {
         let vswitches = |list: &[VSwitch]| list.iter().map(VSwitch::to_wire).collect();
         v1::ValidatePlanRequest {

@@ -1,4 +1,4 @@
-//! `berthctl policy delete`
+//! Implements `berthctl policy delete`, which deletes a PodNetworking rule.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl policy list`
+//! Implements `berthctl policy list`, which lists the PodNetworking rules.
 
 use berth_proto::v1;
 use clap::Args;

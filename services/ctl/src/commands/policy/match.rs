@@ -1,4 +1,4 @@
-//! `berthctl policy match`
+//! Implements `berthctl policy match`, which shows the PodNetworking rule that applies to a pod.
 
 use berth_proto::v1;
 use clap::Args;
@@ -23,7 +23,8 @@ pub struct Match {
 // === impl Match ===
 
 impl Match {
-    /// Asks the leader, which knows the pod's labels.
+    /// Asks the leader to match the pod against the rules, since only the leader has the pod's
+    /// labels.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let pod = self.pod.to_string();
         let request = v1::MatchPodRequest {

@@ -1,4 +1,4 @@
-//! `berthctl policy set`
+//! Implements `berthctl policy set`, which creates or changes a PodNetworking rule.
 
 use berth_proto::v1;
 use clap::Args;
@@ -10,7 +10,7 @@ use crate::output::Document;
 use crate::output::view::pod_networking::Tried;
 use crate::session::Session;
 
-/// The label that Kubernetes gives every namespace.
+/// The label that Kubernetes sets on every namespace, with the namespace's name as its value.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";
 
 const EXAMPLES: &str = "\
@@ -28,7 +28,8 @@ If several rules match a pod, the highest priority wins, and then the first name
 Security groups do not judge traffic between pods on shared ENIs of one node; use a NetworkPolicy for that.
 Rules need the pods' labels, so they apply only if berth-operator or `berthctl facts report` supplies them.";
 
-/// Create or change a PodNetworking rule, which selects pods by label and sets where their addresses come from
+/// Create or change a PodNetworking rule, which selects pods by label and sets where their
+/// addresses come from
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
@@ -37,7 +38,8 @@ pub struct Set {
     /// Select pods by label, in the syntax of `kubectl --selector`: app=db,tier in (a,b),!legacy
     #[arg(long, value_name = "SELECTOR")]
     pod_labels: Option<String>,
-    /// Select namespaces by label, in the same syntax. With --pod-labels, a pod must match both selectors
+    /// Select namespaces by label, in the same syntax. With --pod-labels, a pod must match both
+    /// selectors
     #[arg(long, value_name = "SELECTOR", conflicts_with = "namespaces")]
     namespace_labels: Option<String>,
     /// Select a namespace by name; may be repeated
@@ -49,23 +51,27 @@ pub struct Set {
     /// If several rules match a pod, the highest priority wins; may be negative [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// A vSwitch to take addresses from; may be repeated. Give at least one for each zone where the pods run. On a cloud, one that no
-    /// pool lists is closed to other pods [default: any vSwitch in the node's zone]
+    /// A vSwitch to take addresses from; may be repeated. Give at least one for each zone where the
+    /// pods run. On a cloud, one that no pool lists is closed to other pods [default: any vSwitch
+    /// in the node's zone]
     #[arg(long = "vswitch", value_name = "NAME")]
     vswitches: Vec<String>,
-    /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the most free addresses [default: ordered]
+    /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the
+    /// most free addresses [default: ordered]
     #[arg(long, value_parser = ["ordered", "random", "most-free"])]
     choice: Option<String>,
-    /// A security group for the pods' ENIs; may be repeated. A pod gets an exclusive ENI or a trunk member with these groups, or
-    /// on a shared node an ENI that only pods with the same vSwitch and groups share [default: those of the node's pool]
+    /// A security group for the pods' ENIs; may be repeated. A pod gets an exclusive ENI or a trunk
+    /// member with these groups, or on a shared node an ENI that only pods with the same vSwitch
+    /// and groups share [default: those of the node's pool]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
-    /// The kind of ENI for the pods: "default" follows the node's pool, "eni" is a dedicated ENI on an exclusive node, and "trunk" is a
-    /// member ENI of the node's trunk [default: default]
+    /// The kind of ENI for the pods: "default" follows the node's pool, "eni" is a dedicated ENI on
+    /// an exclusive node, and "trunk" is a member ENI of the node's trunk [default: default]
     #[arg(long, value_parser = ["default", "eni", "trunk"])]
     eni_type: Option<String>,
-    /// Give the pods static addresses, and set when they are released: "keep" (or "never"), "delete" (when the pod is deleted) or "ttl=10m" (that long
-    /// after the deletion). "none" turns this off
+    /// Give the pods static addresses, and set when they are released: "keep" (or "never"),
+    /// "delete" (when the pod is deleted) or "ttl=10m" (that long after the deletion). "none" turns
+    /// this off
     #[arg(long, value_name = "RELEASE", conflicts_with = "no_static")]
     fixed: Option<String>,
     /// Forbid static addresses; a pod that requests one is refused

@@ -1,4 +1,5 @@
-//! `berthctl policy show`
+//! Implements `berthctl policy show`, which prints a PodNetworking rule and the pods that it
+//! applies to.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl pool delete`
+//! Implements `berthctl pool delete`, which deletes a node pool.
 
 use berth_proto::v1;
 use clap::Args;
@@ -22,7 +22,7 @@ pub struct Delete {
 // === impl Delete ===
 
 impl Delete {
-    /// Asks the leader to delete it; refused while it has nodes.
+    /// Asks the leader to delete the pool. The leader refuses if the pool still has nodes.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::DeleteNodePoolRequest {
             change: Some(self.change.to_wire()),

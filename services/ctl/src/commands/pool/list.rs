@@ -1,4 +1,4 @@
-//! `berthctl pool list`
+//! Implements `berthctl pool list`, which lists the node pools.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl pool set`
+//! Implements `berthctl pool set`, which creates or changes a node pool.
 
 use berth_conventions::output::note;
 use berth_proto::v1;
@@ -25,12 +25,15 @@ has nodes.
 A draining vSwitch supplies no new addresses, and its ENIs are deleted once their pods are gone.
 A blocked ENI gets no new pods, and is deleted once its pods are gone.";
 
-/// Of a new pool that does not say it.
+/// The default for `--max-idle` in a new pool: the maximum number of warm (pre-allocated) addresses
+/// per node.
 const MAX_IDLE: u32 = 10;
-/// The same where each warm address takes a whole ENI of the account's quota.
+/// The default for `--max-idle` in a new pool with exclusive ENIs. It is lower, because each warm
+/// (pre-allocated) address there uses up a whole ENI of the cloud account's quota.
 const MAX_IDLE_EXCLUSIVE: u32 = 1;
 
-/// Create or change a node pool: a group of nodes whose pods get addresses from cloud network interfaces (ENIs)
+/// Create or change a node pool: a group of nodes whose pods get addresses from cloud network
+/// interfaces (ENIs)
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
@@ -39,30 +42,34 @@ pub struct Set {
     /// How pods use ENIs [default: trunk]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// A vSwitch to take addresses from, created with --cloud-id; may be repeated. Give at least one for each zone that has nodes. Required
-    /// for a new pool
+    /// A vSwitch to take addresses from, created with --cloud-id; may be repeated. Give at least
+    /// one for each zone that has nodes. Required for a new pool
     #[arg(long = "vswitch", value_name = "NAME")]
     vswitches: Vec<String>,
     /// Stop taking new addresses from this vSwitch of the pool; may be repeated
     #[arg(long = "drain", value_name = "NAME")]
     draining: Vec<String>,
-    /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the most free addresses [default: ordered]
+    /// How to choose among a zone's vSwitches: in the given order, at random, or the one with the
+    /// most free addresses [default: ordered]
     #[arg(long, value_parser = ["ordered", "random", "most-free"])]
     choice: Option<String>,
-    /// A security group for the pool's ENIs; may be repeated, up to 10 [default: those of each node's instance]
+    /// A security group for the pool's ENIs; may be repeated, up to 10 [default: those of each
+    /// node's instance]
     #[arg(long = "security-group", value_name = "ID")]
     security_groups: Vec<String>,
     /// The minimum number of warm addresses on each node, per IP family [default: 0]
     #[arg(long, value_name = "COUNT")]
     min_idle: Option<u32>,
-    /// The maximum number of warm addresses on each node, per IP family [default: 10, or 1 on exclusive nodes; at least --min-idle]
+    /// The maximum number of warm addresses on each node, per IP family [default: 10, or 1 on
+    /// exclusive nodes; at least --min-idle]
     #[arg(long, value_name = "COUNT")]
     max_idle: Option<u32>,
-    /// How many addresses a new node gets up front, including those that its pods use; may exceed --max-idle [default: 0]
+    /// How many addresses a new node gets up front, including those that its pods use; may exceed
+    /// --max-idle [default: 0]
     #[arg(long, value_name = "COUNT")]
     warm_up: Option<u32>,
-    /// Release warm addresses above --min-idle after they have been idle this long, such as 10m. With 0s, only those above --max-idle are
-    /// released
+    /// Release warm addresses above --min-idle after they have been idle this long, such as 10m.
+    /// With 0s, only those above --max-idle are released
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance)]
     reclaim_after: Option<Duration>,
     /// How many idle addresses to release in one batch [default: all]
@@ -71,14 +78,16 @@ pub struct Set {
     /// The time between two batches of released addresses, such as 1m
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance)]
     reclaim_every: Option<Duration>,
-    /// A tag that the pool's ENIs must have; may be repeated. Berth adds it to new ENIs and ignores ENIs without it, so tag the existing
-    /// ones first
+    /// A tag that the pool's ENIs must have; may be repeated. Berth adds it to new ENIs and ignores
+    /// ENIs without it, so tag the existing ones first
     #[arg(long = "eni-tag", value_name = "KEY=VALUE", value_parser = tag)]
     eni_tags: Vec<Option<(String, String)>>,
-    /// Connect pods on shared ENIs with ipvlan instead of veth; not available on exclusive nodes [default: false]
+    /// Connect pods on shared ENIs with ipvlan instead of veth; not available on exclusive nodes
+    /// [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     acceleration: Option<bool>,
-    /// Do not enforce NetworkPolicies on the pool's nodes, regardless of the cluster's setting [default: false]
+    /// Do not enforce NetworkPolicies on the pool's nodes, regardless of the cluster's setting
+    /// [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     network_policy_exempt: Option<bool>,
     /// Has no effect; see --network-policy-exempt
@@ -91,7 +100,8 @@ pub struct Set {
     change: Change,
 }
 
-/// None = it empties the list.
+/// Parses an `--eni-tag` value of the form KEY=VALUE. Returns `None` for an empty string, which
+/// clears the list of tags.
 fn tag(text: &str) -> Result<Option<(String, String)>, String> {
     match text.split_once('=') {
         None if text.is_empty() => Ok(None),

@@ -1,4 +1,4 @@
-//! `berthctl pool show`
+//! Implements `berthctl pool show`, which prints a node pool's settings.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl raft status`
+//! Implements `berthctl raft status`, which shows each server's Raft role and log position.
 
 use clap::Args;
 
@@ -15,7 +15,8 @@ pub struct Status {}
 // === impl Status ===
 
 impl Status {
-    /// Asks every endpoint given for its own view; one that does not answer is shown as such.
+    /// Asks each configured endpoint for its own view of the cluster. Endpoints that do not respond
+    /// are listed as unreachable. Fails only if none responds.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let mut views = Vec::new();
         let mut unreachable = Vec::new();

@@ -1,4 +1,4 @@
-//! `berthctl raft transfer`
+//! Implements `berthctl raft transfer`, which makes another server the leader.
 
 use berth_proto::v1;
 use clap::Args;
@@ -14,7 +14,8 @@ use crate::session::Session;
     after_help = "Examples:\n  berthctl raft transfer\n  berthctl raft transfer --to 2 --reason 'kernel update'"
 )]
 pub struct Transfer {
-    /// The new leader's member ID, as shown by `berthctl raft status` [default: the member with the most up-to-date log]
+    /// The new leader's member ID, as shown by `berthctl raft status` [default: the member with the
+    /// most up-to-date log]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..), allow_negative_numbers = true)]
     to: Option<u64>,
     #[command(flatten)]
@@ -24,7 +25,7 @@ pub struct Transfer {
 // === impl Transfer ===
 
 impl Transfer {
-    /// Asks the leader, and says who leads now.
+    /// Asks the leader to transfer the leadership, and returns the new leader.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::TransferLeadershipRequest {
             to_member_id: self.to.unwrap_or(0),

@@ -1,4 +1,5 @@
-//! Kubernetes' copy of the claims and settings, which the servers' pods mount.
+//! Gives a restore or recovery access to the copy of the claims and settings that the operator
+//! stores in Kubernetes. The servers' pods mount this copy.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use berth_conventions::rebuild::{COPY, CURRENT, PREVIOUS};
@@ -11,7 +12,8 @@ use serde_json::{Value, json};
 use super::servers::Servers;
 use crate::error::Error;
 
-/// The ways in which a restore can use the copy.
+/// The ways in which a restore can use the copy of the claims and settings that is stored in
+/// Kubernetes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CopyUse {
     /// Apply it on top of the backup, if it is newer
@@ -27,14 +29,16 @@ fn current(servers: &Servers) -> Result<Option<Value>, Error> {
     Ok(map["binaryData"].get(CURRENT).cloned())
 }
 
-/// The installation that the copy belongs to.
+/// Returns the identity of the Berth installation that the copy in Kubernetes belongs to, or `None`
+/// if there is no readable copy.
 pub fn lineage(servers: &Servers) -> Result<Option<Lineage>, Error> {
     let bytes = current(servers)?.and_then(|text| BASE64_STANDARD.decode(text.as_str()?).ok());
     let position = bytes.and_then(|bytes| LedgerCopy::decode(&bytes[..]).ok()?.position);
     Ok(position.map(Lineage::from))
 }
 
-/// The flag that makes `berthd` apply the copy. None if there is no copy, or the servers are of a release without one.
+/// Returns the `--copy` flag that makes `berthd` apply the copy in Kubernetes. Returns `None` if
+/// there is no copy, or the servers' release does not support one.
 pub fn flag(servers: &Servers) -> Result<Option<String>, Error> {
     let Some(folder) = servers.variable("BERTH_COPY_DIR") else {
         return Ok(None);
@@ -42,7 +46,8 @@ pub fn flag(servers: &Servers) -> Result<Option<String>, Error> {
     Ok(current(servers)?.map(|_| format!("--copy={folder}")))
 }
 
-/// Makes the copy the previous one. The operator would never let an older ledger overwrite it.
+/// Moves the current copy to the ConfigMap's "previous" key. Otherwise the operator would refuse to
+/// overwrite it with data from the restored ledger, which is older.
 pub fn set_aside(servers: &Servers) -> Result<(), Error> {
     let Some(copy) = current(servers)? else {
         return Ok(());

@@ -1,4 +1,6 @@
-//! The lock that a manual rebuild shares with the operator's. Kubernetes creates a name only once.
+//! The lock that keeps a manual rebuild and the operator's automatic rebuild from running at the
+//! same time. It is a ConfigMap, which works as a lock because Kubernetes allows only one object
+//! with a given name.
 
 use berth_conventions::rebuild::{HOLDER, LOCK, OPERATOR};
 use serde_json::json;
@@ -6,7 +8,8 @@ use serde_json::json;
 use super::servers::Servers;
 use crate::error::Error;
 
-/// Also takes the lock over from an interrupted run of this program.
+/// Acquires the rebuild lock. Fails if the operator holds it, but takes it over from an interrupted
+/// run of berthctl.
 pub fn take(servers: &Servers) -> Result<(), Error> {
     match servers.get("configmaps", LOCK)? {
         Some(lock) if lock["data"][HOLDER] == OPERATOR => Err(Error::with_remedy(

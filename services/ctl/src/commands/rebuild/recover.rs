@@ -1,4 +1,5 @@
-//! `kubectl berth recover`, without a verb.
+//! Implements `kubectl berth recover` without a subcommand, which rebuilds the cluster from the
+//! data of a surviving server.
 
 use berth_conventions::output::note;
 use berth_inventory::{Candidate, choose};
@@ -16,7 +17,8 @@ use crate::output::view::rebuild::{Dismissed, Plan};
 
 const RESTORE: &str = "restore a backup with `kubectl berth restore`";
 
-/// The decisions about a ledger that the operator has found on the nodes.
+/// What to do with another ledger that the operator has found on the nodes, such as that of an
+/// earlier installation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OtherLedger {
     /// Go on with its claims and history, in place of the present ledger
@@ -25,7 +27,7 @@ pub enum OtherLedger {
     Dismiss,
 }
 
-/// Asks only Kubernetes until the servers run again.
+/// Runs the whole recovery. It uses only Kubernetes until the servers are running again.
 pub async fn run(
     options: Options,
     other_ledger: Option<OtherLedger>,
@@ -79,7 +81,9 @@ pub async fn run(
             options.start(&servers, connection).await
         }
         unchanged => {
-            // After a choice their claims may be gone, and the annotation must keep it.
+            // Restart the servers unchanged, unless an interrupted run has already chosen the
+            // source data. In that case their PersistentVolumeClaims may be gone, and the
+            // StatefulSet's annotation must keep that choice.
             if chosen.is_none() {
                 note("restarting the servers with their data unchanged");
                 servers.scale(servers.replicas, None)?;
@@ -115,7 +119,8 @@ fn no_other_ledger() -> Error {
     )
 }
 
-/// `chosen`: the data that an interrupted run took.
+/// Chooses the surviving data to recover from, and builds the plan. `chosen` is the data that an
+/// interrupted run has already selected, if any.
 fn plan(
     servers: &Servers,
     published: &Published,
@@ -134,7 +139,8 @@ fn plan(
         let lineage = copy::lineage(servers)?.filter(|_| !is_other_ledger);
         let mut candidates = Vec::from_iter(survivors.iter().map(|found| found.candidate.clone()));
         let best = best(&survivors, &choose(&candidates, lineage.as_ref()))?;
-        // Only data that had left the cluster, or were still joining it, can be far behind a backup.
+        // Compare with the backups only if the chosen data could be far behind them. That is only
+        // possible for a server that had left the cluster or was still joining it.
         if lineage.is_some() && !(best.is_in_use && best.candidate.summary.has_whole_history) {
             candidates.extend(restore::backups_beside_recovery(servers));
         }
@@ -144,7 +150,8 @@ fn plan(
         plan.alternatives = others.map(|other| describe(&other.candidate)).collect();
         best.place.clone()
     };
-    // The plan says if a part of the history is missing.
+    // Allow recovery even if part of the history is missing. The plan tells the user if that is the
+    // case.
     let mut arguments =
         Vec::from(["recover", "force", OLD_DATA, "--without-history"].map(str::to_owned));
     arguments.extend(copy::flag(servers)?.filter(|_| !is_other_ledger));

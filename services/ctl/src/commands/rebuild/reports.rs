@@ -1,4 +1,5 @@
-//! Waits for the nodes' reports to the new cluster. It never confirms a node: the leader or a person decides that one is dead.
+//! Waits for the nodes to report their pods to the rebuilt cluster. It never confirms on a node's
+//! behalf, because only the leader or a user may decide that a node is dead.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -18,7 +19,8 @@ use crate::output::Format;
 use crate::output::view::rebuild::Rebuilt;
 use crate::session::{PAGE_SIZE, Session};
 
-/// As `berthctl login` by default: the user goes on with this certificate.
+/// The lifetime of the certificate that is obtained after a rebuild. It matches the default of
+/// `berthctl login`, because the user keeps using this certificate.
 const LOGIN_FOR: Duration = Duration::from_secs(12 * 3_600);
 const QUESTION: &str = "Every Kubernetes Node is registered with Berth. Are you sure that no other machine still runs pods of this cluster?";
 
@@ -46,7 +48,8 @@ pub async fn wait(
             Err(error) if is_late => return Err(error),
             Err(error) => {
                 error.unless_passing()?;
-                // The leader may have no tunnel: one ends with its server, and a slow one is left out.
+                // Reconnect, because the leader may have no port-forward. A port-forward ends when
+                // its server stops, and one that was slow to open is skipped.
                 if let Ok(reopened) = connect(servers, connection) {
                     tunnelled = reopened;
                 }
@@ -54,7 +57,9 @@ pub async fn wait(
         }
         tokio::time::sleep(POLL_EVERY).await;
     };
-    // A Node that runs and does not report may be a new machine under an old name. It owes a report only as an unknown node.
+    // Confirm that there are no unknown nodes only once every reachable Node has reported. A
+    // running Node that has not reported may be a new machine under an old name, which the recovery
+    // only waits for as an unknown node.
     if !is_more_to_come
         && can_confirm(&state)
         && (options.confirm_unknown_nodes || (!options.yes && ask(QUESTION)?))
@@ -87,7 +92,8 @@ pub async fn wait(
     Ok(state)
 }
 
-/// Whether the recovery will close without a person.
+/// Returns true if the recovery is only waiting for nodes that were deleted from Kubernetes, so
+/// that it will finish without the user's help.
 fn waits_for_deleted_nodes(nodes: &[Node], status: &v1::GetRecoveryResponse) -> bool {
     let is_deleted = |one: &v1::WaitingNode| {
         one.command.is_empty() && nodes.iter().all(|node| node.name != one.name)
@@ -99,7 +105,7 @@ fn waits_for_deleted_nodes(nodes: &[Node], status: &v1::GetRecoveryResponse) -> 
     open.is_some_and(|recovery| !recovery.unknown_nodes && recovery.waiting.iter().all(is_deleted))
 }
 
-/// A session, and the tunnels that it needs.
+/// A session with the servers, and the `kubectl port-forward` processes that it depends on.
 struct Tunnelled {
     session: Session,
     _forwards: PortForwards,
@@ -122,10 +128,12 @@ fn connect(servers: &Servers, connection: &Connection) -> Result<Tunnelled, Erro
     })
 }
 
-/// With whether a node that answers has not reported yet.
+/// Fetches the recovery's current state. The returned flag is true if a reachable node has not
+/// reported yet.
 async fn look(servers: &Servers, client: &Client) -> Result<(Rebuilt, bool), Error> {
     let nodes = Node::list(&servers.kubectl)?;
-    // In this order: a node that registers in between is then still counted as missing.
+    // List the registered nodes before reading the recovery's status. A node that registers between
+    // the two calls is then still counted as missing.
     let registered = registered(client).await?;
     let status = client.get_recovery(Default::default()).await?;
     Ok(compare(&nodes, &registered, status))
@@ -153,7 +161,9 @@ fn compare(
     (state, is_more_to_come)
 }
 
-/// A Node that joined after the backup holds the recovery open only through the unknown nodes, until it registers.
+/// Returns true if it is safe to confirm that there are no unknown nodes. Every Kubernetes Node
+/// must have registered first, because until then only that pending confirmation makes the recovery
+/// wait for a Node that joined after the backup.
 fn can_confirm(state: &Rebuilt) -> bool {
     let recovery = state.status.recovery.as_ref();
     state.unregistered_nodes.is_empty() && recovery.is_some_and(|recovery| recovery.unknown_nodes)

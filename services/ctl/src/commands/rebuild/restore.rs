@@ -1,4 +1,4 @@
-//! `kubectl berth restore`
+//! Implements `kubectl berth restore`, which rebuilds the servers on Kubernetes from a backup.
 
 use berth_conventions::output::note;
 use berth_inventory::{Candidate, choose};
@@ -34,33 +34,36 @@ pub struct Restore {
     /// The file name of the backup to restore [default: the newest]
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Look for backups on this node; may be repeated [default: every node that has or had a server]
+    /// Look for backups on this node; may be repeated [default: every node that has or had a
+    /// server]
     #[arg(long = "node", value_name = "NAME", value_delimiter = ',')]
     nodes: Vec<String>,
-    /// Restore even if the servers have a working leader, or if an interrupted run has already restored a backup
+    /// Restore even if the servers have a working leader, or if an interrupted run has already
+    /// restored a backup
     #[arg(long)]
     force: bool,
-    /// What to do with Kubernetes' copy of the claims and settings [default: apply; with a working leader, ignore]
+    /// What to do with Kubernetes' copy of the claims and settings [default: apply; with a working
+    /// leader, ignore]
     #[arg(long, value_enum, ignore_case = true, value_name = "USE")]
     copy: Option<CopyUse>,
     #[command(flatten)]
     options: Options,
 }
 
-/// A line of `berthd snapshot list`.
+/// One backup in the output of `berthd snapshot list`.
 #[derive(Clone, Debug, Default, Deserialize)]
 struct Backup {
     name: String,
     saved_wall_ms: u64,
     revision: u64,
     cluster_id: String,
-    /// The label of the only host that has it.
+    /// The hostname label of the node that stores the backup, or `None` if all nodes can access it.
     #[serde(skip)]
     node: Option<String>,
 }
 
 impl Restore {
-    /// Asks only Kubernetes until the servers run again.
+    /// Runs the whole restore. It uses only Kubernetes until the servers are running again.
     pub async fn run(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
         let servers = self.options.servers(connection)?;
         if servers.progress == Some(Progress::Starting) && !self.force {
@@ -100,7 +103,8 @@ impl Restore {
     }
 
     fn plan(&self, servers: &Servers) -> Result<(Plan, Source), Error> {
-        // A restore over a working cluster is meant to undo its changes.
+        // If the cluster still has a leader, ignore the copy in Kubernetes by default. Restoring
+        // over a working cluster is meant to undo its recent changes.
         let ignores_copy = self
             .copy
             .map_or(servers.have_leader(), |copy| copy == CopyUse::Ignore);
@@ -122,7 +126,9 @@ impl Restore {
             &candidates,
             copy::lineage(servers)?.filter(|_| !ignores_copy).as_ref(),
         );
-        // The copy's description lacks the ids between the cluster's first and last, so an unknown one is left to the user.
+        // If no backup matches the copy's cluster IDs, choose among the backups anyway and let the
+        // user decide. The copy records only the cluster's first and last ID, so a backup with
+        // another ID may still belong to it.
         let best = choice
             .source
             .or_else(|| choose(&candidates[..backups.len()], None).source);
@@ -220,7 +226,8 @@ impl Restore {
         ))
     }
 
-    /// The hosts to look on; one `None` if every node sees the same backups.
+    /// Returns the hostnames of the nodes to search for backups. Returns a single `None` if all
+    /// nodes see the same backups.
     fn places(&self, servers: &Servers, location: &str) -> Result<Vec<Option<String>>, Error> {
         let mut mounted = items(&servers.stateful_set["spec"]["template"]["spec"]["volumes"]);
         if !mounted.any(|one| one["name"] == "backups" && one["hostPath"].is_object()) {
@@ -286,7 +293,8 @@ impl Restore {
         };
         match (backups.iter().find(|backup| backup.name == *name), places) {
             (Some(backup), _) => Ok(backup.clone()),
-            // Such as one from `berthctl snapshot save`.
+            // Accept a file that is not a scheduled backup, such as one from
+            // `berthctl snapshot save`, if there is only one place where it can be.
             (None, [node]) => Ok(Backup {
                 name: name.clone(),
                 node: node.clone(),
@@ -309,7 +317,7 @@ fn location(servers: &Servers) -> Result<&str, Error> {
     })
 }
 
-/// Oldest first.
+/// Lists the backups in `location` on each of `places`, oldest first.
 fn list(
     servers: &Servers,
     location: &str,
@@ -339,7 +347,9 @@ fn list(
     Ok(all)
 }
 
-/// The scheduled backups, which `recover` names if they are newer than its source. A store that does not answer stops no recovery.
+/// Lists the scheduled backups, so that `recover` can mention any that are newer than the data it
+/// recovers from. Errors are only printed, because an unreachable backup store must not block a
+/// recovery.
 pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
     let listed = location(servers).and_then(|location| {
         list(
@@ -361,7 +371,8 @@ pub(super) fn backups_beside_recovery(servers: &Servers) -> Vec<Candidate> {
     listed.iter().flatten().map(unusable).collect()
 }
 
-/// The folders on the nodes, which a restore names if they are newer than its source.
+/// Lists the servers' data directories on the nodes, so that a restore can mention any that are
+/// newer than its backup.
 fn folders_beside_restore(servers: &Servers) -> Result<Vec<Candidate>, Error> {
     let folders = Published::read(servers)?.folders();
     let candidates = folders.iter().filter_map(|folder| {

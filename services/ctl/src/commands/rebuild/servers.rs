@@ -1,4 +1,5 @@
-//! The servers' StatefulSet, its pods and the nodes: reads them, and stops and starts the servers.
+//! Reads the StatefulSet of Berth's servers, its pods and the nodes, and stops and starts the
+//! servers.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -16,16 +17,18 @@ use crate::kubernetes::node::Node;
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=berth,app.kubernetes.io/component=server";
 const MANAGER: &str = "berth-rebuild";
 
-/// How far a run has come.
+/// How far a restore or recovery has progressed. It is stored on the StatefulSet, so that an
+/// interrupted run can be resumed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Progress {
-    /// The servers are stopped, and may have lost their claims.
+    /// The servers are stopped, and their PersistentVolumeClaims may already have been deleted.
     Stopped {
-        /// The volume or folder that `recover` has chosen.
+        /// The volume or directory that `recover` has chosen as the source of the data.
         survivor: Option<String>,
     },
-    /// The first server has the new cluster, which may have served already.
+    /// The new cluster's data has been written for the first server, which may already have served
+    /// requests.
     Starting,
 }
 
@@ -33,12 +36,14 @@ pub enum Progress {
 struct Record {
     replicas: u64,
     progress: Progress,
-    /// Seconds since 1970.
+    /// The time at which this record was written, in seconds since 1970.
     written_s: u64,
 }
 
 impl Record {
-    /// Somebody may have finished the run by hand. Its record must not mislead the next one, months later.
+    /// Returns true if this progress record still applies. An old record is ignored once the
+    /// StatefulSet is at full size again, because a user may have finished that run by hand and the
+    /// record must not mislead a later run.
     fn is_current(&self, scaled_to: u64) -> bool {
         scaled_to < self.replicas || now_s() < self.written_s + PROGRESS_LASTS_S
     }
@@ -48,15 +53,15 @@ fn now_s() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }
 
-/// As they were when the command began.
+/// The state of Berth's servers in Kubernetes, as it was when the command started.
 pub struct Servers {
     pub kubectl: Kubectl,
     pub context: Option<String>,
     pub namespace: String,
     pub stateful_set: Value,
-    /// How many there are to be in the end.
+    /// The number of servers that should be running when the command finishes.
     pub replicas: u64,
-    /// Of an interrupted run.
+    /// The progress of an earlier run that was interrupted, if any.
     pub progress: Option<Progress>,
     pub pods: Vec<Value>,
     pub nodes: Vec<Node>,
@@ -102,13 +107,13 @@ impl Servers {
         Ok(servers)
     }
 
-    /// `kubectl` in their namespace.
+    /// Runs kubectl in the servers' namespace, and returns its output.
     pub fn run(&self, arguments: &[&str]) -> Result<Vec<u8>, Error> {
         self.kubectl
             .run(&[arguments, &["--namespace", &self.namespace]].concat())
     }
 
-    /// `kubectl get` of a kind.
+    /// Runs `kubectl get` in the servers' namespace, and returns the listed objects.
     pub fn list(&self, arguments: &[&str]) -> Result<Vec<Value>, Error> {
         let arguments = [&["get"], arguments, &["--namespace", &self.namespace]].concat();
         Ok(items(&self.kubectl.json(&arguments)?["items"])
@@ -116,7 +121,7 @@ impl Servers {
             .collect())
     }
 
-    /// One object, if it exists.
+    /// Returns the object with this kind and name, or `None` if it does not exist.
     pub fn get(&self, kind: &str, name: &str) -> Result<Option<Value>, Error> {
         let selector = format!("--field-selector=metadata.name={name}");
         Ok(self.list(&[kind, &selector])?.pop())
@@ -136,20 +141,22 @@ impl Servers {
         Ok(())
     }
 
-    /// The value of one of the servers' environment variables.
+    /// Returns the value of an environment variable in the servers' pod template.
     pub fn variable(&self, name: &str) -> Option<&str> {
         let server = &self.stateful_set["spec"]["template"]["spec"]["containers"][0];
         let variable = items(&server["env"]).find(|one| one["name"] == name)?;
         Some(text(&variable["value"]))
     }
 
-    /// A server is ready while it reaches a leader.
+    /// Returns true if the servers have a leader. A server's pod is only Ready while it can reach
+    /// one.
     pub fn have_leader(&self) -> bool {
         self.pods.iter().any(is_ready)
     }
 
-    /// Refuses while a server is on a node that cannot stop it: it may still give out addresses. On a cordoned one it could
-    /// not start again.
+    /// Fails if any server is on an unreachable or cordoned node. A server on an unreachable node
+    /// cannot be stopped, and may still assign addresses. A server on a cordoned node could not be
+    /// started again.
     pub fn check_stoppable(&self) -> Result<(), Error> {
         for pod in &self.pods {
             let is_its = |node: &&Node| node.name == pod["spec"]["nodeName"];
@@ -181,7 +188,9 @@ impl Servers {
         Ok(())
     }
 
-    /// Empty servers then wait for the first one. The operator makes this ConfigMap too, but only once it has seen a leader.
+    /// Creates the ConfigMap that makes servers with empty volumes wait to join the first server,
+    /// rather than form a new cluster. The operator also creates it, but only after it has seen a
+    /// leader.
     pub fn forbid_bootstrap(&self) -> Result<(), Error> {
         if self.get("configmaps", "berth-cluster")?.is_some() {
             return Ok(());
@@ -194,7 +203,8 @@ impl Servers {
         }))
     }
 
-    /// None for the progress ends the run.
+    /// Scales the StatefulSet to `to` replicas, and records `progress` in the same patch. If
+    /// `progress` is `None`, the run is finished and its lock is released.
     pub fn scale(&self, to: u64, progress: Option<Progress>) -> Result<(), Error> {
         let (replicas, is_end) = (self.replicas, progress.is_none());
         let record = progress.map(|progress| {
@@ -220,8 +230,9 @@ impl Servers {
         Ok(())
     }
 
-    /// Makes Kubernetes forget that we set the replicas. Helm's server-side apply would refuse to change them later.
-    /// It fails if a status update reorders the list meanwhile.
+    /// Removes berthctl's field manager from the StatefulSet. Otherwise Helm's server-side apply
+    /// would later refuse to change the replica count. This fails if a concurrent status update
+    /// reorders the list of managers.
     fn disown(&self) -> Result<(), Error> {
         let get = [
             "statefulsets",
@@ -249,7 +260,8 @@ impl Servers {
         Ok(())
     }
 
-    /// Returns when no server runs, and no pod of an interrupted run.
+    /// Takes the rebuild lock and stops the servers. Returns once all server pods, and any helper
+    /// pods left by an interrupted run, have terminated.
     pub fn stop(&self, survivor: Option<String>) -> Result<(), Error> {
         lock::take(self)?;
         note("stopping the servers");
@@ -266,12 +278,14 @@ impl Servers {
         Ok(())
     }
 
-    /// One after the other: another server must not take the node that has the first one's volume.
+    /// Starts the servers one at a time, so that no other server takes the node that holds the
+    /// first server's volume.
     pub fn start(&self) -> Result<(), Error> {
         for number in 0..self.replicas {
             let pod = format!("berth-{number}");
             if self.get("pods", &pod)?.is_none() {
-                // Stopping a later one could cost the new cluster its majority.
+                // Never reduce the replica count here, because stopping a server that is already
+                // running could cost the new cluster its majority.
                 let now = self.get("statefulsets", "berth")?.unwrap_or_default();
                 let now = now["spec"]["replicas"].as_u64().unwrap_or_default();
                 self.scale(now.max(number + 1), Some(Progress::Starting))?;
@@ -280,7 +294,9 @@ impl Servers {
             wait(self.timeout, || {
                 Ok(match self.get("pods", &pod)? {
                     Some(found) if is_ready(&found) => Look::Done(()),
-                    // The first one is a whole cluster, and pods must not wait for new machines.
+                    // Do not wait for a later server that cannot be scheduled. The first server is
+                    // a working cluster by itself, and pods should not have to wait for new
+                    // machines.
                     Some(found) if number > 0 && condition(&found, "PodScheduled") == "False" => {
                         note(&format!(
                             "{pod} cannot be scheduled yet, and will join the cluster once it has a node: {}",
@@ -320,7 +336,7 @@ fn is_ready(pod: &Value) -> bool {
     condition(pod, "Ready") == "True"
 }
 
-/// What Kubernetes says is in a pod's way.
+/// Returns Kubernetes' explanation of why a pod is not running, taken from its status.
 pub fn obstacle(pod: &Value) -> String {
     let status = &pod["status"];
     let waiting = &status["containerStatuses"][0]["state"]["waiting"];

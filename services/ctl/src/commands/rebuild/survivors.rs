@@ -1,4 +1,5 @@
-//! Finds the servers' data: in their volumes, and in the folders that the operator has found on the nodes.
+//! Finds the servers' surviving data, both in their volumes and in the directories that the
+//! operator has found on the nodes.
 
 use berth_conventions::output::note;
 use berth_inventory::published::{CONFIG_MAP, DECIDED, FOLDERS, Location, UNDECIDED};
@@ -13,14 +14,15 @@ use crate::error::Error;
 use crate::kubernetes::json::{items, text};
 
 pub struct Survivor {
-    /// A PersistentVolume's name, or "HOSTNAME:PATH".
+    /// The location of the data: a PersistentVolume's name, or "HOSTNAME:PATH".
     pub place: String,
-    /// Whether a server's claim leads to the data.
+    /// True if the data is in a volume that is currently bound to a server's PersistentVolumeClaim.
     pub is_in_use: bool,
     pub candidate: Candidate,
 }
 
-/// What the operator has published. It is empty with an earlier release.
+/// The operator's list of the server data that it has found on the nodes, read from its ConfigMap.
+/// It is empty if the operator is too old to publish one.
 pub struct Published(Value);
 
 impl Published {
@@ -40,7 +42,8 @@ impl Published {
             .collect()
     }
 
-    /// Tells the operator that a person has seen the other ledgers.
+    /// Tells the operator that a user has made a decision about the other ledgers that it found on
+    /// the nodes.
     pub fn decide(&self, servers: &Servers) -> Result<(), Error> {
         if self.undecided().is_empty() {
             return Ok(());
@@ -54,7 +57,8 @@ pub fn label(folder: &Location) -> String {
     format!("the folder {} on node {}", folder.path, folder.node)
 }
 
-/// Reads the data of the stopped servers. `is_other_ledger`: only those of another ledger than the running one.
+/// Inspects the data of the stopped servers, and returns the usable candidates for a recovery. If
+/// `is_other_ledger` is true, only data from a ledger other than the current one is inspected.
 pub fn inspect(
     servers: &Servers,
     published: &Published,
@@ -120,7 +124,9 @@ pub fn inspect(
     Ok(survivors)
 }
 
-/// Such data are a last resort, so their summary is exact enough.
+/// Returns true if `own` is the data of a server that has been removed from the cluster, according
+/// to newer data in `all`. Such data is only a last resort, so the operator's summary is good
+/// enough and the data is not read.
 fn is_retired(own: &Summary, all: &[Location]) -> bool {
     let mut others = all.iter().flat_map(|folder| &folder.summary);
     others.any(|other| {
@@ -143,7 +149,8 @@ fn read(servers: &Servers, place: &str, label: String) -> Result<Option<Candidat
             return Ok(None);
         }
     };
-    // Servers before 0.8.0 give no summary, but some of its fields.
+    // Fall back to the top-level object. Servers before 0.8.0 print no `summary`, but have some of
+    // its fields there.
     let mut summary =
         Summary::deserialize(found.get("summary").unwrap_or(&found)).map_err(Error::Json)?;
     summary.has_whole_history = items(&found["missing_history"]).next().is_none();
@@ -153,7 +160,7 @@ fn read(servers: &Servers, place: &str, label: String) -> Result<Option<Candidat
     }))
 }
 
-/// A task that mounts the data at this [`Survivor::place`].
+/// Returns a helper task that mounts the data at `place`, which is a [`Survivor::place`].
 pub fn task_on(servers: &Servers, place: &str) -> Result<Task, Error> {
     let folder = place.split_once(':');
     let old_volume = match folder {
