@@ -1,4 +1,4 @@
-//! The global options that say how to reach the servers.
+//! Defines the global options that specify how to connect to the servers.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,14 +9,15 @@ use clap::Args;
 
 use crate::time;
 
-/// The default of `--timeout`.
+/// The default value of `--timeout`.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How to reach the cluster; the same for every command.
+/// The options for connecting to the cluster, which every command accepts.
 #[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Options of every command")]
 pub struct Connection {
-    /// A server's client endpoint; repeat it or use commas for several. The leader is found automatically
+    /// A server's client endpoint; repeat it or use commas for several. The leader is found
+    /// automatically
     #[arg(
         long = "endpoint",
         visible_alias = "endpoints",
@@ -30,7 +31,8 @@ pub struct Connection {
     /// Take endpoints and certificates from this context; see `berthctl context`
     #[arg(long, global = true, value_name = "NAME")]
     pub context: Option<String>,
-    /// As in [`berth_client::Options`].
+    /// The local tunnels through which endpoints are reached, such as kubectl port-forwards. See
+    /// [`berth_client::Options`].
     #[arg(skip)]
     pub tunnels: BTreeMap<String, String>,
     /// A file like /etc/hosts that says at which addresses the endpoints' hosts are now
@@ -39,7 +41,8 @@ pub struct Connection {
     /// Total time to wait for a response, for example 10s
     #[arg(long, global = true, default_value = "10s", value_parser = time::parse_distance, allow_hyphen_values = true, value_name = "TIME")]
     pub timeout: Duration,
-    /// PEM file of the CA that signed the servers' certificates; required for https [default: the one saved by `berthctl login`]
+    /// PEM file of the CA that signed the servers' certificates; required for https [default: the
+    /// one saved by `berthctl login`]
     #[arg(long, global = true, env = "BERTH_TLS_CA", value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
     /// PEM file of your client certificate; requires --tls-key
@@ -60,7 +63,8 @@ pub struct Connection {
         requires = "tls_cert"
     )]
     pub tls_key: Option<PathBuf>,
-    /// Read and show times without an offset in this zone: local, UTC, Asia/Shanghai or +08:00 [default: from the context or TZ, else UTC]
+    /// Read and show times without an offset in this zone: local, UTC, Asia/Shanghai or +08:00
+    /// [default: from the context or TZ, else UTC]
     #[arg(long, global = true, alias = "timezone", value_parser = time::zone::parse, allow_hyphen_values = true, value_name = "ZONE")]
     pub time_zone: Option<String>,
 }
@@ -68,7 +72,7 @@ pub struct Connection {
 // === impl Connection ===
 
 impl Connection {
-    /// Its endpoints, certificates and time zone.
+    /// Returns a context with this connection's endpoints, certificates and time zone.
     pub fn to_context(&self) -> Context {
         Context {
             endpoints: self.endpoints.clone(),

@@ -1,77 +1,79 @@
-//! Why a command was not done: one line, and what to do next.
+//! Defines berthctl's error type. Each error is printed as one line that gives the cause and the
+//! next step.
 
 use std::io;
 use std::path::PathBuf;
 
 use berth_client::Error as CallError;
 
-/// Why a command was not done.
+/// An error that prevented a berthctl command from completing.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster refused, or could not be reached.
+    /// The cluster refused the request or could not be reached.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The contexts or the saved certificate cannot be used.
+    /// The contexts file or the saved certificate is missing or invalid.
     #[error(transparent)]
     Context(#[from] berth_context::Error),
-    /// What was asked for is not there.
+    /// A general error with a description and a suggested next step. It is used for missing
+    /// objects, and by [`Error::with_remedy`].
     #[error("{what}; {next}")]
     NothingFound { what: String, next: String },
-    /// A period in which nothing can have happened.
+    /// The requested time period is invalid, for example because it ends before it starts.
     #[error("{0}")]
     Period(String),
-    /// A member of that name takes part already.
+    /// The cluster already has a member with this name.
     #[error(
         "member {name} already exists, as a {role}; choose another name, or see `berthctl member replace --help`"
     )]
     MemberKnown {
         name: String,
-        /// As what.
+        /// The existing member's role, such as "voter".
         role: String,
     },
-    /// A line of the input is no fact.
+    /// A line in the input of `berthctl facts report` is invalid.
     #[error("line {line} of the input is invalid: {source}; see `berthctl facts report --help`")]
     Line {
-        /// From 1.
+        /// The line's number, starting at 1.
         line: u64,
         source: serde_json::Error,
     },
-    /// A file of ours.
+    /// An output file cannot be written.
     #[error("{} cannot be written", path.display())]
     File { path: PathBuf, source: io::Error },
-    /// A file or directory that is missing or cannot be read.
+    /// A file or directory is missing or cannot be read.
     #[error("{} cannot be read", path.display())]
     Unreadable { path: PathBuf, source: io::Error },
-    /// A plan's file that is no plan.
+    /// The file given to `berthctl plan check` is not a valid plan.
     #[error("{} is not a valid plan file: {reason}; see `berthctl plan check --help`", path.display())]
     NoPlan {
         path: PathBuf,
-        /// Where, and what is wrong there.
+        /// The line number and a description of the syntax error.
         reason: String,
     },
-    /// What the environment says of the cloud cannot be.
+    /// The Alibaba Cloud client cannot be configured from the environment variables.
     #[error("cannot set up the Alibaba Cloud client")]
     Cloud(#[from] berth_cloud::alibaba::client::SetupError),
-    /// A backup that did not come to its end.
+    /// The download of a backup ended prematurely or failed verification.
     #[error("the backup was interrupted ({0}), and nothing was saved; try again")]
     CutOff(String),
-    /// A long answer that did not come to its end.
+    /// A streamed response ended before it was complete.
     #[error("the server's response was interrupted ({0}); try again")]
     CutShort(String),
-    /// The server's program cannot be run.
+    /// The `berthd` binary, which this command needs, cannot be executed.
     #[error("this command needs berthd, but cannot run {} ({source}); install it on this machine, or set the environment variable BERTHD to its path", program.display())]
     NoServer { program: PathBuf, source: io::Error },
-    /// What is asked of Kubernetes.
+    /// A kubectl command failed.
     #[error("kubectl {command}: {reason}")]
     Kubectl {
-        /// Its first words.
+        /// The first words of the kubectl command.
         command: String,
         reason: String,
     },
-    /// No key, or no request for a certificate.
+    /// Generating a private key or a certificate request failed.
     #[error("cannot generate a private key and certificate request")]
     NoKey(#[source] rcgen::Error),
-    /// The question to one of several replicas ended without an answer.
+    /// The task that was sending a request to a server panicked or was cancelled.
     #[error("a request to a server was aborted inside berthctl; this is a bug, please report it")]
     Stopped(#[source] tokio::task::JoinError),
     /// Standard input cannot be read.
@@ -80,10 +82,10 @@ pub enum Error {
     /// The working directory is gone or inaccessible.
     #[error("cannot determine the current directory")]
     CurrentDirectory(#[source] io::Error),
-    /// The answer cannot be written.
+    /// The command's output cannot be written.
     #[error("cannot write the output")]
     Output(#[source] io::Error),
-    /// The answer cannot be shown as JSON.
+    /// A response cannot be converted to or from JSON.
     #[error("cannot convert the server's response to or from JSON")]
     Json(#[source] serde_json::Error),
 }
@@ -91,7 +93,8 @@ pub enum Error {
 // === impl Error ===
 
 impl Error {
-    /// What is wrong, and what to do about it.
+    /// Creates an error from a description of the problem (`what`) and the step that the user
+    /// should take (`next`).
     pub fn with_remedy(what: impl ToString, next: impl ToString) -> Self {
         Self::NothingFound {
             what: what.to_string(),
@@ -99,7 +102,8 @@ impl Error {
         }
     }
 
-    /// For a command that asks again and again: an outage is only noted.
+    /// Returns `Ok` and prints a note if this error is a transient outage, and otherwise returns
+    /// the error. Used by commands that poll, so that they can retry.
     pub fn unless_passing(self) -> Result<(), Self> {
         match self {
             Self::Call(CallError::Unreachable { .. } | CallError::DeadlineExceeded { .. }) => {
@@ -110,13 +114,13 @@ impl Error {
         }
     }
 
-    /// One line: what, why, and what to do next.
+    /// Formats the error as one line, with its causes and the suggested next step.
     pub fn sentence(&self) -> String {
         let mut sentence = self.to_string();
         let mut cause = std::error::Error::source(self);
         while let Some(error) = cause {
             let text = error.to_string();
-            // Some errors say their cause themselves.
+            // Skip a cause whose text is already included in the message.
             if !sentence.contains(&text) {
                 sentence = format!("{sentence}: {text}");
             }
@@ -127,7 +131,8 @@ impl Error {
                 .into_iter()
                 .chain(next(error).map(str::to_owned));
             for addition in reasons {
-                // The last "not now" is often the last failure of an endpoint too.
+                // Avoid repeating text. The last temporary refusal is often also the last failure
+                // of an endpoint, which the message already includes.
                 if !sentence.contains(&addition) {
                     sentence = format!("{sentence}; {addition}");
                 }
@@ -137,7 +142,8 @@ impl Error {
         sentence.replace('\n', " ")
     }
 
-    /// The next step of an error whose own text is followed by its cause.
+    /// Returns the suggested next step for errors whose message is followed by their cause. It has
+    /// to be appended after that cause.
     fn after_cause(&self) -> &'static str {
         match self {
             Self::NoKey(_) => "; try again, and report it as a bug if it fails again",
@@ -150,7 +156,8 @@ impl Error {
     }
 }
 
-/// The reasons that Berth gave beneath the first one, and the last "not now" before the deadline.
+/// Returns additional reasons from the server's refusal: its nested causes and, if the call gave up
+/// after retries, the last temporary refusal.
 fn because(error: &CallError) -> Option<String> {
     let refusal = error.refusal()?;
     let mut reasons: Vec<&str> = refusal
@@ -164,7 +171,8 @@ fn because(error: &CallError) -> Option<String> {
     (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
-/// What a person does about it. A refusal's own words say that themselves.
+/// Returns the suggested next step for a failed call. Returns `None` for a refusal, because the
+/// server's message already includes one.
 fn next(error: &CallError) -> Option<&'static str> {
     match error {
         CallError::Refused(_) => None,

@@ -1,4 +1,5 @@
-//! What a cluster that was begun anew waits for, and how one is begun anew without a backup.
+//! Implements `berthctl recover`, which rebuilds a cluster without a backup, and shows or confirms
+//! what a rebuilt cluster is waiting for.
 
 mod confirm;
 mod force;
@@ -27,11 +28,12 @@ Without a subcommand, this recovers a cluster on Kubernetes that has permanently
 working, as with --other-ledger continue, it asks first. If it is interrupted, run it again.
 The exit status is 1 while new pods still wait for a node to report its pods, or for your confirmation.";
 
-/// The whole recovery on Kubernetes, or one of the verbs.
+/// The arguments of `berthctl recover`, which runs either a full recovery on Kubernetes or one
+/// subcommand.
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Recover {
-    /// None = the whole recovery.
+    /// The subcommand to run, or `None` for a full recovery on Kubernetes.
     #[command(subcommand)]
     pub verb: Option<Command>,
     /// Decide about another ledger that `check` has named, such as that of an earlier installation
@@ -41,7 +43,7 @@ pub struct Recover {
     pub options: rebuild::Options,
 }
 
-/// What can be done about a lost cluster.
+/// The subcommands of `berthctl recover`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Status(status::Status),
@@ -55,7 +57,7 @@ pub enum Command {
 // === impl Recover ===
 
 impl Recover {
-    /// Runs the verb, if there is one.
+    /// Runs the subcommand, or a full recovery on Kubernetes if none was given.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         match self.verb {
             None => self.on_kubernetes(session.connection()).await,
@@ -71,7 +73,7 @@ impl Recover {
         }
     }
 
-    /// Needs no session.
+    /// Runs a full recovery on Kubernetes. This needs no connection to the servers at the start.
     pub async fn on_kubernetes(self, connection: &Connection) -> Result<Box<dyn Document>, Error> {
         rebuild::recover::run(self.options, self.other_ledger, connection).await
     }

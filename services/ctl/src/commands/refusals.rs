@@ -1,4 +1,4 @@
-//! `berthctl refusals`
+//! Implements `berthctl refusals`, which lists the pods that were refused an address.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,8 @@ pub struct Refusals {
 }
 
 impl Refusals {
-    /// Asks every member.
+    /// Queries every server and merges the results, because each server only records the refusals
+    /// from its own time as leader.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let (namespace, pod) = subject(self.namespace, self.pod)?;
         let request = v1::ListRefusedPodsRequest {
@@ -85,7 +86,8 @@ impl Refusals {
     }
 }
 
-/// One entry for what several leaders have refused, newest first.
+/// Merges the servers' lists, newest first. Entries for the same pod, node and reason from
+/// different leaders are combined into one.
 fn merged(answers: Vec<v1::ListRefusedPodsResponse>, since_wall_ms: u64) -> RefusalList {
     let dropped = answers.iter().map(|one| one.dropped_until_wall_ms).max();
     let dropped = dropped.filter(|until| *until > since_wall_ms).map(|until| {

@@ -1,4 +1,5 @@
-//! `berthctl reservation`: addresses that are kept from pods for somebody.
+//! Implements `berthctl reservation`, which sets address ranges aside for a named owner so that no
+//! pod gets them.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ Examples:
 If the range is already reserved, only the options that you give change. The command fails while a pod or a claim has one of
 the addresses.";
 
-/// What can be done with reservations.
+/// The subcommands of `berthctl reservation`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Reserve a range of addresses so that no pod gets them, or change a reservation
@@ -38,13 +39,13 @@ pub enum Command {
     Delete {
         /// The reserved range, as shown by `berthctl reservation list`
         range: String,
-        /// Why, and the request id.
+        /// The `--reason` and `--request-id` options.
         #[command(flatten)]
         change: Change,
     },
 }
 
-/// See [`Command::Set`].
+/// The arguments of `berthctl reservation set`.
 #[derive(Debug, Args)]
 pub struct Set {
     /// An address, a range or a CIDR
@@ -93,7 +94,9 @@ fn same(among: Vec<v1::Reservation>, range: &str) -> Option<v1::Reservation> {
         .find(|one| parse::ranges(&one.range).ok() == parse::ranges(range).ok())
 }
 
-/// What to do about a range that is not exactly a reservation; none if the server's refusal says it.
+/// Builds a helpful error for a `range` that could not be deleted because it only overlaps a
+/// reservation or an exclusion. Returns `None` in other cases, where the server's own error is
+/// sufficient.
 async fn not_deleted(session: &Session, range: &str) -> Option<Error> {
     let [asked] = parse::ranges(range).ok()?[..] else {
         return None;

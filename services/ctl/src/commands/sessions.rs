@@ -1,4 +1,5 @@
-//! Sessions of the nodes' agents.
+//! Implements `berthctl session`, which lists the sessions that the nodes' agents hold with the
+//! leader.
 
 mod list;
 
@@ -8,7 +9,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with sessions.
+/// The subcommands of `berthctl session`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     List(list::List),

@@ -1,4 +1,5 @@
-//! Backups: made by the leader, looked into and restored by `berthd` where the files are.
+//! Implements `berthctl snapshot`, which manages backups. The leader creates a backup. Inspecting
+//! and restoring one is delegated to a local `berthd`, which reads the file.
 
 mod inspect;
 mod restore;
@@ -10,7 +11,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with backups.
+/// The subcommands of `berthctl snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Save(save::Save),

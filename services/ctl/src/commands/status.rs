@@ -1,4 +1,4 @@
-//! `berthctl status`
+//! Implements `berthctl status`, which summarizes the cluster's health.
 
 use berth_proto::v1;
 use clap::Args;
@@ -23,7 +23,8 @@ The exit status is 0 if nothing needs attention, and 1 otherwise. `berthctl chec
 pub struct Status {}
 
 impl Status {
-    /// Asks the leader. Without one it shows what any server knows.
+    /// Fetches the cluster's status from the leader. If that fails, falls back to the possibly
+    /// stale data of any server.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let cluster = session.client().cluster_status(Default::default()).await?;
         if cluster.leader_id != 0
@@ -78,7 +79,7 @@ async fn overview(
     })
 }
 
-/// How many nodes there are, and how many allocations they have.
+/// Returns the number of nodes, and the total number of their allocations.
 async fn nodes(session: &Session, stale: bool) -> Result<(usize, u64), Error> {
     let request = v1::ListNodesRequest {
         page_size: PAGE_SIZE,

@@ -1,4 +1,5 @@
-//! `berthctl top`
+//! Implements `berthctl top`, which shows the namespaces, nodes or vSwitches that use the most
+//! addresses.
 
 use berth_proto::v1;
 use clap::Args;
@@ -26,7 +27,7 @@ pub struct Top {
 }
 
 impl Top {
-    /// The largest first.
+    /// Fetches the address usage per group, with the largest first.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::ListConsumersRequest {
             by: self.by,

@@ -1,4 +1,4 @@
-//! `berthctl trace`
+//! Implements `berthctl trace`, which evaluates whether NetworkPolicies allow a connection.
 
 use std::str::FromStr;
 
@@ -25,9 +25,11 @@ The exit status is 1 if the policies deny the connection.";
 pub struct Trace {
     /// The source: a pod as NAMESPACE/NAME, or an IP address
     from: String,
-    /// The destination: a pod as NAMESPACE/NAME, a Service as NAMESPACE/svc/NAME or by its DNS name, or an IP address
+    /// The destination: a pod as NAMESPACE/NAME, a Service as NAMESPACE/svc/NAME or by its DNS
+    /// name, or an IP address
     to: String,
-    /// The destination's port, by number or name: 5432, 53/udp, UDP/53, http. The default protocol is TCP
+    /// The destination's port, by number or name: 5432, 53/udp, UDP/53, http. The default protocol
+    /// is TCP
     #[arg(short, long)]
     port: Port,
     /// The Kubernetes cluster, if this Berth serves several
@@ -35,11 +37,11 @@ pub struct Trace {
     cluster: Option<String>,
 }
 
-/// A port as people type it.
+/// The parsed `--port` option: a port with an optional protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
     protocol: IpProtocol,
-    /// A number or a name.
+    /// The port's number or name.
     port: String,
 }
 

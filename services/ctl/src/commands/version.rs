@@ -1,4 +1,5 @@
-//! `berthctl version`: the programs' releases, and the cluster version that the log is written at.
+//! Implements `berthctl version`. It shows the release of each program, and manages the cluster
+//! version, which determines the format of the Raft log.
 
 mod raise;
 mod releases;
@@ -21,7 +22,7 @@ pub struct Version {
     pub client: bool,
 }
 
-/// What can be asked of the cluster version.
+/// The subcommands of `berthctl version`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Show(show::Show),
@@ -41,7 +42,8 @@ impl Version {
         }
     }
 
-    /// Answers with berthctl's own version, and with the reason if there is no way to the servers.
+    /// Returns a result with only berthctl's own version. `failure` is the reason why the servers
+    /// could not be contacted, if that was attempted.
     pub fn without_servers(failure: Option<Error>) -> Box<dyn Document> {
         let mut releases = Releases::own();
         releases

@@ -1,4 +1,4 @@
-//! Subnets that addresses are taken from.
+//! Implements `berthctl vswitch`, which manages the subnets from which pods get their addresses.
 
 mod cooling;
 mod create;
@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// What can be done with vSwitches.
+/// The subcommands of `berthctl vswitch`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     Create(create::Create),

@@ -1,5 +1,6 @@
-//! Runs one offline command of `berthd` in a pod. The pod is made from the servers' own, so it has their image, rights and
-//! backups, and it is on the host network: pods get no addresses now.
+//! Runs an offline `berthd` command in a helper pod. The pod is derived from the servers' pod
+//! template, so it has the same image, permissions and access to backups. It also uses the host
+//! network, since pods cannot get addresses while the servers are down.
 
 use std::time::Duration;
 
@@ -14,25 +15,29 @@ use crate::kubernetes::node::HOSTNAME_LABEL;
 pub const SELECTOR: &str = "--selector=berth.io/task=rebuild";
 pub const OLD_DATA: &str = "/berth/old";
 pub const NEW_DATA: &str = "/berth/new";
-/// Replaying the longest history takes minutes.
+/// The longest time for which a helper pod may run. It is generous, because replaying a long
+/// history takes minutes.
 const RUN_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
 
-/// What `berthd` answered as JSON, or why it refused.
+/// The result of a `berthd` command: its JSON output, or its error message.
 pub type Outcome = Result<Value, String>;
 
 #[derive(Default)]
 pub struct Task {
     pub arguments: Vec<String>,
-    /// By its label of the host's name; none = wherever a server may run.
+    /// The hostname label of the node on which the pod must run. If `None`, it can run on any node
+    /// that a server may use.
     pub node: Option<String>,
-    /// The source of a pod's volume, which is mounted at [`OLD_DATA`].
+    /// The Kubernetes volume source to mount at [`OLD_DATA`], which holds the surviving data.
     pub old_volume: Option<Value>,
-    /// Mounted at [`NEW_DATA`].
+    /// The name of the PersistentVolumeClaim to mount at [`NEW_DATA`], which receives the new
+    /// cluster's data.
     pub new_claim: Option<String>,
 }
 
 impl Task {
-    /// The outer error is Kubernetes': it says nothing about the data.
+    /// Runs the task in a new pod and waits for it. The inner error is `berthd`'s own. The outer
+    /// error is a failure in Kubernetes, which implies nothing about the data.
     pub fn run(&self, servers: &Servers) -> Result<Outcome, Error> {
         let id: String = berth_client::request_id().chars().rev().take(8).collect();
         let name = format!("berth-rebuild-{id}");
@@ -44,7 +49,8 @@ impl Task {
             "spec": self.spec(template["spec"].clone()),
         }))?;
         let outcome = outcome(servers, &name);
-        // The next run deletes a pod that is left.
+        // Ignore a failure to delete the pod, because the next run deletes any leftover helper
+        // pods.
         drop(servers.run(&["delete", "pod", &name, "--wait=false"]));
         outcome
     }
@@ -57,7 +63,8 @@ impl Task {
                 .cloned()
                 .collect()
         };
-        // The others are for S3, or the user's.
+        // Drop the server's `BERTH_` variables. Keep the others, which configure S3 or were added
+        // by the user.
         let env = without(&server["env"], &|one| {
             text(&one["name"]).starts_with("BERTH_")
         });
@@ -101,7 +108,8 @@ impl Task {
         spec["restartPolicy"] = "Never".into();
         spec["terminationGracePeriodSeconds"] = 1.into();
         spec["enableServiceLinks"] = false.into();
-        // It may share a node with a server.
+        // Remove the servers' spreading rules, because the helper pod may run on the same node as a
+        // server.
         spec["affinity"]["podAntiAffinity"] = Value::Null;
         spec["topologySpreadConstraints"] = Value::Null;
         if let Some(node) = &self.node {

@@ -1,4 +1,5 @@
-//! The servers' claims and volumes. A claim is deleted only after its volume is set to outlive it.
+//! Manages the servers' PersistentVolumeClaims and PersistentVolumes. A claim is only deleted after
+//! its volume's reclaim policy has been set to `Retain`.
 
 use berth_conventions::output::note;
 use serde_json::{Value, json};
@@ -13,15 +14,16 @@ const CLAIMS: &str = "persistentvolumeclaims";
 const VOLUMES: &str = "persistentvolumes";
 const CLAIM_PREFIX: &str = "data-";
 const FIRST_CLAIM: &str = "data-berth-0";
-/// Holds the last server's volume after its own claim is gone.
+/// The name of the temporary PersistentVolumeClaim that binds a surviving server's volume after its
+/// original claim has been deleted.
 const SURVIVOR_CLAIM: &str = "berth-survivor";
 
-/// One that a server has, or had.
+/// A PersistentVolume that belongs, or used to belong, to one of Berth's servers.
 pub struct Volume {
     pub name: String,
-    /// "berth-1"
+    /// The name of the server that used the volume, such as "berth-1".
     pub server: String,
-    /// The label of the host that it is bound to, if any.
+    /// The hostname label of the node that the volume is tied to, if any.
     pub hostname: Option<String>,
     pub is_in_use: bool,
 }
@@ -63,7 +65,7 @@ fn server_of(claim: &str) -> Option<&str> {
         .map(|_| server)
 }
 
-/// Deletes the stopped servers' claims, and keeps their volumes.
+/// Deletes the PersistentVolumeClaims of the stopped servers, but keeps their volumes.
 pub fn set_aside(servers: &Servers) -> Result<(), Error> {
     for claim in servers.list(&[CLAIMS])? {
         if server_of(name(&claim)).is_none() {
@@ -101,7 +103,8 @@ fn delete(servers: &Servers, claim: &str) -> Result<(), Error> {
     })
 }
 
-/// As the StatefulSet would make it. Returns its name.
+/// Creates the first server's PersistentVolumeClaim exactly as the StatefulSet would, and returns
+/// its name.
 pub fn create_first(servers: &Servers) -> Result<String, Error> {
     let spec = &servers.stateful_set["spec"];
     servers.kubectl.create(&json!({
@@ -113,7 +116,8 @@ pub fn create_first(servers: &Servers) -> Result<String, Error> {
     Ok(FIRST_CLAIM.into())
 }
 
-/// A claim by which a pod can mount this volume: the one that it has, or a new one.
+/// Returns the name of a PersistentVolumeClaim through which a pod can mount `volume`. Creates one
+/// if the volume has none.
 pub fn claim_of(servers: &Servers, volume: &str) -> Result<String, Error> {
     let claims = servers.list(&[CLAIMS])?;
     if let Some(claim) = claims
@@ -151,7 +155,8 @@ pub fn claim_of(servers: &Servers, volume: &str) -> Result<String, Error> {
     Ok(SURVIVOR_CLAIM.into())
 }
 
-/// Its volume stays, like the others that were set aside.
+/// Deletes the temporary PersistentVolumeClaim for the surviving server's data. The volume is kept,
+/// like the other old volumes.
 pub fn release_survivor(servers: &Servers) -> Result<(), Error> {
     delete(servers, SURVIVOR_CLAIM)
 }

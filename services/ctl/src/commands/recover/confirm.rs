@@ -1,4 +1,5 @@
-//! `berthctl recover confirm`
+//! Implements `berthctl recover confirm`, with which a user confirms after a restore that a node
+//! runs no unknown pods.
 
 use berth_proto::v1;
 use clap::Args;
@@ -11,8 +12,8 @@ use crate::session::Session;
 
 /// After a restore or recovery, confirm that a node runs no pods other than those that Berth knows
 ///
-/// Use this only for a node without berth-agent; an agent reports by itself. If the node runs a pod whose address is not in
-/// the backup, another pod can get the same address.
+/// Use this only for a node without berth-agent; an agent reports by itself. If the node runs a pod
+/// whose address is not in the backup, another pod can get the same address.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  berthctl recover confirm --node worker-7 --reason 'it has no agent and no new pod'\n  \

@@ -1,4 +1,5 @@
-//! `berthctl recover force`
+//! Implements `berthctl recover force`, which runs `berthd` to create a new cluster from one
+//! server's data.
 
 use std::ffi::OsString;
 
@@ -9,10 +10,11 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// Create a new cluster from one server's data, after the majority of the servers is permanently lost; runs `berthd`
+/// Create a new cluster from one server's data, after the majority of the servers is permanently
+/// lost; runs `berthd`
 ///
-/// Run it on that server's machine while berthd is stopped. --plan changes nothing, and shows which nodes the new cluster would wait for.
-/// `--help` shows the help of `berthd recover force`.
+/// Run it on that server's machine while berthd is stopped. --plan changes nothing, and shows which
+/// nodes the new cluster would wait for. `--help` shows the help of `berthd recover force`.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
@@ -20,7 +22,8 @@ use crate::session::Session;
                   berthctl recover force /var/lib/berth/data --into /var/lib/berth/anew --confirm 8c1f… --reason 'two disks died'"
 )]
 pub struct Force {
-    /// The data directory, followed by --plan or by --into DIRECTORY --confirm CLUSTER_ID --reason TEXT
+    /// The data directory, followed by --plan or by --into DIRECTORY --confirm CLUSTER_ID --reason
+    /// TEXT
     #[arg(
         trailing_var_arg = true,
         allow_hyphen_values = true,

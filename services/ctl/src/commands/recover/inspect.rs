@@ -1,4 +1,5 @@
-//! `berthctl recover inspect`
+//! Implements `berthctl recover inspect`, which runs `berthd` to summarize a server's data
+//! directory.
 
 use std::ffi::OsString;
 
@@ -9,9 +10,11 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// Summarize a server's data directory, to find the surviving server with the newest data; runs `berthd`
+/// Summarize a server's data directory, to find the surviving server with the newest data; runs
+/// `berthd`
 ///
-/// Run it on that server's machine while berthd is stopped. `--help` shows the help of `berthd recover inspect`.
+/// Run it on that server's machine while berthd is stopped. `--help` shows the help of
+/// `berthd recover inspect`.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,

@@ -1,4 +1,5 @@
-//! `berthctl recover reinstate`
+//! Implements `berthctl recover reinstate`, which makes the agents accept the old cluster again
+//! after a mistaken restore.
 
 use berth_proto::v1;
 use clap::Args;
@@ -11,8 +12,9 @@ use crate::session::Session;
 
 /// After a mistaken restore, make the agents accept the old cluster again
 ///
-/// Stop the restored servers first, and send this to the old ones. The nodes then report their pods, also those that the restored
-/// cluster started, and refuse that cluster from then on. New pods wait for at most 45 s.
+/// Stop the restored servers first, and send this to the old ones. The nodes then report their
+/// pods, also those that the restored cluster started, and refuse that cluster from then on. New
+/// pods wait for at most 45 s.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  berthctl recover reinstate 5f0c1e9a --reason 'the wrong backup was restored'"

@@ -1,4 +1,5 @@
-//! `berthctl recover status`
+//! Implements `berthctl recover status`, which shows which nodes a restored cluster is still
+//! waiting for.
 
 use berth_proto::v1;
 use clap::Args;
@@ -8,7 +9,8 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// After a restore or recovery, show which nodes have not reported their pods, and which pods use conflicting addresses
+/// After a restore or recovery, show which nodes have not reported their pods, and which pods use
+/// conflicting addresses
 ///
 /// The exit status is 1 while the cluster still waits for a report or a confirmation.
 #[derive(Debug, Args)]

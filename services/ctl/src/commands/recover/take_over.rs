@@ -1,4 +1,5 @@
-//! `berthctl recover take-over`
+//! Implements `berthctl recover take-over`, which allows a recovered cluster to modify all of its
+//! ENIs.
 
 use berth_proto::v1;
 use clap::Args;
@@ -11,8 +12,9 @@ use crate::session::Session;
 
 /// Let a recovered cluster change all its ENIs, also on instances that have not reported
 ///
-/// Berth does this by itself once an agent has reported, and no unreported, running instance carries its ENIs. Never run it in a drill:
-/// the copy would detach ENIs from the original cluster's pods.
+/// Berth does this by itself once an agent has reported, and no unreported, running instance
+/// carries its ENIs. Never run it in a drill: the copy would detach ENIs from the original
+/// cluster's pods.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  berthctl recover take-over --original-is-gone --reason 'the old nodes run no pods'"

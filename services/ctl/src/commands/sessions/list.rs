@@ -1,4 +1,5 @@
-//! `berthctl session list`
+//! Implements `berthctl session list`, which shows when each node's agent last contacted the
+//! leader.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl snapshot inspect`
+//! Implements `berthctl snapshot inspect`, which runs `berthd` to verify a backup file.
 
 use std::ffi::OsString;
 
@@ -11,8 +11,9 @@ use crate::session::Session;
 
 /// Verify a backup file and show its contents; runs `berthd`
 ///
-/// Verifies all checksums, the history's hash chain and the ledger's consistency rules, and that replaying the history reproduces the
-/// ledger. No server is needed. `--help` shows the help of `berthd snapshot inspect`.
+/// Verifies all checksums, the history's hash chain and the ledger's consistency rules, and that
+/// replaying the history reproduces the ledger. No server is needed. `--help` shows the help of
+/// `berthd snapshot inspect`.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,

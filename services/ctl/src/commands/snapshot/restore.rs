@@ -1,4 +1,5 @@
-//! `berthctl snapshot restore`
+//! Implements `berthctl snapshot restore`, which runs `berthd` to create a new cluster from a
+//! backup file.
 
 use std::ffi::OsString;
 
@@ -11,8 +12,8 @@ use crate::session::Session;
 
 /// Create a new cluster from a backup, in an empty data directory; runs `berthd`
 ///
-/// Run it on the machine of the new cluster's first server. --plan changes nothing, and shows which nodes the new cluster would wait for.
-/// `--help` shows the help of `berthd snapshot restore`.
+/// Run it on the machine of the new cluster's first server. --plan changes nothing, and shows which
+/// nodes the new cluster would wait for. `--help` shows the help of `berthd snapshot restore`.
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,

@@ -1,4 +1,4 @@
-//! `berthctl snapshot save`
+//! Implements `berthctl snapshot save`, which downloads a backup of the ledger and its history.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,8 +17,9 @@ use crate::session::Session;
 
 /// Save a backup of the ledger and its history to a file
 ///
-/// The cluster keeps running. The file appears under its name only after it is complete, verified and flushed to disk. An existing file is
-/// never overwritten. `berthctl snapshot inspect` verifies a backup in full.
+/// The cluster keeps running. The file appears under its name only after it is complete, verified
+/// and flushed to disk. An existing file is never overwritten. `berthctl snapshot inspect` verifies
+/// a backup in full.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl snapshot save /var/backups/berth-2026-11-23.snapshot")]
 pub struct Save {
@@ -26,7 +27,8 @@ pub struct Save {
     file: PathBuf,
 }
 
-/// A file that goes away again unless it is finished.
+/// The temporary file into which a backup is downloaded. It is deleted on drop, unless `finish` has
+/// succeeded.
 struct Part {
     path: PathBuf,
     file: File,
@@ -92,11 +94,12 @@ impl Save {
     }
 }
 
-/// By revisions of the history, which is most of a backup.
+/// Creates the download's progress bar. Progress is measured in history revisions, because the
+/// history makes up most of a backup.
 fn bar() -> ProgressBar {
     let style = ProgressStyle::with_template("saving {bar:40} revision {pos} of {len}, {eta} left");
     let bar = ProgressBar::new(0);
-    // The template is a constant that is known to parse.
+    // The fallback style is never needed, because the template is a valid constant.
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
     bar
 }
@@ -108,7 +111,8 @@ impl Part {
         let mut name = file.file_name().unwrap_or_default().to_owned();
         name.push(".part");
         let path = file.with_file_name(name);
-        // Of a try that was killed: nobody else gives files this name.
+        // Remove any existing `.part` file. It can only be left over from an earlier attempt that
+        // was killed.
         match fs::remove_file(&path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
@@ -132,7 +136,8 @@ impl Part {
         self.file.write_all(bytes)
     }
 
-    /// Durable under its name, unless that has come to be there meanwhile.
+    /// Flushes the backup to disk and gives it its final name. Fails rather than overwrite a file
+    /// with that name that has appeared in the meantime.
     fn finish(mut self, file: &Path) -> io::Result<()> {
         self.file.sync_all()?;
         fs::hard_link(&self.path, file)?;

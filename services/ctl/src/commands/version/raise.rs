@@ -1,4 +1,4 @@
-//! `berthctl version raise`
+//! Implements `berthctl version raise`, which raises the cluster version manually.
 
 use berth_proto::v1;
 use clap::Args;
@@ -8,7 +8,8 @@ use crate::error::Error;
 use crate::output::Document;
 use crate::session::Session;
 
-/// Raise the cluster version now, instead of waiting for it to rise after an upgrade. It cannot be lowered again
+/// Raise the cluster version now, instead of waiting for it to rise after an upgrade. It cannot be
+/// lowered again
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl version raise --to 2 --reason 'upgrade verified'")]
 pub struct Raise {

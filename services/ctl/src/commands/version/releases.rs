@@ -1,4 +1,5 @@
-//! Asks each server for its release, and the leader for those of the agents.
+//! Collects the release of each server from the server itself, and the agents' releases from the
+//! leader.
 
 use berth_proto::v1;
 
@@ -6,7 +7,7 @@ use crate::error::Error;
 use crate::output::view::releases::{Program, Releases};
 use crate::session::{PAGE_SIZE, Session};
 
-/// Returns all versions that could be learnt, with the errors beside them.
+/// Returns all versions that could be determined, together with any errors that occurred.
 pub(super) async fn ask(session: &Session) -> Releases {
     let mut releases = Releases::own();
     if let Err(error) = add_cluster(session, &mut releases).await {

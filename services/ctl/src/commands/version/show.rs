@@ -1,4 +1,5 @@
-//! `berthctl version show`
+//! Implements `berthctl version show`, which prints the cluster version and the versions that each
+//! server supports.
 
 use clap::Args;
 
@@ -7,7 +8,8 @@ use crate::output::Document;
 use crate::output::view::version::Versions;
 use crate::session::Session;
 
-/// Show the cluster version, the versions that each server supports, and why it has not been raised yet
+/// Show the cluster version, the versions that each server supports, and why it has not been raised
+/// yet
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl version show -o json | jq .cluster_version")]
 pub struct Show {}
@@ -15,7 +17,8 @@ pub struct Show {}
 // === impl Show ===
 
 impl Show {
-    /// Asks any replica who leads, then the leader: only it knows what a higher version waits for.
+    /// Asks any server who the leader is, and then queries the leader. Only the leader can explain
+    /// why the cluster version has not been raised yet.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let first = session.client().cluster_status(Default::default()).await?;
         let leader = first
@@ -26,7 +29,7 @@ impl Show {
         let endpoint = elsewhere.map(|member| member.client_endpoint.clone());
         let view = match endpoint.filter(|endpoint| !endpoint.is_empty()) {
             None => first,
-            // A leader that cannot be reached from here: what the other knows is better than nothing.
+            // If the leader cannot be reached from here, use the first server's answer instead.
             Some(endpoint) => session.cluster_status_of(&endpoint).await.unwrap_or(first),
         };
         Ok(Box::new(Versions::from(view)))

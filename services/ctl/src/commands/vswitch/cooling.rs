@@ -1,10 +1,12 @@
-//! The flag `--cooling`.
+//! Handles the `--cooling` option, which sets how long a released address stays unused before it is
+//! assigned again.
 
 use std::time::Duration;
 
 use berth_conventions::output::note;
 
-/// The API reads 0 as "not given".
+/// Converts `--cooling` to milliseconds, or to 0 if it was not given. Warns if the value is below 1
+/// ms, because the API would treat it as not given.
 pub(super) fn to_ms(cooling: Option<Duration>) -> u64 {
     let Some(cooling) = cooling else { return 0 };
     if cooling.as_millis() == 0 {

@@ -1,4 +1,4 @@
-//! `berthctl vswitch create`
+//! Implements `berthctl vswitch create`, which adds a subnet for pods.
 
 use std::time::Duration;
 
@@ -35,36 +35,42 @@ pub struct Create {
     /// IPv4 subnet, such as 10.0.3.0/24
     #[arg(long, value_name = "CIDR", required_unless_present_any = ["ipv6_cidr", "cloud_id"])]
     cidr: Option<String>,
-    /// IPv6 subnet, such as fd00:3::/64; with --cidr the vSwitch is dual-stack. With --cloud-id, "auto" takes the cloud's
+    /// IPv6 subnet, such as fd00:3::/64; with --cidr the vSwitch is dual-stack. With --cloud-id,
+    /// "auto" takes the cloud's
     #[arg(long, value_name = "CIDR")]
     ipv6_cidr: Option<String>,
-    /// The IPv4 gateway, or "none" [default: the subnet's first address; with --network vpc, the VPC's gateway]
+    /// The IPv4 gateway, or "none" [default: the subnet's first address; with --network vpc, the
+    /// VPC's gateway]
     #[arg(long, value_name = "ADDRESS")]
     gateway: Option<String>,
     /// The IPv6 gateway, or "none" [default: as for --gateway]
     #[arg(long, value_name = "ADDRESS")]
     ipv6_gateway: Option<String>,
-    /// Addresses that no pod may get: an address, a range (10.0.3.9-20), a CIDR, or a comma-separated list of these; may be repeated
+    /// Addresses that no pod may get: an address, a range (10.0.3.9-20), a CIDR, or a
+    /// comma-separated list of these; may be repeated
     #[arg(long = "exclude", value_name = "RANGE")]
     exclusions: Vec<String>,
     /// How long a released address stays unused before it is assigned again [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance, allow_hyphen_values = true)]
     cooling: Option<Duration>,
-    /// The kind of network, which determines the addresses that are excluded automatically; "vpc" excludes those that the cloud reserves
-    /// [default: routed; with --cloud-id, vpc]
+    /// The kind of network, which determines the addresses that are excluded automatically; "vpc"
+    /// excludes those that the cloud reserves [default: routed; with --cloud-id, vpc]
     #[arg(long, value_name = "KIND", value_parser = ["routed", "vpc"])]
     network: Option<String>,
-    /// The vSwitch's ID in the cloud (vsw-...), from which Berth reads its zone, CIDR and gateway. Berth creates ENIs only in
-    /// vSwitches that have one
+    /// The vSwitch's ID in the cloud (vsw-...), from which Berth reads its zone, CIDR and gateway.
+    /// Berth creates ENIs only in vSwitches that have one
     #[arg(long, value_name = "ID")]
     cloud_id: Option<String>,
-    /// How a static address leaves an unreachable node. "manual" waits for proof or your confirmation that the old pod is gone.
-    /// With "lease", a node that cannot reach the servers blocks the address, which then moves to the pod's new
-    /// node automatically. "overlay" is like "manual", but also moves an evicted pod's address when its node is off or hangs and the other
-    /// nodes drop its packets [default: manual; with --network vpc, Berth waits for the cloud to unassign the address]
+    /// How a static address leaves an unreachable node. "manual" waits for proof or your
+    /// confirmation that the old pod is gone. With "lease", a node that cannot reach the servers
+    /// blocks the address, which then moves to the pod's new node automatically. "overlay" is like
+    /// "manual", but also moves an evicted pod's address when its node is off or hangs and the
+    /// other nodes drop its packets [default: manual; with --network vpc, Berth waits for the cloud
+    /// to unassign the address]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
-    /// Whether pods that name no vSwitch get its addresses [default: true, but false if it is announced or not masqueraded beside a pod network]
+    /// Whether pods that name no vSwitch get its addresses [default: true, but false if it is
+    /// announced or not masqueraded beside a pod network]
     #[arg(long, value_name = "BOOL", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
     auto_assign: Option<bool>,
     #[command(flatten)]
@@ -99,7 +105,8 @@ impl Create {
                 ),
             ));
         }
-        // Older servers ignore the limit in the request.
+        // Set the allowed namespaces again in a separate call, because older servers ignore them in
+        // the create request.
         let made = namespaces.apply(session, made, &change).await?;
         Ok(Box::new(
             description.of_vswitch(session, made, &change).await?,

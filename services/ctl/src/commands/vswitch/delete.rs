@@ -1,4 +1,4 @@
-//! `berthctl vswitch delete`
+//! Implements `berthctl vswitch delete`, which deletes a subnet that is no longer in use.
 
 use berth_proto::v1;
 use clap::Args;
@@ -22,7 +22,8 @@ pub struct Delete {
 // === impl Delete ===
 
 impl Delete {
-    /// Asks the leader to delete it; refused while it has allocations or claims.
+    /// Asks the leader to delete the vSwitch. The leader refuses if it still has allocations or
+    /// claims.
     pub async fn run(self, session: &Session) -> Result<Box<dyn Document>, Error> {
         let request = v1::DeleteVSwitchRequest {
             change: Some(self.change.to_wire()),

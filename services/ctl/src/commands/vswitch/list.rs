@@ -1,4 +1,4 @@
-//! `berthctl vswitch list`
+//! Implements `berthctl vswitch list`, which lists the subnets with their address counts.
 
 use berth_proto::v1;
 use clap::Args;
@@ -9,7 +9,8 @@ use crate::output::Document;
 use crate::output::view::List as Page;
 use crate::session::{PAGE_SIZE, Session};
 
-/// List the vSwitches with their address counts, one line per IP family; -o wide adds their settings, such as outside.announce
+/// List the vSwitches with their address counts, one line per IP family; -o wide adds their
+/// settings, such as outside.announce
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  berthctl vswitch list -o json | jq '.items[].name'")]
 pub struct List {

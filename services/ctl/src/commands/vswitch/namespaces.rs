@@ -1,4 +1,5 @@
-//! The option `--namespace` of `berthctl vswitch create` and `set`.
+//! Implements the `--namespace` option of `berthctl vswitch create` and `set`, which restricts a
+//! vSwitch to certain namespaces.
 
 use berth_proto::v1;
 use clap::Args;
@@ -8,11 +9,11 @@ use crate::commands::options::field_mask;
 use crate::error::Error;
 use crate::session::Session;
 
-/// To whom a vSwitch is limited.
+/// The `--namespace` option, which lists the namespaces that may use a vSwitch.
 #[derive(Clone, Debug, Args)]
 pub struct Namespaces {
-    /// Allow only these namespaces to use the vSwitch; repeat the option or separate names with commas. Replaces the current list, and ''
-    /// allows all namespaces
+    /// Allow only these namespaces to use the vSwitch; repeat the option or separate names with
+    /// commas. Replaces the current list, and '' allows all namespaces
     #[arg(
         long = "namespace",
         alias = "namespaces",
@@ -23,7 +24,8 @@ pub struct Namespaces {
     namespaces: Vec<String>,
 }
 
-/// Checked here, because the call that would refuse it comes after the command's own.
+/// Validates a namespace name. This is checked locally, because the server would only reject it in
+/// a second call, after the command's main change had been made.
 fn name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |c| matches!(c, 'a'..='z' | '0'..='9' | '-');
     match text.trim() {
@@ -37,7 +39,8 @@ impl Namespaces {
         field_mask::listed(self.namespaces)
     }
 
-    /// Sets the limit if the option is given; the vSwitch as it is then.
+    /// Sets the vSwitch's allowed namespaces if the option was given, and returns the updated
+    /// vSwitch.
     pub(super) async fn apply(
         self,
         session: &Session,
@@ -48,7 +51,8 @@ impl Namespaces {
             return Ok(row);
         }
         let request = v1::SetNamespacesRequest {
-            // The request id belongs to the command's first call; this one may be repeated without.
+            // Use a new request ID, because the user's ID was already used for the command's first
+            // call. This call is safe to repeat without it.
             change: Some(v1::Change {
                 request_id: String::new(),
                 ..change.to_wire()

@@ -1,4 +1,5 @@
-//! The options of `berthctl vswitch create` and `set` for traffic with hosts outside the cluster.
+//! The options of `berthctl vswitch create` and `set` that control traffic between pods and hosts
+//! outside the cluster.
 
 use berth_proto::v1;
 use clap::Args;
@@ -6,27 +7,30 @@ use clap::Args;
 use crate::commands::options::resettable::{Resettable, or_default};
 use crate::commands::options::{boolean, field_mask};
 
-/// Masquerading and announcements.
+/// The options that control whether a vSwitch's pods are masqueraded, and how their addresses are
+/// announced outside the cluster.
 #[derive(Debug, Args)]
 pub struct Outside {
-    /// Whether hosts outside the cluster see the node's address in place of the pod's: true, false or default. By default an announced
-    /// vSwitch is not masqueraded, and any other follows the conflist's ipMasq
+    /// Whether hosts outside the cluster see the node's address in place of the pod's: true, false
+    /// or default. By default an announced vSwitch is not masqueraded, and any other follows the
+    /// conflist's ipMasq
     #[arg(long, value_name = "BOOL", value_parser = or_default(boolean::parse))]
     masquerade: Option<Resettable<bool>>,
-    /// Destinations that always see the pod's own address; repeat the option or separate CIDRs with commas. Replaces the current list,
-    /// and '' clears it
+    /// Destinations that always see the pod's own address; repeat the option or separate CIDRs with
+    /// commas. Replaces the current list, and '' clears it
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
     masquerade_exempt: Vec<String>,
-    /// How hosts outside the cluster find a pod. With "link" its node answers ARP and ND; with "bgp" the nodes send routes to the peers
-    /// of `berthctl bgp set`. A new vSwitch has "none"
+    /// How hosts outside the cluster find a pod. With "link" its node answers ARP and ND; with
+    /// "bgp" the nodes send routes to the peers of `berthctl bgp set`. A new vSwitch has "none"
     #[arg(long, value_name = "MODE", value_parser = ["none", "link", "bgp"], ignore_case = true)]
     announce: Option<String>,
-    /// The nodes' interface for --announce link. By default, and after '', it is the one whose network holds the subnet, or else the
-    /// uplink
+    /// The nodes' interface for --announce link. By default, and after '', it is the one whose
+    /// network holds the subnet, or else the uplink
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
-    /// The router through which an announced vSwitch's packets leave, one for each family; '' clears it. By default it is a --gateway
-    /// that you give, or a directly connected eBGP peer. Without any, the node's routes decide
+    /// The router through which an announced vSwitch's packets leave, one for each family; ''
+    /// clears it. By default it is a --gateway that you give, or a directly connected eBGP peer.
+    /// Without any, the node's routes decide
     #[arg(
         long = "router",
         alias = "routers",
@@ -37,7 +41,7 @@ pub struct Outside {
 }
 
 impl Outside {
-    /// The update mask's paths for the options that were given.
+    /// Returns the update mask paths for the options that were given.
     pub(super) fn paths(&self) -> Vec<String> {
         let mask = field_mask::of([
             ("outside.masquerade", self.masquerade.is_some()),
@@ -52,7 +56,7 @@ impl Outside {
         mask.unwrap_or_default().paths
     }
 
-    /// None if no option was given.
+    /// Converts the options to the API's message, or returns `None` if none of them was given.
     pub(super) fn into_wire(self) -> Option<v1::Outside> {
         let is_given = !self.paths().is_empty();
         is_given.then(|| v1::Outside {

@@ -1,4 +1,4 @@
-//! `berthctl vswitch set`
+//! Implements `berthctl vswitch set`, which changes the settings of a subnet.
 
 use berth_proto::v1;
 use clap::Args;
@@ -28,7 +28,8 @@ error names the holder. Warm addresses on nodes are released automatically. Afte
 address stays excluded until you remove it with --remove-exclude. Warm addresses on ENIs go back to the cloud first, so
 the error asks you to try again. An attached ENI's primary address stays until that ENI is deleted.";
 
-/// Change a vSwitch's CIDRs, exclusions, cooling period, masquerading, announcement or description, even while it is in use
+/// Change a vSwitch's CIDRs, exclusions, cooling period, masquerading, announcement or description,
+/// even while it is in use
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Set {
@@ -48,20 +49,22 @@ pub struct Set {
     /// The IPv6 gateway, or "none"
     #[arg(long, value_name = "ADDRESS")]
     ipv6_gateway: Option<String>,
-    /// Replace all exclusions with this address or range (10.0.3.9-10.0.3.20), which no pod may get; may be repeated, and '' clears the
-    /// list
+    /// Replace all exclusions with this address or range (10.0.3.9-10.0.3.20), which no pod may
+    /// get; may be repeated, and '' clears the list
     #[arg(long = "exclude", value_name = "RANGE")]
     exclusions: Vec<String>,
     /// Add an address or range to the exclusions; may be repeated
     #[arg(long = "add-exclude", value_name = "RANGE")]
     add_exclusions: Vec<String>,
-    /// Remove an address or range from the exclusions, so that pods can get it again; may be repeated
+    /// Remove an address or range from the exclusions, so that pods can get it again; may be
+    /// repeated
     #[arg(long = "remove-exclude", value_name = "RANGE")]
     remove_exclusions: Vec<String>,
     /// How long a released address stays unused before it is assigned again [default: unchanged]
     #[arg(long, value_name = "TIME", value_parser = time::parse_distance, allow_hyphen_values = true)]
     cooling: Option<Duration>,
-    /// How a static address leaves an unreachable node; see `berthctl vswitch create --help` [default: unchanged]
+    /// How a static address leaves an unreachable node; see `berthctl vswitch create --help`
+    /// [default: unchanged]
     #[arg(long, value_name = "MODE", value_parser = ["manual", "lease", "overlay"], ignore_case = true)]
     fencing: Option<String>,
     /// Whether pods that name no vSwitch get its addresses [default: unchanged]

@@ -1,4 +1,4 @@
-//! `berthctl vswitch show`
+//! Implements `berthctl vswitch show`, which prints a subnet's settings and address counts.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl vswitch tag`
+//! Implements `berthctl vswitch tag`, which sets or removes a subnet's tags.
 
 use berth_proto::v1;
 use clap::Args;

@@ -1,4 +1,4 @@
-//! `berthctl whohas NAME`, which is the opposite question.
+//! Produces a helpful error when `berthctl whohas` is given a name instead of an address.
 
 use berth_proto::v1;
 
@@ -6,23 +6,26 @@ use super::WhoHas;
 use crate::error::Error;
 use crate::session::Session;
 
+/// The maximum number of matching pods that the error message lists.
 const PODS_MAX: usize = 3;
 
-/// Whether it is a name or a pattern. A mistyped address is neither, so that it gets the message about addresses.
+/// Returns true if `text` looks like a name or a wildcard pattern. A mistyped address does not, so
+/// that it gets the error message for invalid addresses.
 pub fn is_name(text: &str) -> bool {
     let first_part = text.split('.').next().unwrap_or_default();
     !text.contains(':')
         && first_part.contains(|letter: char| letter.is_alphabetic() || letter == '*')
 }
 
-/// Names the right commands, and the addresses that pods of this name have now.
+/// Builds the error for a name. It suggests the commands that accept names, and lists the current
+/// addresses of any pods with this name.
 pub(super) async fn refusal(session: &Session, asked: &WhoHas) -> Error {
     let name = asked.address.trim();
     let request = v1::ListMatchesRequest {
         text: name.to_owned(),
         stale: asked.freshness.stale,
     };
-    // The refusal is true without the server's help.
+    // Ignore errors from the server, because its matches only add detail to the message.
     let found = session
         .client()
         .list_matches(request)

@@ -1,4 +1,5 @@
-//! `berthctl whohas CIDR`
+//! Implements `berthctl whohas` for a CIDR or range, which lists all addresses in it that are not
+//! free.
 
 use berth_address::parse;
 use berth_proto::v1;
@@ -8,12 +9,13 @@ use crate::error::Error;
 use crate::output::view::List;
 use crate::session::Session;
 
-/// An address may have its subnet's prefix length, so "10.0.3.7/24" is no range.
+/// Returns true if `text` denotes a range or a CIDR rather than one address. "10.0.3.7/24" is a
+/// single address with its subnet's prefix length.
 pub(super) fn is_range(text: &str) -> bool {
     parse::address(text).is_err() && (parse::ranges(text).is_ok() || text.contains('-'))
 }
 
-/// Fetches all pages.
+/// Fetches the state of every address in the range that is not free, reading all pages.
 pub(super) async fn holders(
     session: &Session,
     asked: WhoHas,
@@ -26,7 +28,7 @@ pub(super) async fn holders(
     };
     let mut list = List::default();
     let mut pages = session.client().pages(request);
-    // The first page speaks for the whole range.
+    // Keep only the first page's notes about omitted data, since they apply to the whole range.
     let mut left_out = None;
     while let Some(page) = pages.next().await? {
         list.extend(page.holders, page.revision);
