@@ -1,4 +1,5 @@
-//! Starting and stopping: the order in which the parts come, and why they might not.
+//! Starts and stops the agent. It creates the components in order, spawns the tasks, and defines
+//! the errors that can prevent a start.
 
 use std::io;
 use std::path::PathBuf;
@@ -43,11 +44,15 @@ use crate::terway::Takeover;
 use crate::watch::{self, Streams};
 use crate::{cleanup, delivery, state_dir};
 
-/// The pool wakes its threads in turn, so with a longer time the reconcilers' rounds would keep all of them alive.
+/// How long an idle thread of tokio's blocking pool is kept. The pool uses its threads in rotation,
+/// so with a longer time the reconcilers' periodic rounds would keep all of them alive.
 const IDLE_THREADS_END_AFTER: Duration = Duration::from_millis(300);
-/// ADDs that are under way at a stop may end; a runtime asks again after those that do not.
+/// How long running CNI calls may take to finish when the agent stops. The runtime retries those
+/// that do not finish.
 const DRAIN_WITHIN: Duration = Duration::from_secs(3);
-/// The wait for a long lease. With the drain, it fits the chart's grace period of ten seconds.
+/// How long to wait at shutdown for a long lease, which keeps fenced addresses working until the
+/// next agent starts. Together with `DRAIN_WITHIN`, it fits into the Helm chart's grace period of
+/// ten seconds.
 const LONG_LEASE_WITHIN: Duration = Duration::from_secs(4);
 
 #[derive(Debug, thiserror::Error)]
@@ -65,17 +70,17 @@ pub enum Error {
     ExportWithoutFlows,
     #[error(transparent)]
     Client(#[from] berth_client::Error),
-    /// Terway's `eni-config` cannot be used; the text says why.
+    /// Terway's ConfigMap `eni-config` could not be read or applied. The string gives the reason.
     #[error("--eni-config {0}")]
     EniConfig(String),
     #[error(transparent)]
     CleanUp(#[from] cleanup::Error),
-    /// `inspect` or `--remove-data-path`.
+    /// A data path operation failed, such as `inspect` or `--remove-data-path`.
     #[error(transparent)]
     DataPath(#[from] berth_datapath::Error),
     #[error(transparent)]
     Telemetry(#[from] berth_telemetry::Error),
-    /// The system refused something that every process needs.
+    /// A basic operating system call failed during startup.
     #[error("the agent cannot start: {0}")]
     System(#[from] io::Error),
     #[error(
@@ -84,14 +89,15 @@ pub enum Error {
     Serve(#[from] tonic::transport::Error),
 }
 
-/// Runs until SIGTERM or SIGINT.
+/// Runs the agent until it receives SIGTERM or SIGINT, or runs the one-off command that the
+/// arguments request.
 pub fn run(arguments: &Arguments) -> Result<(), Error> {
     if let Some(answer) = one_off(arguments)? {
         berth_conventions::output::print(answer.trim_end())?;
         return Ok(());
     }
     let _guard = telemetry(arguments)?;
-    // One thread serves; what blocks runs beside it.
+    // A single thread serves all calls. Blocking work runs on tokio's blocking pool.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .thread_keep_alive(IDLE_THREADS_END_AFTER)
@@ -101,7 +107,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Error> {
     outcome
 }
 
-/// The answer, if the command line asks for something else than a running agent.
+/// Runs a one-off command such as `clean-up` or `inspect`, and returns its output. Returns `None`
+/// if the agent itself should run.
 fn one_off(arguments: &Arguments) -> Result<Option<String>, Error> {
     Ok(Some(match &arguments.command {
         Some(Command::CleanUp(options)) => cleanup::run(arguments, options)?,
@@ -141,7 +148,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let _lock = state_dir::lock_for_agent(&arguments.state_dir)?
         .ok_or_else(|| Error::InUse(arguments.state_dir.clone()))?;
     let (parts, asked) = open(arguments)?;
-    // Before a DEL writes the pods' table, which needs the saved settings for masquerading and egress claims.
+    // Give the data path the saved masquerading settings and egress claims first, because the first
+    // DEL rewrites the pods' nftables table from them.
     let saved = parts.cluster.subnets();
     parts
         .links
@@ -161,7 +169,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     Spool(parts)
         .begin(&arguments.state_dir, &arguments.socket)
         .await;
-    // The very first call can begin a recovery.
+    // Determine now whether the node has running pods. Every call to the servers reports that, and
+    // even the first one can trigger a recovery.
     parts.scanner.update_emptiness();
     info!(socket = %arguments.socket.display(), node = parts.session.identity.node, "ready");
     let metrics = leak(Metrics::new());
@@ -185,7 +194,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     let serving = Server::builder()
         .add_service(AllocatorServer::new(Service { parts, metrics }))
         .serve_with_incoming_shutdown(socket::callers(listener), async move {
-            // An error is the end of the sender: stop as well.
+            // An error means that the sender was dropped, which also counts as a stop.
             let _ = stopped.wait_for(|stop| *stop).await;
         });
     tokio::pin!(serving);
@@ -204,7 +213,7 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
         .as_ref()
         .is_some_and(|fences| !fences.is_empty())
     {
-        // The keepalive warns if it gets no long lease.
+        // Ignore a timeout. The keepalive task logs a warning if it gets no long lease.
         let _ = tokio::time::timeout(LONG_LEASE_WITHIN, keepalive).await;
     }
     if let Err(reason) = parts.session.warm_pool.close() {
@@ -225,7 +234,8 @@ async fn serve(arguments: &Arguments) -> Result<(), Error> {
     }
 }
 
-/// Parts live as long as the process, so tasks and threads share them by plain references.
+/// Leaks a component, so that tasks and threads can share it through a `&'static` reference.
+/// Components live as long as the process anyway.
 fn leak<T>(part: T) -> &'static T {
     Box::leak(Box::new(part))
 }
@@ -294,7 +304,8 @@ fn open(arguments: &Arguments) -> Result<(&'static Parts, RenewalRequests), Erro
     Ok((leak(parts), asked))
 }
 
-/// Follows routes, policies, Services and the queries for flows. Returns the certificates of all clients, for their renewal.
+/// Spawns the tasks that follow the servers' streams of routes, policies, Services and flow
+/// queries. Returns the certificates of all clients, so that the caller can keep them renewed.
 fn spawn_streams(
     parts: &'static Parts,
     metrics: &'static Metrics,
@@ -340,7 +351,7 @@ fn spawn_streams(
     Ok(certificates)
 }
 
-/// Runs the host's monitor and all reconcilers, and serves the metrics.
+/// Starts the monitor of the host's network changes, all reconcilers, and the metrics server.
 fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &Arguments) {
     std::thread::spawn(|| {
         if let Err(reason) = parts.host.monitor.run() {
@@ -358,7 +369,8 @@ fn spawn_features(parts: &'static Parts, metrics: &'static Metrics, arguments: &
     }
 }
 
-/// Keeps the session, and looks after the node's pods. Returns the task that ends after `stop`.
+/// Spawns the tasks that keep the session alive and look after the node's pods. Returns the
+/// keepalive task, which ends after `stop` fires.
 fn spawn_tasks(
     parts: &'static Parts,
     arguments: &Arguments,

@@ -1,4 +1,5 @@
-//! Who may change the node: one agent, or the clean-up after the last agent. The kernel releases the lock however its holder ends.
+//! The lock on the state folder, which ensures that only one agent or one clean-up changes the node
+//! at a time. The kernel releases the lock when its holder exits or is killed.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -6,10 +7,11 @@ use std::path::Path;
 use crate::journal::{FileError, at};
 
 const LOCK: &str = "lock";
-/// Exists from the start of a clean-up until an agent starts again.
+/// The name of a marker file that exists from the start of a clean-up until an agent starts again.
 const CLEANING_UP: &str = "cleaning-up";
 
-/// It cancels a clean-up, and waits for that one's current step. None = another agent runs.
+/// Locks the state folder for a starting agent. If a clean-up is in progress, waits for its current
+/// step and then cancels it. Returns `None` if another agent is running.
 pub fn lock_for_agent(folder: &Path) -> Result<Option<File>, FileError> {
     if !is_cleaning_up(folder) {
         return try_lock(folder);
@@ -20,7 +22,8 @@ pub fn lock_for_agent(folder: &Path) -> Result<Option<File>, FileError> {
     Ok(Some(file))
 }
 
-/// None = an agent runs.
+/// Locks the state folder, and marks a clean-up as in progress. Returns `None` if an agent is
+/// running.
 pub fn begin_clean_up(folder: &Path) -> Result<Option<File>, FileError> {
     let (lock, marker) = (try_lock(folder)?, folder.join(CLEANING_UP));
     if lock.is_some() {
@@ -29,9 +32,11 @@ pub fn begin_clean_up(folder: &Path) -> Result<Option<File>, FileError> {
     Ok(lock)
 }
 
-/// None = an agent has started since the clean-up began.
+/// Locks the state folder for the next step of a clean-up. Returns `None` if an agent has started
+/// since the clean-up began.
 pub fn resume_clean_up(folder: &Path) -> Result<Option<File>, FileError> {
-    // First without the lock, which would make a restarting agent fail.
+    // Check the marker before taking the lock, because holding the lock even briefly could make a
+    // restarting agent fail.
     if !is_cleaning_up(folder) {
         return Ok(None);
     }

@@ -1,5 +1,6 @@
-//! On a node that has Terway's files: tells the leader what Terway has here, keeps the session closed until the node is imported, and then
-//! adopts the pods' veths.
+//! Takes a node over from Terway, Alibaba Cloud's CNI plugin. The agent reports Terway's pods to
+//! the leader, and opens no session until the node has been imported. It then adopts the pods'
+//! veths.
 
 mod sandboxes;
 
@@ -23,24 +24,29 @@ use crate::pods::record::{Allocation, Key};
 use crate::session::state::State;
 use sandboxes::{Found, Pod};
 
-/// It outlives a reboot, after which this agent may start before Terway's daemon.
+/// Terway's state folder, which shows that Terway is installed. It survives a reboot, after which
+/// this agent may start before Terway's daemon.
 const STATE: &str = "var/lib/cni/terway";
 const SOCKET: &str = "run/eni/eni.socket";
+/// The pause between checks of Terway's state.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The timeout for each call to the servers during the takeover.
 const PATIENCE_MS: u64 = 5_000;
 const PATIENCE: Duration = Duration::from_millis(PATIENCE_MS);
 
-/// It is logged, and the next round tries again.
+/// The result of a takeover step. An error is logged, and the next round tries again.
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
 pub struct Takeover {
-    /// None = Terway may stay, because Berth serves only secondary networks.
+    /// The folder below which Terway's files are looked for. `None` if Berth serves only secondary
+    /// networks, so that Terway can stay.
     root: Option<PathBuf>,
     parts: &'static Parts,
     was_running: bool,
-    /// Their links cannot be adopted.
+    /// The pods whose interfaces cannot be adopted, and which must be restarted instead.
     need_restart: BTreeSet<Owner>,
-    /// Their adoption has failed, perhaps after their link was recorded.
+    /// The pods whose adoption failed and must be retried, even if their interface was already
+    /// recorded.
     unfinished: BTreeSet<Owner>,
     last_warning: String,
 }
@@ -57,7 +63,9 @@ impl Takeover {
         }
     }
 
-    /// Returns when the agent may open a session. Without one the node gets no ENI and no conflist. Berth's own pods need it in any case.
+    /// Waits until the node has been imported from Terway, so that the agent may open a session.
+    /// Until then, the node gets no ENI and no CNI configuration. Returns at once if Berth has
+    /// already created pod interfaces here, because those pods need the session.
     pub async fn wait_for_import(&mut self) {
         while self.is_installed() && !self.parts.pods.has_made_links() {
             let obstacle = match self.report().await {
@@ -77,7 +85,8 @@ impl Takeover {
         self.parts.session.state.send_modify(State::hurry);
     }
 
-    /// Works until nothing is left of Terway, and again if its daemon comes back.
+    /// Runs forever, and adopts Terway's pods until none is left. Starts again if Terway's daemon
+    /// comes back.
     pub async fn run(mut self) {
         let mut is_done = false;
         loop {
@@ -92,7 +101,8 @@ impl Takeover {
         }
     }
 
-    /// Whether nothing is left to do.
+    /// Reports Terway's pods, and adopts them once its daemon has stopped. Returns true if no pod
+    /// is left to adopt.
     async fn round(&mut self) -> Outcome<bool> {
         let (found, obstacle) = self.report().await?;
         if !obstacle.is_empty() {
@@ -116,9 +126,11 @@ impl Takeover {
         outcome
     }
 
-    /// What is still Terway's, and the leader's reason against a session.
+    /// Reports Terway's remaining pods to the leader. Returns them, together with the leader's
+    /// reason for not allowing a session yet, which is empty if there is none.
     async fn report(&mut self) -> Outcome<(Found, String)> {
-        // The plugin may still finish an ADD that the daemon has answered, so the daemon must be gone for two looks.
+        // Count Terway's daemon as stopped only after two checks in a row, because its plugin may
+        // still be finishing an ADD that the daemon answered.
         let is_running = self.is_running().await;
         let is_running = std::mem::replace(&mut self.was_running, is_running) || is_running;
         let root = self.root.clone().unwrap_or_default();
@@ -139,7 +151,7 @@ impl Takeover {
             .report_terway(report)
             .await
         {
-            // Servers of an older release import nothing.
+            // Older servers cannot import a node, so there is nothing to wait for.
             Err(berth_client::Error::Protocol {
                 code: Code::Unimplemented,
                 ..
@@ -148,7 +160,8 @@ impl Takeover {
         }
     }
 
-    /// By address, because Terway's file stays when a pod of Berth's has the address by now.
+    /// Removes the pods that Berth already manages from `found`. They are matched by address,
+    /// because Terway's cache file can remain after its address has gone to one of Berth's pods.
     fn leave_out_own(&self, found: &mut Found) {
         let attachments = self.parts.pods.attachments();
         let requests = attachments.links().map(|link| &link.request);
@@ -166,7 +179,8 @@ impl Takeover {
         else {
             return Ok(());
         };
-        // To the servers this repeats an ADD, so they describe the ENI. Its time is 0, and loses against any DEL.
+        // Send what the servers treat as a repeated ADD, so that they return the pod's ENI details.
+        // Its start time is 0, so any DEL takes precedence over it.
         let repeat = AllocateRequest {
             attachment: Some((&key).into()),
             pod: Some(pod.identity.clone()),
@@ -219,7 +233,8 @@ impl Takeover {
         Ok(())
     }
 
-    /// Its key in the ledger.
+    /// Returns the attachment's full key, or `None` if the servers have not imported the
+    /// attachment.
     fn imported(&self, owner: &Owner) -> Option<Key> {
         let attachments = self.parts.pods.attachments();
         let mut keys = attachments.iter().map(|(key, _)| key);

@@ -1,5 +1,6 @@
-//! The one client for the servers' streams of routes, policies and Services. It reconnects, hands complete batches to the resource's
-//! [`Handler`], and records how old the resource is.
+//! The shared client code for the servers' streams of routes, policies and Services. It reconnects,
+//! passes complete batches of updates to each stream's [`Handler`], and tracks how old the node's
+//! data is.
 
 mod status;
 mod updates;
@@ -24,12 +25,14 @@ use crate::session::state::Right;
 use status::Status;
 use updates::Updates;
 
+/// The timeout for opening a stream. It also limits the wait for the first session.
 pub const OPENED_WITHIN: Duration = Duration::from_secs(5);
-/// Between two tries to open a stream.
+/// The first pause before reopening a stream. It doubles after each failure.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause before reopening a stream.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 
-/// What differs between the resources.
+/// The behaviour that is specific to one stream from the servers: routes, policies or Services.
 pub trait Handler {
     type Update: Message + Default + 'static;
     const RESOURCE: Resource;
@@ -40,33 +43,38 @@ pub trait Handler {
         node: String,
     ) -> Result<Streaming<Self::Update>, berth_client::Error>;
 
-    /// Whether the update completes a batch.
+    /// Returns true if this update is the last one of a batch.
     fn is_synced(update: &Self::Update) -> bool;
 
-    /// The resource's age when the server sent this synced update. None counts as 0.
+    /// Returns how old the server's data was when it sent this update. `None` is treated as 0.
     fn age_ms(_: &Self::Update) -> Option<u64> {
         None
     }
 
-    /// The ledger's revision in this synced update; 0 = the resource does not come from the ledger.
+    /// Returns the ledger revision of this update, or 0 if the stream's data does not come from the
+    /// ledger.
     fn revision(_: &Self::Update) -> u64 {
         0
     }
 
-    /// The node has switched to another history, so the next stream cannot resume the last.
+    /// Called when the node has switched to a different ledger, as after a restore. The next stream
+    /// cannot resume from the previous position.
     fn switched(&self) {}
 
-    /// Brings a batch into the kernel.
+    /// Applies a batch of updates to the kernel.
     async fn apply(&self, updates: Batch<Self::Update>) -> Result<(), JoinError>;
 
-    /// A batch is in the kernel: when the server sent it, and when its source last confirmed it. None = the server has no source.
+    /// Called after a batch has been applied. It receives the times at which the server sent the
+    /// batch and at which the data was last confirmed at its source. The latter is `None` if the
+    /// server has no source.
     fn confirmed(&self, _sent_at_ms: u64, _confirmed_at_ms: Option<u64>) {}
 
-    /// The stream has ended, or could not be opened.
+    /// Called when the stream has ended or could not be opened.
     fn interrupted(&self) {}
 }
 
-/// Never returns. `client` has a connection of its own, so that a snapshot never delays an ADD.
+/// Follows one stream from the servers forever, and reconnects when it breaks. `client` has its own
+/// connection, so that a large snapshot never delays an ADD.
 pub async fn run<H: Handler>(
     handler: H,
     client: Client,
@@ -105,14 +113,15 @@ pub async fn run<H: Handler>(
     }
 }
 
-/// A new node is registered only by its first session.
+/// Waits a few seconds for the node's session. A new node cannot open a stream before then, because
+/// its first session is what registers it.
 pub async fn wait_for_session(session: &Session) {
     let mut state = session.state.subscribe();
     let opened = state.wait_for(|state| state.right(boot_time_ms()) != Right::None);
     drop(timeout(OPENED_WITHIN, opened).await);
 }
 
-/// Returns why the stream has ended.
+/// Opens the stream, and applies its batches until it ends. Returns the reason why it ended.
 async fn follow<H: Handler>(
     handler: &H,
     client: &Client,
@@ -123,7 +132,8 @@ async fn follow<H: Handler>(
     let opened = handler.open(client, session.identity.node.clone()).await;
     let stream = opened.map_err(|error| {
         if error.code() == RefusalCode::Recovering {
-            // The renewal leads to the report that the servers wait for.
+            // The servers are recovering and waiting for this node's report of its pods. Renew now,
+            // which triggers that report.
             session.renew_soon();
         }
         error.to_string()

@@ -1,8 +1,9 @@
-//! What an authority's file says beside whom to trust: which certificates are revoked. And the other side's certificate, which
-//! is compared with that for as long as its connection lasts.
+//! Parses the CA file, including its certificate revocation lists (CRLs), and checks a peer's
+//! certificate against it for as long as the connection lasts.
 //!
-//! rustls does not read the CRLs, because it refuses those of version 1, which `openssl ca -gencrl` writes by default. Their
-//! signatures are not checked: whoever can write this file decides whom to trust anyway.
+//! The CRLs are not passed to rustls, because it rejects version 1 CRLs, which `openssl ca -gencrl`
+//! writes by default. Their signatures are not checked, because anyone who can write the CA file
+//! already controls what is trusted.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +15,30 @@ use x509_parser::prelude::{
 
 use crate::certificates::now;
 
-/// The content of an authority's file.
+/// The parsed CA file: the trusted root certificates, and the certificates that its CRLs revoke.
 #[derive(Debug, Default)]
 pub struct Authorities {
-    /// Each with its key identifier.
+    /// The trusted CA certificates, each with its subject key identifier.
     roots: Vec<(CertificateDer<'static>, String)>,
-    /// By serial number, the names of the issuers that have revoked it.
+    /// Maps each revoked serial number to the names of the issuers that revoked it.
     revoked: BTreeMap<String, Vec<Vec<u8>>>,
 }
 
-/// The certificate that the other side of a connection has shown.
+/// The certificate that the other side of a TLS connection presented.
 #[derive(Clone, Debug)]
 pub struct PeerCertificate {
-    /// Its own first; never empty.
+    /// The certificate chain, starting with the peer's own certificate. Never empty.
     chain: Vec<CertificateDer<'static>>,
-    /// For the log: "admin/eve".
+    /// The peer's role and name for log messages, such as "admin/eve".
     pub name: String,
-    /// In upper-case hexadecimal, without leading zeros.
+    /// The serial number in upper-case hexadecimal, without leading zeros.
     pub serial: String,
-    /// Seconds since 1970.
+    /// The start of the certificate's validity, in seconds since the Unix epoch.
     pub not_before_s: i64,
-    /// Seconds since 1970.
+    /// The end of the certificate's validity, in seconds since the Unix epoch.
     pub not_after_s: i64,
-    /// The key identifier of the authority that signed it; empty if it names none of ours.
+    /// The key identifier of the CA that signed the certificate. Empty if that is not one of our
+    /// trusted CAs.
     pub authority: String,
 }
 
@@ -70,22 +72,22 @@ impl Authorities {
         Ok(read)
     }
 
-    /// How many certificates the CRLs name.
+    /// Returns the number of serial numbers that the CRLs revoke.
     pub(crate) fn revoked_count(&self) -> usize {
         self.revoked.len()
     }
 
-    /// Whether a CRL of any issuer names this serial number.
+    /// Returns true if any issuer's CRL lists this serial number.
     pub fn lists_serial(&self, serial: &str) -> bool {
         self.revoked.contains_key(serial)
     }
 
-    /// Whether one of the authorities has this key identifier.
+    /// Returns true if one of the trusted CAs has this key identifier.
     pub fn has_key(&self, key_id: &str) -> bool {
         self.roots.iter().any(|(_, id)| id == key_id)
     }
 
-    /// Whether a CRL names one of these certificates.
+    /// Returns true if a CRL revokes any certificate in the chain.
     pub fn revokes<'a>(&self, chain: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> bool {
         let is_listed = |one: X509Certificate<'_>| {
             let issuers = self.revoked.get(&hexadecimal(one.raw_serial()));
@@ -94,8 +96,9 @@ impl Authorities {
         !self.revoked.is_empty() && chain.into_iter().filter_map(parse).any(is_listed)
     }
 
-    /// Why a certificate that was accepted with the file `before` is accepted no more. Signatures are checked only when an
-    /// authority has left the file, because this runs for every open connection.
+    /// Returns the reason why a certificate that was valid under the CA file `before` is not valid
+    /// under this one, or `None` if it still is. This runs for every open connection, so signatures
+    /// are checked only if a CA was removed.
     pub(crate) fn rejects(&self, peer: &PeerCertificate, before: &Self) -> Option<&'static str> {
         if self.revokes(&peer.chain) {
             return Some("its certificate is revoked by the CA's CRL");
@@ -107,7 +110,8 @@ impl Authorities {
         let has_signed = |root: X509Certificate<'_>| {
             let mut kept = self.roots.iter().filter_map(|(der, _)| parse(der));
             let mut chain = peer.chain.iter().filter_map(parse);
-            // An authority's certificate may be renewed with the same key.
+            // A removed CA is still trusted if another certificate in the file has the same key, as
+            // after a renewal.
             !kept.any(|kept| kept.public_key() == root.public_key())
                 && chain.any(|one| one.verify_signature(Some(root.public_key())).is_ok())
         };
@@ -116,7 +120,8 @@ impl Authorities {
             .then_some("the CA that signed its certificate is no longer trusted")
     }
 
-    /// Reads a chain, and verifies nothing. None if it begins with no certificate.
+    /// Parses a peer's certificate chain without verifying it. Returns `None` if the chain does not
+    /// start with a valid certificate.
     pub fn peer(&self, chain: Vec<CertificateDer<'static>>) -> Option<PeerCertificate> {
         let own = parse(chain.first()?)?;
         let mut extensions = own.extensions().iter();
@@ -138,12 +143,13 @@ impl Authorities {
 }
 
 impl PeerCertificate {
-    /// Its own certificate first, then those of who signed it.
+    /// Returns the certificate chain: the peer's own certificate first, followed by its issuers.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
         &self.chain
     }
 
-    /// Reads the clock and nothing else, so every call can afford it.
+    /// Returns true if the certificate has expired. This only reads the clock, so it is cheap
+    /// enough for every call.
     pub fn is_expired(&self) -> bool {
         now() > self.not_after_s
     }
@@ -153,12 +159,14 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     X509Certificate::from_der(der).ok().map(|(_, read)| read)
 }
 
-/// The last two parts of the URI name, or else the subject.
+/// Returns a certificate's display name: the last two segments of its URI name, or else its
+/// subject.
 fn name(certificate: &X509Certificate<'_>) -> String {
     uri(certificate).map_or_else(|| certificate.subject().to_string(), last_two_parts)
 }
 
-/// Of the first certificate in a PEM file, as servers read it: from the URI name, or else the common name.
+/// Returns the role and name in the first certificate of a PEM file, as the servers read them: from
+/// the URI name, or else from the common name.
 pub(crate) fn role_and_name(pem: &[u8]) -> Option<String> {
     let der = CertificateDer::pem_slice_iter(pem).next()?.ok()?;
     let certificate = parse(&der)?;

@@ -1,4 +1,5 @@
-//! One call: its tries, until one of them has the answer or time is up. `plan` decides, this performs.
+//! Runs one call to the servers, retrying until it gets a result or the deadline passes. The module
+//! `plan` decides which server to try and when, and this module does the I/O.
 
 mod plan;
 mod verdict;
@@ -24,14 +25,14 @@ use crate::route::{Connection, Failure, Route};
 use plan::Plan;
 use verdict::{Verdict, judge};
 
-/// What a call may do.
+/// Describes how a gRPC method may be retried.
 #[derive(Clone, Copy)]
 pub(crate) struct Method {
-    /// Twice has the effect of once.
+    /// True if the method is idempotent, so that it is safe to send again.
     pub(crate) repeatable: bool,
-    /// What comes back goes on; the deadline is for its beginning.
+    /// True if the response is a stream. The deadline then applies only to opening the stream.
     pub(crate) stream: bool,
-    /// With less time left it is not sent again.
+    /// The minimum time that must remain before the deadline to send the request again.
     pub(crate) least: Duration,
 }
 
@@ -44,9 +45,9 @@ struct Call<'a, Q, S, F, M> {
     routes: Vec<Arc<Route>>,
     plan: Plan,
     running: FuturesUnordered<Pin<Box<dyn Future<Output = Event<S>> + Send>>>,
-    /// The last failure of each route.
+    /// The last failure of each endpoint, by its index in `routes`.
     failures: BTreeMap<usize, String>,
-    /// Where one side does not take the other's certificate.
+    /// The indexes of the endpoints where one side rejected the other's TLS certificate.
     distrusted: BTreeSet<usize>,
     not_now: Option<Box<Refusal>>,
     sent: bool,
@@ -58,7 +59,8 @@ enum Event<S> {
     Answered(usize, Connection, Result<Response<S>, Status>),
 }
 
-/// Why a stream ended, in the server's own words if it has said some.
+/// Converts the status that ended a stream into an error, using the server's refusal if the status
+/// has one.
 pub(crate) fn of_stream(endpoint: &str, status: &Status) -> Error {
     match crate::details::refusal(status) {
         Some(refusal) => Error::Refused(Box::new(refusal)),
@@ -70,7 +72,8 @@ pub(crate) fn of_stream(endpoint: &str, status: &Status) -> Error {
     }
 }
 
-/// Calls until there is an answer.
+/// Sends the request with `send`, and retries on any endpoint until there is a result or the
+/// deadline passes.
 pub(crate) async fn run<Q, S, F, M>(
     client: &Client,
     method: Method,
@@ -135,7 +138,7 @@ where
         }
     }
 
-    /// Starts what the plan wants to be started now.
+    /// Starts every connection attempt or request that the retry plan has due now.
     fn start(&mut self) {
         while let Some(at) = self.plan.start(Instant::now()) {
             match self.routes[at].ready() {
@@ -294,7 +297,8 @@ where
         None
     }
 
-    /// One side does not take the other's certificate: another server may; if none does, to go on asking would change nothing.
+    /// Records that one side rejected the other's certificate. Another server may still work, so
+    /// this returns an error only once every endpoint has failed in this way.
     fn distrust(&mut self, at: usize, reason: String) -> Option<Error> {
         self.failures.insert(at, reason);
         self.distrusted.insert(at);
@@ -304,7 +308,8 @@ where
         })
     }
 
-    /// The index of a hinted leader among this call's routes.
+    /// Returns the index in `routes` of the leader that a server named, and adds it if it is new.
+    /// Returns `None` if the hint must not be followed.
     fn follow(&mut self, from: usize, leader: &str) -> Option<usize> {
         let route = self.client.hinted(&self.routes[from], leader)?;
         let known = self
@@ -326,7 +331,8 @@ where
         }
     }
 
-    /// What became of each route; those still under way included.
+    /// Describes the outcome at each endpoint that was tried, including attempts that are still in
+    /// progress.
     fn attempts(&self) -> Vec<Attempt> {
         let attempt = |(at, route): (usize, &Arc<Route>)| {
             let failure = match self.failures.get(&at) {

@@ -1,4 +1,5 @@
-//! Certificates from files that are renewed while a program runs: read anew when they change, and never given up for worse ones.
+//! Loads TLS certificates from files, and reloads them when the files change. A working set is
+//! never replaced by a broken or expired one.
 
 mod pair;
 
@@ -25,21 +26,26 @@ use crate::verifier::Verifier;
 use crate::{Authorities, Error, PeerCertificate, TlsFiles};
 use pair::Unusable;
 
-/// Connections come by the thousand; the files change once in weeks.
+/// The minimum interval between checks of the certificate files when they are used. There can be
+/// thousands of connections, but the files change only every few weeks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// While nobody connects.
+/// How often the certificate files are checked in the background, even if no connection is made.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
-/// Timers do not follow a wall clock that is set, so an open connection looks at it this often.
+/// How often an open connection rechecks its peer's certificate against the wall clock. A single
+/// timer is not enough, because timers do not follow changes to that clock.
 const CLOCK_EVERY: Duration = Duration::from_secs(60);
-/// Between two words on a certificate that nobody renews.
+/// The interval between log warnings about a certificate that is not being renewed.
 const REMIND_EVERY: Duration = Duration::from_secs(3_600);
-/// Who renews does it in the last third of a certificate's life; this much later somebody has to be told.
+/// Warnings start when less than one in this many parts of a certificate's lifetime remains.
+/// Automatic renewal happens within the last third, so by then it has failed.
 const REMINDED_SHARE: i64 = 10;
 
-/// How the options of a client's files are called.
+/// The names of a client's options for the CA, certificate and key files, as shown in error
+/// messages.
 pub(crate) const OPTIONS: [&str; 3] = ["tls.ca", "tls.cert", "tls.key"];
 
-/// One side's certificates, as the files have them now. Clones share what was read.
+/// The TLS certificates of a client or server, kept up to date with their files. Clones share the
+/// loaded state.
 #[derive(Clone)]
 pub struct Certificates {
     shared: Arc<Shared>,
@@ -49,7 +55,7 @@ struct Shared {
     files: TlsFiles,
     options: [&'static str; 3],
     state: Mutex<CertificatesState>,
-    /// For open connections.
+    /// Notifies open connections when the CA file has been reloaded.
     authorities: watch::Sender<Arc<Authorities>>,
 }
 
@@ -58,35 +64,37 @@ struct CertificatesState {
     seen: Seen,
     looked_at: Instant,
     reminded_at: Option<Instant>,
-    /// Why newer files are not taken.
+    /// The reason why the changed files could not be loaded, if any.
     complaint: Option<String>,
 }
 
-/// Inode, length and time of change of each file; a file that is away is none.
+/// The inode, size and modification time of each file, used to detect changes. `None` for a missing
+/// file.
 type Seen = Vec<Option<(u64, u64, i64, i64)>>;
 
-/// What the files had in them, tried out.
+/// The validated contents of the CA, certificate and key files.
 pub struct Pem {
-    /// Who signs the other side's certificates.
+    /// The PEM text of the CAs that sign the other side's certificates.
     pub authority: Vec<u8>,
-    /// What that file says.
+    /// The parsed CA file, with its trusted roots and revocation lists.
     pub authorities: Arc<Authorities>,
-    /// Our certificate and its key.
+    /// The PEM text of our own certificate and of its private key, if we have them.
     pub identity: Option<(Vec<u8>, Vec<u8>)>,
-    /// Rises with each renewal.
+    /// A counter that increases each time changed files are loaded.
     pub number: u64,
     server_name: Option<String>,
-    /// Of our certificate: its file, and from when to when it is good, in UNIX seconds.
+    /// The path of our certificate, and the start and end of its validity in Unix seconds.
     valid: Option<(String, i64, i64)>,
-    /// The connector is kept, because building one parses and checks the key.
+    /// The cached TLS connector. Building one is expensive, because it parses and checks the key.
     connector: OnceLock<TlsConnector>,
 }
 
 // === impl Certificates ===
 
 impl Certificates {
-    /// Reads the files and tries them out. An error names the option, of those for authority, certificate and key, and the file.
-    /// If the key does not match the certificate, it blocks for up to three seconds: a renewal may be replacing them.
+    /// Reads and validates the TLS files. `options` has the names of the CA, certificate and key
+    /// options, which errors mention along with the file. If the key does not match the
+    /// certificate, this retries for up to three seconds, because a renewal may be replacing them.
     pub fn read(files: TlsFiles, options: [&'static str; 3]) -> Result<Self, Error> {
         Self::read_pausing(files, options, std::thread::sleep)
     }
@@ -117,7 +125,8 @@ impl Certificates {
         })
     }
 
-    /// What to use now: of the files as they were a second ago at most.
+    /// Returns the current certificates. The files are checked for changes first, unless that was
+    /// done within the last second.
     pub fn current(&self) -> Arc<Pem> {
         let mut state = self.state();
         if state.looked_at.elapsed() >= LOOK_EVERY {
@@ -126,8 +135,9 @@ impl Certificates {
         Arc::clone(&state.pem)
     }
 
-    /// Returns, with the reason, when a certificate that was accepted with these authorities has expired, is in a CRL, or has
-    /// lost its authority.
+    /// Waits until a peer's certificate stops being valid, and returns the reason: it has expired,
+    /// was revoked by a CRL, or its CA was removed. `before` is the CA file under which it was
+    /// accepted.
     pub async fn until_invalid(
         &self,
         peer: &PeerCertificate,
@@ -143,19 +153,21 @@ impl Certificates {
             }
             before = current;
             let left = Duration::from_secs(peer.not_after_s.abs_diff(now()) + 1);
-            // The sender lives as long as `self`.
+            // Wake up on a timeout or a changed CA file. The wait cannot fail, because the sender
+            // lives as long as `self`.
             drop(tokio::time::timeout(left.min(CLOCK_EVERY), authorities.changed()).await);
         }
         "its certificate has expired"
     }
 
-    /// Our certificate's file, if we have one.
+    /// Returns the path of our own certificate, if we have one.
     pub fn own_file(&self) -> Option<&Path> {
         let identity = self.shared.files.identity.as_ref();
         identity.map(|(certificate, _)| certificate.as_path())
     }
 
-    /// Reads the files anew if they have changed. A set that does not fit together, as one that is half written, changes nothing.
+    /// Reloads the files if they have changed. If the new files are invalid or inconsistent, as
+    /// when they are half written, the previous certificates stay in use.
     fn look(&self, state: &mut CertificatesState) {
         let Shared { files, options, .. } = &*self.shared;
         state.looked_at = Instant::now();
@@ -192,7 +204,7 @@ impl Certificates {
         state.seen = seen;
     }
 
-    /// Says in the log that the certificate has expired or soon will.
+    /// Logs a warning, at most once an hour, if our certificate has expired or will expire soon.
     fn remind(&self, state: &mut CertificatesState) {
         let said = state
             .reminded_at
@@ -217,13 +229,14 @@ impl Certificates {
     }
 
     fn state(&self) -> MutexGuard<'_, CertificatesState> {
-        // Nothing that runs under the lock can leave it half changed.
+        // Ignore poisoning, because no code under this lock can leave the state half changed.
         let state = self.shared.state.lock();
         state.unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Keeps them as new as their files, also while nobody connects, and at once when `asked` says so (SIGHUP). For ever; for long-running programs.
+/// Keeps the certificates up to date with their files, forever. Checks them periodically, and
+/// immediately whenever `asked` yields, as on SIGHUP. Meant for long-running programs.
 pub async fn renew(all: Vec<Certificates>, asked: impl Stream<Item = ()>) {
     let mut asked = std::pin::pin!(asked.fuse());
     loop {
@@ -273,13 +286,15 @@ impl Pem {
         Ok(pem)
     }
 
-    /// For whoever connects with them through tonic. It knows no CRL; [`Pem::secure`] does.
+    /// Returns a TLS configuration for a tonic client. It ignores CRLs; use [`Pem::secure`] to
+    /// apply them.
     pub fn client_tls(&self) -> ClientTlsConfig {
         self.own_tls()
             .ca_certificate(Certificate::from_pem(&self.authority))
     }
 
-    /// Gives TLS to one of tonic's endpoints, whose certificate must name this host.
+    /// Configures TLS on a tonic endpoint. The server's certificate must be valid for `host`, and
+    /// must not be revoked.
     pub fn secure(&self, endpoint: Endpoint, host: &str) -> Result<Endpoint, Failure> {
         Ok(
             endpoint
@@ -309,7 +324,8 @@ impl Pem {
         }
     }
 
-    /// What secures a connection to `host`, and the name that its certificate must carry.
+    /// Returns the TLS connector for a connection to `host`, and the name that the server's
+    /// certificate must have.
     pub(crate) fn connector(
         &self,
         host: &str,
@@ -328,20 +344,22 @@ impl Pem {
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        // A resumed session would skip the check of the server's certificate.
+        // Disable TLS session resumption, because a resumed session would skip the check of the
+        // server's certificate.
         config.resumption = Resumption::disabled();
         let connector = self.connector.get_or_init(|| Arc::new(config).into());
         Ok((connector.clone(), name.try_into()?))
     }
 
-    /// For how long our certificate is good still; none = we have none.
+    /// Returns the time until our certificate expires, or `None` if we have no certificate.
     pub fn time_left(&self) -> Option<Duration> {
         let (_, _, until) = self.valid.as_ref()?;
         let left = u64::try_from(until - now()).unwrap_or(0); // it has expired
         Some(Duration::from_secs(left))
     }
 
-    /// The CA of our certificate's chain that expires first, with its end in UNIX seconds. None = we have no certificate.
+    /// Returns the subject and the expiry time (in Unix seconds) of the CA in our chain that
+    /// expires first. Returns `None` if we have no certificate.
     pub fn authority_end(&self) -> Option<(String, u64)> {
         let own = certificates(&self.identity.as_ref()?.0).ok()?;
         let trusted = certificates(&self.authority).ok()?;
@@ -352,7 +370,8 @@ impl Pem {
             Vec::from_iter(parsed.map(|(_, certificate)| certificate))
         });
         let end = |certificate: &&X509Certificate<'_>| certificate.validity().not_after.timestamp();
-        // While a CA is replaced, the file has the old and the new one, perhaps under one name.
+        // Among the roots with the issuer's name, use the one that expires last. During a CA
+        // rotation, the file has both the old and the new one.
         let issuer = own.last()?.issuer();
         let roots = trusted.iter().filter(|root| root.subject() == issuer);
         let first = own
@@ -366,7 +385,8 @@ impl Pem {
         ))
     }
 
-    /// An error says why nobody will take our certificate today, whoever is asked.
+    /// Fails if our own certificate has expired or is not valid yet, in which case no server would
+    /// accept it.
     pub fn check_time(&self) -> Result<(), String> {
         match &self.valid {
             Some((file, _, until)) if now() > *until => Err(format!(
@@ -382,7 +402,7 @@ impl Pem {
         }
     }
 
-    /// Whether the library takes what was read so far.
+    /// Checks that the TLS library accepts the files that have been read so far.
     fn try_out(&self, option: &'static str, path: &Path) -> Result<(), Error> {
         match Endpoint::from_static("https://127.0.0.1").tls_config(self.client_tls()) {
             Ok(_) => Ok(()),
@@ -393,7 +413,8 @@ impl Pem {
         }
     }
 
-    /// One that has expired is no successor of one that has not.
+    /// Returns the new certificates, unless ours is outside its validity period while the old one
+    /// is still valid.
     fn unless_worse(self, old: &Self) -> Result<Self, String> {
         match self.check_time() {
             Err(reason) if old.check_time().is_ok() => Err(reason),
@@ -417,7 +438,8 @@ fn read(option: &'static str, path: &Path, what: &str) -> Result<Vec<u8>, Error>
     })
 }
 
-/// Of the first certificate, which is our own; those behind it are of who signed it.
+/// Returns the validity period of the first certificate in a PEM file, which is our own. Any others
+/// belong to its issuers.
 fn validity(pem: &[u8]) -> Option<(i64, i64)> {
     let der = CertificateDer::pem_slice_iter(pem).next()?.ok()?;
     let (_, certificate) = X509Certificate::from_der(&der).ok()?;

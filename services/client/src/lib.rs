@@ -1,12 +1,13 @@
-//! The typed client: endpoints, leader hints, deadlines, retries.
+//! The Rust client for Berth's gRPC API. It handles endpoints, leader hints, deadlines and retries.
 //!
-//! Knows nothing of addresses, CNI or Kubernetes, and of a refusal only whether trying again can help. It is linked into
-//! the CNI shim, which starts for every pod: nothing here opens a thread, reads a file that was not named, or connects
-//! before the first call. Read `OVERVIEW.md` for how a call finds its answer.
+//! The client knows nothing of addresses, CNI or Kubernetes. It inspects a refusal only to decide
+//! whether a retry can help. It is linked into the CNI plugin, which starts for every pod, so it
+//! starts no thread, reads only the files that it is given, and connects only on the first call.
+//! `OVERVIEW.md` explains how a call is retried.
 
-// Other people's shims may use this crate.
+// Require documentation, because third-party CNI plugins may use this crate.
 #![warn(missing_docs)]
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// The standard print macros panic if the output pipe is closed. See berth_conventions::output.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod options;

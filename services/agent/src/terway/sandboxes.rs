@@ -1,4 +1,5 @@
-//! Finds the running pods that Terway has set up: the runtime's cache of CNI results names them, and the kernel says which still exist.
+//! Finds the running pods that Terway has set up. The runtime's cache of CNI results lists them,
+//! and the kernel shows which still exist.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,10 +14,12 @@ use crate::pods::namespaces;
 use crate::pods::record::Key;
 use crate::pods::sandbox::Sandbox;
 
-/// libcni names a file NETWORK-CONTAINER-INTERFACE, and Terway its network "terway" or "terway-chainer".
+/// The folder in which libcni caches CNI results. Files are named NETWORK-CONTAINER-INTERFACE, and
+/// Terway's network is called "terway" or "terway-chainer".
 const RESULTS: &str = "var/lib/cni/results";
 const CAPABILITIES: &str = "run/eni/node_capabilities";
-/// With one of these, Cilium's programs carry the pods' packets.
+/// The lines in Terway's capabilities file that mean that Cilium's eBPF programs forward the pods'
+/// packets.
 const WITH_EBPF: [&str; 3] = [
     "datapath=datapathv2",
     "datapath=ipvlan",
@@ -25,24 +28,25 @@ const WITH_EBPF: [&str; 3] = [
 
 #[derive(Clone, Debug)]
 pub struct Pod {
-    /// Without a cluster.
+    /// The attachment's key. Its cluster name is empty, because the cache does not have it.
     pub key: Key,
     pub identity: PodIdentity,
-    /// IPv4 first; at least one.
+    /// The pod's addresses, IPv4 first. Never empty.
     pub addresses: Vec<IpAddr>,
     pub sandbox: Sandbox,
-    /// None = Berth cannot adopt its link.
+    /// The name and MAC of the pod's veth on the host. `None` if Berth cannot adopt the pod's
+    /// interface.
     pub veth: Option<(String, Mac)>,
 }
 
 #[derive(Debug, Default)]
 pub struct Found {
     pub pods: Vec<Pod>,
-    /// In containers, and in no result of Terway's.
+    /// The addresses in the node's containers that belong to none of Terway's cached results.
     pub others: BTreeSet<IpAddr>,
 }
 
-/// Reads files synchronously, so call it outside the async threads.
+/// Finds Terway's running pods. Reads files synchronously, so call it on a blocking thread.
 pub fn find(root: &Path) -> io::Result<Found> {
     let mut places = places()?;
     let veths = match has_ebpf(&root.join(CAPABILITIES))? {
@@ -56,7 +60,8 @@ pub fn find(root: &Path) -> io::Result<Found> {
     let mut files = Vec::from_iter(
         files.filter(|file| file.file_name().to_string_lossy().starts_with("terway")),
     );
-    // A sandbox that ended without a DEL leaves its file, so an address is that of the newest.
+    // Process the newest files first, so that an address goes to its latest pod. A sandbox that
+    // ended without a DEL leaves its file behind.
     files.sort_by_cached_key(|file| file.metadata().and_then(|found| found.modified()).ok());
     let mut pods = Vec::new();
     for file in files.iter().rev() {
@@ -72,7 +77,9 @@ pub fn find(root: &Path) -> io::Result<Found> {
     Ok(Found { pods, others })
 }
 
-/// Only a missing file means no. Adopting a veth that has Cilium's programs would cut its pod off.
+/// Returns true if Terway uses eBPF on this node. A missing file means that it does not, but any
+/// other read error is returned, because adopting a veth that has Cilium's programs would
+/// disconnect its pod.
 fn has_ebpf(capabilities: &Path) -> io::Result<bool> {
     match fs::read_to_string(capabilities) {
         Ok(text) => Ok(text
@@ -87,7 +94,7 @@ fn has_ebpf(capabilities: &Path) -> io::Result<bool> {
     }
 }
 
-/// The addresses in this node's containers.
+/// Maps each address in this node's containers to its network namespace.
 fn places() -> io::Result<BTreeMap<IpAddr, Sandbox>> {
     let (node, mut places) = (Namespace::current()?, BTreeMap::new());
     for sandbox in namespaces::all()?
@@ -108,7 +115,8 @@ fn places() -> io::Result<BTreeMap<IpAddr, Sandbox>> {
 }
 
 impl Pod {
-    /// None = the file is damaged, or its sandbox is gone.
+    /// Parses a cached CNI result into a pod. Returns `None` if the file is damaged, or the pod's
+    /// sandbox is gone.
     fn read(cached: &Value, places: &BTreeMap<IpAddr, Sandbox>) -> Option<Self> {
         let text = |value: &Value| value.as_str().map(str::to_owned);
         let argument = |name: &str| {
@@ -125,7 +133,8 @@ impl Pod {
             .collect();
         addresses.sort();
         let found = places.get(addresses.first()?)?;
-        // Older runtimes do not record the path.
+        // Older runtimes do not record the namespace's path, so fall back to the namespace in which
+        // the address was found.
         let sandbox = match cached["netns"].as_str() {
             Some(path) => Sandbox::at(path)
                 .ok()
@@ -150,7 +159,7 @@ impl Pod {
         })
     }
 
-    /// "shop/web-0"
+    /// Returns the pod's namespace and name, such as "shop/web-0".
     pub fn name(&self) -> String {
         format!("{}/{}", self.identity.namespace, self.identity.name)
     }

@@ -1,4 +1,5 @@
-//! How old each resource is on this node, and what to tell the administrator when it is too old.
+//! Tracks how old the node's routes, policies and Services are, and builds the problem to report
+//! when they are too old.
 
 use berth_conventions::reason::Reason;
 use berth_datapath::Problem;
@@ -6,9 +7,11 @@ use berth_datapath::Problem;
 use crate::clock::boot_time_ms;
 use crate::mutex::Mutex;
 
-/// A healthy chain stays under half of this.
+/// The maximum age at which streamed data still counts as current. In a healthy cluster, the age
+/// stays below half of this.
 pub const CURRENT_FOR_MS: u64 = 25_000;
-/// Longer than an election, a server's restart, or the wait for a dead operator's Lease.
+/// The age at which outdated data is reported as a problem. It is longer than a leader election, a
+/// server's restart, or the expiry of a dead operator's Lease.
 const PROBLEM_AFTER_MS: u64 = 40_000;
 
 #[derive(Clone, Copy, Debug)]
@@ -28,21 +31,21 @@ pub struct Streams {
 #[derive(Default)]
 pub struct Status(Mutex<State>);
 
-/// Times are on the boot-time clock.
+/// The state of one stream from the servers. All times are in ms since boot.
 #[derive(Default)]
 struct State {
-    /// None = this node does not follow the resource.
+    /// The time at which the node began following this stream, or `None` if it does not follow it.
     started_at_ms: Option<u64>,
     confirmed_at_ms: Option<u64>,
     is_open: bool,
-    /// Why the last stream ended. None once the next has delivered a batch.
+    /// The reason why the last stream ended. Cleared when the next stream delivers a batch.
     error: Option<String>,
 }
 
 impl Resource {
     pub const ALL: [Self; 3] = [Self::Routes, Self::Policies, Self::Services];
 
-    /// In metrics.
+    /// Returns the resource's name as used in metric labels.
     pub fn label(self) -> &'static str {
         match self {
             Self::Routes => "routes",
@@ -69,7 +72,8 @@ impl Streams {
         }
     }
 
-    /// Some if the resource is too old. The text has no age in it, so that it is logged and reported once.
+    /// Returns a problem if the node's data for this resource is too old. The message omits the
+    /// age, so that it stays the same and is logged only once.
     pub fn problem(&self, resource: Resource, consequence: &str) -> Option<Problem> {
         let cause = self.of(resource).0.lock().cause(boot_time_ms())?;
         let noun = resource.noun();
@@ -79,17 +83,19 @@ impl Streams {
 }
 
 impl Status {
-    /// Since the source last confirmed the resource, or else since the agent's start. None = the node does not follow it.
+    /// Returns the time since the data was last confirmed at its source, or else since the node
+    /// began following the stream. Returns `None` if the node does not follow it.
     pub fn age_ms(&self) -> Option<u64> {
         self.0.lock().age_ms(boot_time_ms())
     }
 
-    /// The stream is open, has delivered its snapshot, and is confirmed recently.
+    /// Returns true if the stream is open, has delivered its snapshot, and its data was confirmed
+    /// recently.
     pub fn is_current(&self) -> bool {
         self.0.lock().is_current(boot_time_ms())
     }
 
-    /// On the boot-time clock.
+    /// Returns the time (in ms since boot) at which the data was last confirmed at its source.
     pub fn confirmed_at_ms(&self) -> Option<u64> {
         self.0.lock().confirmed_at_ms
     }
@@ -102,14 +108,16 @@ impl Status {
         self.0.lock().is_open = true;
     }
 
-    /// A batch is in the kernel. A new leader that has no facts yet does not make the node's older.
+    /// Records that a batch has been applied. The confirmation time never moves back, so a new
+    /// leader without data from Kubernetes does not make the node's data look older.
     pub(super) fn confirm(&self, at_ms: Option<u64>) {
         let mut state = self.0.lock();
         state.confirmed_at_ms = state.confirmed_at_ms.max(at_ms);
         state.error = None;
     }
 
-    /// Returns the previous reason, unless a stream has worked since.
+    /// Records why the stream ended. Returns the previous reason, or `None` if a stream has
+    /// delivered a batch since then.
     pub(super) fn interrupt(&self, reason: String) -> Option<String> {
         let mut state = self.0.lock();
         state.is_open = false;

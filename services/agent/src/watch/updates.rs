@@ -1,4 +1,5 @@
-//! One open stream, read in batches that end with a `synced` update.
+//! Reads one open stream from the servers in batches. Each batch ends with an update that is marked
+//! `synced`.
 
 use std::time::Duration;
 
@@ -12,17 +13,23 @@ use tonic::{Status, Streaming};
 use super::Handler;
 use crate::clock::boot_time_ms;
 
-/// The servers send something at least every 15 s. The connection's pings find a frozen server sooner.
+/// How long a stream may be silent before it is reopened. The servers send something at least every
+/// 15 s, and the connection's pings detect a frozen server sooner.
 const SILENT_AT_MOST: Duration = Duration::from_secs(35);
-/// Updates that have queued up reach the kernel together.
+/// The maximum number of queued updates that are read at once, and so applied to the kernel
+/// together.
 const UPDATES_AT_ONCE: usize = 256;
-/// Ages come at least every 3 s. After a longer gap, updates may have waited in a buffer, for example while the agent was frozen.
+/// A pause between reads longer than this means that updates may have waited in a buffer, for
+/// example while the agent was frozen. Updates with an age normally arrive at least every 3 s.
 const GAP_MS: u64 = 5_000;
+/// For this long after a long pause, updates are assumed to come from the buffer, and so to have
+/// been sent before the pause.
 const BUFFERS_DRAIN_MS: u64 = 1_000;
 
 pub struct Updates<H: Handler> {
     stream: ReadyChunks<Receiving<H::Update>>,
-    /// Half a snapshot is never applied.
+    /// Updates that were received but do not complete a batch yet. They are held back so that half
+    /// a snapshot is never applied.
     pending: Vec<Received<H::Update>>,
     pub arrivals: Arrivals,
 }
@@ -36,13 +43,13 @@ struct Received<T> {
     revision: u64,
 }
 
-/// Updates up to a `synced` one.
+/// A sequence of updates that ends with one marked `synced`, and so is safe to apply.
 pub struct Batch<T>(Vec<Received<T>>);
 
-/// Turns an update's age into a time on this node's clock. Pure.
+/// Estimates when updates were sent, to convert their age into a time on this node's clock.
 pub struct Arrivals {
     read_at_ms: u64,
-    /// When the updates that were read last count as sent.
+    /// The estimated time (in ms since boot) at which the most recently read updates were sent.
     pub sent_at_ms: u64,
     drained_at_ms: u64,
 }
@@ -56,7 +63,8 @@ impl<T: Message + Default> Batch<T> {
         self.0.last().map_or(0, |last| last.revision)
     }
 
-    /// One at a time, so that a large snapshot is never decoded as a whole.
+    /// Decodes the updates one at a time, so that a large snapshot is never fully decoded in
+    /// memory.
     pub fn decode(self) -> impl Iterator<Item = T> {
         self.0.into_iter().map(|one| one.update.decode())
     }
@@ -82,7 +90,7 @@ impl<H: Handler> Updates<H> {
         }
     }
 
-    /// The next batch, or why the stream has ended.
+    /// Returns the next complete batch, or the reason why the stream ended.
     pub async fn next(&mut self) -> Result<Batch<H::Update>, String> {
         loop {
             let next = timeout(SILENT_AT_MOST, self.stream.next()).await;
@@ -90,7 +98,8 @@ impl<H: Handler> Updates<H> {
             self.arrivals.record(boot_time_ms());
             for received in next.ok_or("the server closed the stream")? {
                 let received = received?;
-                // A server that waits for facts may send empty ones for days.
+                // Do not buffer empty updates. A server that is waiting for data from Kubernetes
+                // may send them for days.
                 self.pending
                     .extend((!received.update.is_empty()).then_some(received));
             }
@@ -120,7 +129,8 @@ impl Arrivals {
         self.read_at_ms = now_ms;
     }
 
-    /// When the source last confirmed the batch that was just read. None = before the boot, or never.
+    /// Returns the time (in ms since boot) at which the data just read was last confirmed at its
+    /// source. Returns `None` if that was before the boot, or never.
     pub fn confirmed_at_ms(&self, age_ms: Option<u64>) -> Option<u64> {
         match age_ms {
             Some(age_ms) => self.sent_at_ms.checked_sub(age_ms),

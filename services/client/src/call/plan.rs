@@ -1,4 +1,5 @@
-//! Whom to try next, and when. Pure: told what happened and what time it is, it does nothing itself.
+//! Decides which endpoint a call tries next, and when. It does no I/O, and is given each event and
+//! the current time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,43 +8,49 @@ use tokio::time::Instant;
 
 use crate::random::jittered;
 
-/// Nobody needs longer to connect inside a data centre; then the next one is dialled beside it.
+/// How long to wait for a connection before also dialling the next endpoint. Connecting within a
+/// data centre never takes longer.
 const CONNECT_HEDGE: Duration = Duration::from_millis(150);
-/// A server that was sent a request and says nothing may be frozen: another one is asked beside it. Longer than any
-/// answer that does not wait for an address; one that does wait is asked about once a second, and hints lead back to it.
+/// How long to wait for a response before also asking another server, in case the first is frozen.
+/// Only a request that waits for an address takes longer. It is then repeated about once a second,
+/// and leader hints point back to the same server.
 const ANSWER_HEDGE: Duration = Duration::from_secs(1);
-/// After all have failed; doubled each time. An election takes about a second.
+/// The first pause after all endpoints have failed. It doubles each time, because the cause may be
+/// an election, which takes about a second.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-/// See [`BACKOFF_FIRST`]. Longer, and a caller would sleep on after the election that it waits for; "who leads?" is cheap.
+/// The longest pause after all endpoints have failed. With a longer one, a caller would keep
+/// sleeping after the election has finished. Asking for the leader again is cheap.
 const BACKOFF_MOST: Duration = Duration::from_millis(250);
-/// Hints followed one after another; more is a loop of servers that each believe in another.
+/// The maximum number of leader hints to follow in a row. More than that means that the servers are
+/// pointing at each other in a loop.
 const HOPS_MAX: u32 = 4;
 
 pub(super) struct Plan {
     routes: Vec<Standing>,
-    /// Still to be tried in this pass.
+    /// The endpoints that have not been tried yet in this pass, in order.
     ahead: VecDeque<usize>,
     passes: u32,
     hops: u32,
     repeatable: bool,
     next_start: Option<Instant>,
-    /// The last time that a request was sent.
+    /// The time at which a request was last sent.
     asked_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Standing {
-    /// Nothing is under way.
+    /// No connection attempt or request is in progress on this endpoint.
     Idle,
     Dialling,
-    /// Sent, not answered.
+    /// A request was sent, and its response has not arrived.
     Asked,
 }
 
 // === impl Plan ===
 
 impl Plan {
-    /// Routes are numbered from 0, the one to try first.
+    /// Creates the plan for a call with `routes` endpoints. They are numbered from 0, and tried in
+    /// that order.
     pub(super) fn new(routes: usize, repeatable: bool, now: Instant) -> Self {
         Self {
             routes: vec![Standing::Idle; routes],
@@ -56,17 +63,17 @@ impl Plan {
         }
     }
 
-    /// One more, not yet to be tried.
+    /// Adds an endpoint, without scheduling an attempt on it.
     pub(super) fn add_route(&mut self) {
         self.routes.push(Standing::Idle);
     }
 
-    /// When `start` has something.
+    /// Returns the time at which `start` should next be called, if any.
     pub(super) fn due(&self) -> Option<Instant> {
         self.next_start
     }
 
-    /// The route to dial now, if it is time.
+    /// Returns the index of the endpoint to connect to now, or `None` if no attempt is due.
     pub(super) fn start(&mut self, now: Instant) -> Option<usize> {
         self.next_start.filter(|due| *due <= now)?;
         if self.ahead.is_empty() {
@@ -79,13 +86,16 @@ impl Plan {
                 return Some(at);
             }
         }
-        // All are under way.
+        // Every remaining endpoint already has an attempt in progress, so check again later.
         self.next_start = Some(now + ANSWER_HEDGE);
         None
     }
 
-    /// It is connected: whether to send now. Not while another has had too little time to answer, or all the time of a
-    /// call that must not be sent twice; and no more at all if there is not `enough` time left for the answer.
+    /// Decides whether to send the request on an endpoint that has just connected. Returns false
+    /// if:
+    /// - there is not `enough` time left for a response,
+    /// - another server got the request less than `ANSWER_HEDGE` ago and has not responded, or
+    /// - another server is still handling a request that must not be sent twice.
     pub(super) fn may_send(&mut self, at: usize, enough: bool, now: Instant) -> bool {
         self.routes[at] = Standing::Idle;
         if !enough {
@@ -107,7 +117,8 @@ impl Plan {
         true
     }
 
-    /// It could not be connected, broke, or knows no leader.
+    /// Records that the endpoint could not be reached, lost its connection, or knows of no leader,
+    /// and schedules the next attempt.
     pub(super) fn failed(&mut self, at: usize, now: Instant) {
         self.routes[at] = Standing::Idle;
         let another = self
@@ -117,7 +128,7 @@ impl Plan {
         self.next_start = Some(if another { now } else { self.pass_ended(now) });
     }
 
-    /// It named another as the leader.
+    /// Records that the endpoint `at` named `to` as the leader, and schedules the next attempt.
     pub(super) fn hinted(&mut self, at: usize, to: usize, now: Instant) {
         self.routes[at] = Standing::Idle;
         self.next_start = Some(match self.routes[to] {
@@ -133,7 +144,8 @@ impl Plan {
         });
     }
 
-    /// It leads, and cannot just now.
+    /// Records that the endpoint cannot serve the request right now. Schedules a retry on the same
+    /// endpoint, after about `wait` if the server gave one.
     pub(super) fn told_to_wait(&mut self, at: usize, wait: Option<Duration>, now: Instant) {
         self.routes[at] = Standing::Idle;
         let backed_off = self.pass_ended(now);
@@ -144,13 +156,14 @@ impl Plan {
         });
     }
 
-    /// True once all have been tried and nobody could be connected.
+    /// Returns true once every endpoint has been tried and none could be connected to.
     pub(super) fn nobody_listens(&self) -> bool {
         let idle = self.routes.iter().all(|route| *route == Standing::Idle);
         self.passes > 0 && idle && self.asked_at.is_none()
     }
 
-    /// What is under way on this route, in words.
+    /// Describes the attempt that is in progress on this endpoint, for an error message. Returns
+    /// `None` if there is none.
     pub(super) fn standing(&self, at: usize) -> Option<&'static str> {
         match self.routes[at] {
             Standing::Idle => None,
@@ -159,7 +172,8 @@ impl Plan {
         }
     }
 
-    /// All over again, after a while.
+    /// Ends the current pass over the endpoints, and returns the time at which the next pass starts
+    /// after a backoff.
     fn pass_ended(&mut self, now: Instant) -> Instant {
         let doubled = BACKOFF_FIRST * 2_u32.saturating_pow(self.passes.min(10));
         self.passes += 1;

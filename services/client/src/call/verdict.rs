@@ -1,4 +1,4 @@
-//! What a failed try means: the end of the call, or a reason to try on.
+//! Classifies a failed attempt as either the call's final result, or a reason to retry.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -12,27 +12,29 @@ use crate::details::refusal;
 use crate::trust::{chain, distrust};
 
 pub(super) enum Verdict {
-    /// The call has its answer.
+    /// The error is the call's result, and retrying would not help.
     Final(Error),
-    /// Another one leads; which, if it was said.
+    /// The server is not the leader. `leader` is the leader's endpoint, if the server named it.
     NotLeader {
         leader: Option<String>,
         refusal: Box<Refusal>,
     },
-    /// The same again, later.
+    /// The server cannot serve the request now, and it should be retried later.
     NotNow {
         wait: Option<Duration>,
         refusal: Box<Refusal>,
     },
-    /// The connection or the server went away; whether the request had an effect is not known.
+    /// The connection broke or the server went away, so it is unknown whether the request took
+    /// effect.
     Broken(String),
-    /// The other side does not take our certificate, so the request had no effect.
+    /// The server rejected our certificate, so the request had no effect.
     Distrust(String),
-    /// The time sent along has run out.
+    /// The timeout that was sent with the request has expired.
     TooLate,
 }
 
-/// `own` is the file of our certificate.
+/// Classifies the gRPC status of a failed attempt. `own` is the path of our certificate, for error
+/// messages.
 pub(super) fn judge(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
     match refusal(&status) {
         Some(refusal) => of_refusal(refusal),
@@ -62,7 +64,8 @@ fn of_refusal(refusal: Refusal) -> Verdict {
 }
 
 fn of_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
-    // tonic's own words for the time sent along, here and in its server.
+    // tonic reports an expired request timeout with this text, both in the client and in the
+    // server.
     let timed_out = status.message().contains("Timeout expired");
     if status.code() == Code::DeadlineExceeded || (status.code() == Code::Cancelled && timed_out) {
         return Verdict::TooLate;
@@ -72,7 +75,8 @@ fn of_status(endpoint: &str, own: Option<&Path>, status: Status) -> Verdict {
         if let Some(reason) = status.source().and_then(|source| distrust(source, own)) {
             return Verdict::Distrust(reason);
         }
-        // The status' own words say less, and say it at length.
+        // Prefer the underlying error's message, which is shorter and more specific than that of
+        // the status.
         let said = status.source().map(chain);
         return Verdict::Broken(said.unwrap_or_else(|| status.message().to_owned()));
     }

@@ -1,4 +1,5 @@
-//! A certificate and its key are two files, so no renewal replaces both in one step. A program that starts in between waits for the second.
+//! Waits for a certificate and its key to match. They are separate files, so a renewal cannot
+//! replace both at once, and a program may start in between.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,22 +11,25 @@ use rustls::sign::CertifiedKey;
 
 use crate::Error;
 
+/// The pause between attempts to read a matching certificate and key.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Three seconds in all: enough for a slow disk, and the delay before a wrong key is reported.
+/// The maximum number of pauses, which add up to three seconds. That is enough for a renewal on a
+/// slow disk, and is also how long it takes to report a wrong key.
 const PAUSES_MAX: usize = 150;
 
-/// Why files cannot be used.
+/// The reason why a set of TLS files cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unusable {
-    /// The key is another certificate's. A renewal may be half done.
+    /// The key does not belong to the certificate. A renewal may be in progress, so a retry can
+    /// help.
     #[error(transparent)]
     Mismatch(Error),
-    /// Waiting would not help.
+    /// A file is missing or invalid, so a retry would not help.
     #[error(transparent)]
     Invalid(#[from] Error),
 }
 
-/// Whether both are readable and do not belong together.
+/// Returns true if the certificate and the key can both be parsed, but do not belong together.
 pub(super) fn is_mismatch(certificate: &[u8], key: &[u8]) -> bool {
     let chain = CertificateDer::pem_slice_iter(certificate).flatten();
     PrivateKeyDer::from_pem_slice(key).is_ok_and(|key| {
@@ -43,7 +47,8 @@ pub(super) fn mismatch(option: &'static str, certificate: &Path, key: &Path) -> 
     Unusable::Mismatch(Error::Option { option, reason })
 }
 
-/// Reads until certificate and key belong together, or it has paused too often.
+/// Calls `read` until the certificate and key match, pausing between attempts. Gives up after
+/// `PAUSES_MAX` pauses.
 pub(super) fn read_matching<T>(
     read: impl Fn() -> Result<T, Unusable>,
     mut pause: impl FnMut(Duration),
