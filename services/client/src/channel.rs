@@ -1,4 +1,5 @@
-//! One HTTP/2 connection. A call writes to it directly, without a queue or a task of its own.
+//! A single HTTP/2 connection to a gRPC server. Calls write to it directly, without an intermediate
+//! queue or a task per call.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -22,26 +23,32 @@ use crate::http2::{CONTENT_TYPE, Incoming, Socket, broken, encode, read_message,
 use crate::read_ahead::ReadAhead;
 use crate::{Certificates, HostsFile, PeerCertificate, Pem};
 
-/// A host that does not answer a SYN at all; others are tried long before.
+/// The timeout for connecting to a host that does not respond at all. A call starts trying other
+/// endpoints long before it expires.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A peer that vanished without a word is found out after both of these.
+/// How long a connection may be silent before a keepalive ping is sent.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long to wait for the reply to a keepalive ping before the connection counts as dead.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// A stream that nobody reads must leave room for the others.
+/// The HTTP/2 flow control window of one stream. It is smaller than the connection's window, so
+/// that an unread stream cannot block the others.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// The HTTP/2 flow control window that all streams of a connection share.
 const CONNECTION_WINDOW_BYTES: u32 = 5 << 20;
-/// The server makes two system calls for each frame, so a snapshot's message should fit one.
+/// The maximum HTTP/2 frame size. The server makes two system calls per frame, so a message of a
+/// snapshot should fit into one.
 const FRAME_BYTES: u32 = 128 << 10;
-/// Until the server has said its own limit (RFC 9113 §6.5.2).
+/// The assumed limit on concurrent streams, until the server has sent its own (RFC 9113 §6.5.2).
 const FIRST_STREAMS: usize = 100;
-/// As in every gRPC library.
+/// The maximum size of a response message, which is the usual default of gRPC libraries.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const USER_AGENT: HeaderValue =
     HeaderValue::from_static(concat!("berth/", env!("CARGO_PKG_VERSION")));
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// A connection to any gRPC server, without retries. Clones share it, and tonic's generated clients run on it.
+/// A connection to a gRPC server, without any retries. Clones share the connection, and tonic's
+/// generated clients can use it.
 #[derive(Clone, Debug)]
 pub struct Channel {
     sender: SendRequest<Bytes>,
@@ -52,7 +59,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Scheme and authority of an endpoint's requests.
+/// Returns the URI scheme and authority to use in requests to an endpoint.
 pub(crate) fn origin(endpoint: &str) -> Result<Uri, Failure> {
     match endpoint.starts_with("unix://") {
         true => Ok(Uri::from_static("http://localhost")),
@@ -60,12 +67,12 @@ pub(crate) fn origin(endpoint: &str) -> Result<Uri, Failure> {
     }
 }
 
-/// Without the brackets of an IPv6 address.
+/// Returns the URI's host, without the brackets around an IPv6 address.
 pub(crate) fn host(origin: &Uri) -> &str {
     origin.host().unwrap_or_default().trim_matches(['[', ']'])
 }
 
-/// With TLS also the server's certificate.
+/// A connected stream, and the server's certificate if the stream uses TLS.
 type Dialled = (Box<dyn Stream>, Option<PeerCertificate>);
 
 async fn dial_in_time(
@@ -78,7 +85,8 @@ async fn dial_in_time(
     dialled.map_err(|_| "timed out; check the address and the firewall")?
 }
 
-/// At `address` if there is one; the certificate must name the endpoint's host all the same.
+/// Opens a Unix, TCP or TLS connection to the endpoint. If `address` is given, connects to it
+/// instead of resolving the host name. The server's certificate must still match the host name.
 async fn dial(
     endpoint: &str,
     origin: &Uri,
@@ -101,12 +109,14 @@ async fn dial(
     Ok((Box::new(stream), server))
 }
 
-/// Tries the addresses of a name one shortly after the other, so that a silent one holds nothing up (RFC 8305).
+/// Connects over TCP. If the name has several addresses, the attempts start shortly after one
+/// another, so that an unresponsive address causes no long delay (RFC 8305).
 async fn dial_tcp(
     origin: &Uri,
     address: Option<IpAddr>,
     default_port: u16,
 ) -> Result<TcpStream, Failure> {
+    /// The delay between starting connection attempts to a host's addresses.
     const HEAD_START: Duration = Duration::from_millis(25);
     let port = origin.port_u16().unwrap_or(default_port);
     let addresses: Vec<_> = match address {
@@ -133,13 +143,15 @@ async fn dial_tcp(
 }
 
 impl Channel {
-    /// Connects to "http://host:port", "unix:///path" or, with certificates, "https://host:port".
+    /// Connects to "http://host:port", "unix:///path" or "https://host:port". An https endpoint
+    /// needs the certificates in `pem`.
     pub async fn connect(endpoint: &str, pem: Option<&Pem>) -> Result<Self, Failure> {
         Self::connect_by(&HostsFile::default(), endpoint, pem, None).await
     }
 
-    /// The same, first at the addresses that the hosts file has for the endpoint's host. The connection ends when `files` no
-    /// longer accept the server's certificate.
+    /// Connects like `connect`, but first tries the addresses that the hosts file lists for the
+    /// endpoint's host. If `files` is given, the connection is closed once the server's certificate
+    /// is no longer valid under them.
     pub(crate) async fn connect_by(
         hosts: &HostsFile,
         endpoint: &str,
@@ -165,7 +177,8 @@ impl Channel {
             KEEPALIVE_INTERVAL,
             KEEPALIVE_TIMEOUT,
         );
-        // However it ends, each call under way learns of it from its own stream.
+        // Drive the connection in the background, and ignore why it ends. Each running call sees
+        // the failure on its own stream.
         tokio::spawn(async move {
             tokio::select! {
                 biased;
@@ -177,7 +190,7 @@ impl Channel {
         Ok(Self { sender, origin })
     }
 
-    /// False once it has broken, or the server has asked for a new connection.
+    /// Returns false if the connection has broken, or if the server has asked for a new one.
     pub(crate) fn is_open(&mut self) -> bool {
         let ready = self
             .sender
@@ -185,7 +198,8 @@ impl Channel {
         !matches!(ready, Poll::Ready(Err(_)))
     }
 
-    /// Calls a method such as "/berth.v1.Allocator/Allocate", with less work than a generated client.
+    /// Calls a unary gRPC method such as "/berth.v1.Allocator/Allocate", with less overhead than a
+    /// generated client.
     pub async fn unary<S: Message + Default>(
         self,
         method: &'static str,
@@ -196,7 +210,7 @@ impl Channel {
             Some(PathAndQuery::from_static(method)),
             metadata.into_headers(),
         )?;
-        // If this fails, the response says why.
+        // Ignore a send error, because waiting for the response reports it.
         drop(stream.send_data(encode(&message), true));
         drop((stream, message));
         let (head, mut body) = response.await.map_err(broken)?.into_parts();
@@ -216,7 +230,8 @@ impl Channel {
         ))
     }
 
-    /// Takes a clone, because `h2` lets each handle queue one request beyond the server's limit.
+    /// Starts a request on a new HTTP/2 stream. It consumes a clone of the channel, because `h2`
+    /// lets each handle queue only one request beyond the server's stream limit.
     fn open(
         mut self,
         path: Option<PathAndQuery>,
@@ -236,7 +251,7 @@ impl Channel {
     }
 }
 
-/// The gRPC status among headers or trailers, if there is one.
+/// Returns the gRPC status in these headers or trailers, or `None` if they have none.
 fn check(headers: &HeaderMap) -> Option<Result<(), Status>> {
     match headers.get(Status::GRPC_STATUS)?.as_bytes() {
         b"0" => Some(Ok(())),
@@ -244,7 +259,8 @@ fn check(headers: &HeaderMap) -> Option<Result<(), Status>> {
     }
 }
 
-/// A proxy answers so; gRPC's specification gives the codes.
+/// Maps an HTTP error status, which usually comes from a proxy, to the code that the gRPC
+/// specification prescribes.
 fn check_http(status: http::StatusCode) -> Result<(), Status> {
     let code = match status.as_u16() {
         200 => return Ok(()),
@@ -281,7 +297,9 @@ impl tonic::codegen::Service<http::Request<Body>> for Channel {
             let (response, stream) = opened?;
             let mut sending = Box::pin(send_body(body, stream));
             let mut response = std::pin::pin!(response);
-            // A call that is given up before its answer takes its request along. A request that outlasts the answer goes on.
+            // Send the request's body while waiting for the response. Cancelling the call before
+            // the response also stops the body. After the response, the body continues in a
+            // background task.
             let response = tokio::select! {
                 biased;
                 _ = &mut sending => response.await,

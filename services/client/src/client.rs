@@ -1,4 +1,5 @@
-//! The client itself: routes shared by its clones, and how long and under which trace each clone calls.
+//! The `Client` type. Its clones share the endpoints and connections, but each has its own deadline
+//! and trace context.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,27 +14,32 @@ use crate::ledger::LedgerTracker;
 use crate::route::Route;
 use crate::{Certificates, Error, HostsFile, Options};
 
-/// Leaders that hints named beyond the given endpoints. A cluster has five members at most.
+/// The maximum number of remembered endpoints that came from leader hints rather than from the
+/// configuration. A cluster has at most five servers.
 const HINTED_ROUTES_MAX: usize = 8;
-/// Nobody waits for an answer for longer, and no clock comes to its end before.
+/// The upper limit for a call's timeout. It is longer than anyone would wait, and small enough that
+/// computing the deadline cannot overflow.
 const PATIENCE_MOST: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// The gRPC header with the path of a pod's network namespace (`CNI_NETNS`), from the shim to the node's agent. Servers do not look
-/// at it.
+/// The gRPC header in which the CNI plugin sends the path of a pod's network namespace
+/// (`CNI_NETNS`) to the agent. The servers ignore it.
 pub const SANDBOX_HEADER: &str = "berth-netns";
 
-/// Calls Berth. Cheap to clone; clones share connections and the knowledge of who leads.
+/// A client for Berth's gRPC API. It is cheap to clone, and clones share their connections and the
+/// last known leader.
 ///
-/// The methods are those of `berth.v1`. Each may try several endpoints and the same one again, within its deadline.
+/// Its methods correspond to those of `berth.v1`. Each may try several endpoints, and retry the
+/// same one, until its deadline.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
     pub(crate) patience: Patience,
     pub(crate) traceparent: Option<AsciiMetadataValue>,
-    /// See [`Client::in_sandbox`].
+    /// The path of the pod's network namespace to send with each call. Set by
+    /// [`Client::in_sandbox`].
     pub(crate) sandbox: Option<AsciiMetadataValue>,
     pub(crate) tracker: Option<Arc<dyn LedgerTracker>>,
-    /// Asks this endpoint alone, leader or not.
+    /// If set, the client calls only this endpoint, whether or not it is the leader.
     pinned: Option<Arc<Route>>,
 }
 
@@ -58,14 +64,15 @@ struct Ways {
 struct Known {
     given: Vec<Arc<Route>>,
     hinted: Vec<Arc<Route>>,
-    /// Who answered last; usually the leader.
+    /// The endpoint that responded last, which is usually the leader. It is tried first.
     preferred: Arc<Route>,
 }
 
 // === impl Client ===
 
 impl Client {
-    /// Checks the options and reads the TLS files. Connects to nobody yet.
+    /// Creates a client, which validates the options and reads the TLS files. It does not connect
+    /// until the first call.
     pub fn new(options: Options) -> Result<Self, Error> {
         let read = |files| Certificates::read(files, OPTIONS);
         let ways = Ways {
@@ -88,7 +95,7 @@ impl Client {
             given,
             hinted: Vec::new(),
         };
-        // What is not ASCII is not a traceparent; the recommendation says to ignore such.
+        // Ignore a `traceparent` that is not valid ASCII, as the W3C recommendation says.
         let traceparent = options.traceparent.and_then(|text| text.parse().ok());
         Ok(Self {
             shared: Arc::new(Shared {
@@ -104,7 +111,8 @@ impl Client {
         })
     }
 
-    /// The same client, whose calls all end by `deadline`: for a program whose whole life has one.
+    /// Returns a clone whose calls must all finish by `deadline`. This suits a program that has one
+    /// deadline for its whole run.
     pub fn until(&self, deadline: Instant) -> Self {
         let patience = Patience::Until(deadline);
         Self {
@@ -113,7 +121,7 @@ impl Client {
         }
     }
 
-    /// The same client, with `deadline` for each call.
+    /// Returns a clone in which each call has the timeout `deadline`.
     pub fn within(&self, deadline: Duration) -> Self {
         let patience = Patience::Each(deadline);
         Self {
@@ -122,7 +130,7 @@ impl Client {
         }
     }
 
-    /// The same client, whose calls belong to this trace (W3C `traceparent`).
+    /// Returns a clone that sends this W3C `traceparent` with its calls.
     pub fn traced(&self, traceparent: &str) -> Self {
         let traceparent = traceparent.parse().ok();
         Self {
@@ -131,9 +139,10 @@ impl Client {
         }
     }
 
-    /// The same client, whose calls tell the node's agent where the pod's network namespace is ([`SANDBOX_HEADER`]).
+    /// Returns a clone that sends the path of the pod's network namespace to the agent, in
+    /// [`SANDBOX_HEADER`].
     pub fn in_sandbox(&self, path: &str) -> Self {
-        // A path that cannot be a header is not told: the agent then does without.
+        // Omit a path that is not valid in a header. The agent then works without it.
         let sandbox = path.parse().ok();
         Self {
             sandbox,
@@ -141,7 +150,8 @@ impl Client {
         }
     }
 
-    /// The same client, whose calls say which ledger its node has served. Only servers that continue this ledger answer them.
+    /// Returns a client that sends its node's position in the ledger with each call. Only servers
+    /// whose ledger continues from that position accept the calls.
     pub fn tracking(self, tracker: Arc<dyn LedgerTracker>) -> Self {
         Self {
             tracker: Some(tracker),
@@ -149,8 +159,8 @@ impl Client {
         }
     }
 
-    /// One client per given endpoint, with its name, which asks that one alone and follows no hint: for what each replica
-    /// says of itself.
+    /// Returns each configured endpoint's name, with a client that calls only that endpoint and
+    /// follows no leader hints. Use it to ask each server about its own state.
     pub fn each(&self) -> Vec<(String, Self)> {
         let given = self.shared.known().given.clone();
         let pinned = |route: Arc<Route>| {
@@ -166,7 +176,7 @@ impl Client {
         given.into_iter().map(pinned).collect()
     }
 
-    /// A client for this endpoint alone, which follows no hint.
+    /// Returns a client that calls only this endpoint, and follows no leader hints.
     pub fn only(&self, endpoint: &str) -> Result<Self, Error> {
         let pinned = Some(self.shared.ways.to(endpoint)?);
         Ok(Self {
@@ -175,12 +185,14 @@ impl Client {
         })
     }
 
-    /// What it shows and trusts over https, for [`crate::renew`].
+    /// Returns the client's TLS certificates, if it has any, so that [`crate::renew`] can keep them
+    /// up to date.
     pub fn certificates(&self) -> Option<Certificates> {
         self.shared.ways.certificates.clone()
     }
 
-    /// Role and name in the certificate that it shows to its first endpoint: "admin/eve". None if it shows none.
+    /// Returns the role and name in the client's own certificate, such as "admin/eve". Returns
+    /// `None` if it presents no certificate to its first endpoint.
     pub fn own_name(&self) -> Option<String> {
         let pem = self.routes().first()?.certificates()?.current();
         role_and_name(&pem.identity.as_ref()?.0)
@@ -194,7 +206,8 @@ impl Client {
         self.shared.wait_for_server
     }
 
-    /// Whom to ask, in this order.
+    /// Returns the endpoints in the order in which to try them, starting with the one that
+    /// responded last.
     pub(crate) fn routes(&self) -> Vec<Arc<Route>> {
         if let Some(route) = &self.pinned {
             return vec![Arc::clone(route)];
@@ -208,7 +221,8 @@ impl Client {
             .collect()
     }
 
-    /// The route to a hinted leader. None if the hint must not be followed.
+    /// Returns the route to the leader that the server `from` named. Returns `None` if the hint
+    /// must not be followed.
     pub(crate) fn hinted(&self, from: &Route, endpoint: &str) -> Option<Arc<Route>> {
         if self.pinned.is_some() || !from.may_lead_to(endpoint) {
             return None;
@@ -226,7 +240,7 @@ impl Client {
         Some(route)
     }
 
-    /// It answered: ask it first from now on.
+    /// Makes later calls try this endpoint first, because it has just responded.
     pub(crate) fn prefer(&self, route: &Arc<Route>) {
         if self.pinned.is_some() {
             return;
@@ -262,7 +276,7 @@ impl Ways {
 
 impl Shared {
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Nothing that runs under the lock can leave it half changed.
+        // Ignore poisoning, because no code under this lock can leave the state half changed.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,5 +1,5 @@
-//! The two forms of a refusal in `grpc-status-details-bin`: the standard `google.rpc.Status`, and the bare `Refusal` that
-//! released clients expect.
+//! Converts between the two encodings of a refusal in `grpc-status-details-bin`: the standard
+//! `google.rpc.Status`, and the bare `Refusal` that already released clients expect.
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use prost::Message;
@@ -7,7 +7,7 @@ use tonic::Status;
 
 const TYPE_URL: &str = "type.googleapis.com/berth.v1.Refusal";
 
-/// `google.rpc.Status`
+/// The protobuf message `google.rpc.Status`, gRPC's standard format for error details.
 #[derive(Message)]
 struct RpcStatus {
     #[prost(int32, tag = "1")]
@@ -18,7 +18,7 @@ struct RpcStatus {
     details: Vec<Any>,
 }
 
-/// `google.protobuf.Any`
+/// The protobuf message `google.protobuf.Any`, which wraps an encoded message with its type.
 #[derive(Message)]
 struct Any {
     #[prost(string, tag = "1")]
@@ -27,7 +27,8 @@ struct Any {
     value: Vec<u8>,
 }
 
-/// The standard form of a status that has a bare refusal, or no details.
+/// Wraps the bare `Refusal` in a status's details into the standard `google.rpc.Status`. A status
+/// without details is returned unchanged.
 pub fn standard(status: Status) -> Status {
     if status.details().is_empty() {
         return status;
@@ -47,11 +48,13 @@ pub fn standard(status: Status) -> Status {
     )
 }
 
-/// The refusal in either form: a proxy may have replaced our user agent. None if the status is not from Berth.
+/// Extracts Berth's refusal from a gRPC status, or returns `None` if it has none. Both encodings
+/// are accepted, because the server chooses one by our user agent, which a proxy may have replaced.
 pub fn refusal(status: &Status) -> Option<Refusal> {
     let details = RpcStatus::decode(status.details()).unwrap_or_default();
     let wrapped = details.details.iter().find(|any| any.type_url == TYPE_URL);
     let refusal = Refusal::decode(wrapped.map_or(status.details(), |any| &any.value)).ok()?;
-    // A code of a newer server is a refusal too; none at all is a stranger's bytes.
+    // Accept an unknown code, which may come from a newer server. Without any code, the bytes are
+    // not from Berth.
     (refusal.code != RefusalCode::Unspecified as i32).then_some(refusal)
 }

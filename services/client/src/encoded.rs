@@ -1,4 +1,5 @@
-//! Calls whose messages are bytes. Typed calls share this path, so that the retries are compiled once and not per method.
+//! Sends calls whose messages are already encoded as bytes. The typed calls use this too, so that
+//! the retry logic is compiled once instead of once per method.
 
 use std::any::Any;
 
@@ -14,13 +15,14 @@ use crate::call::{Method, run};
 use crate::methods::{Carried, ONCE, REPEATABLE, STREAM};
 use crate::{Channel, Client, Error};
 
-/// One try to open a stream of any type.
+/// A function that makes one attempt to open a stream, with the stream's type erased.
 type Open = dyn Fn(Channel, Request<()>) -> BoxFuture<'static, Result<Response<Box<dyn Any + Send>>, Status>>
     + Send
     + Sync;
 
 impl Client {
-    /// Calls any unary method, for a gateway. It is sent a second time only if it is `repeatable`.
+    /// Calls any unary method with an already encoded request, as a gateway does. The request is
+    /// sent more than once only if it is `repeatable`.
     pub fn forward(
         &self,
         path: PathAndQuery,
@@ -35,7 +37,7 @@ impl Client {
         run(self, method, request, send).boxed()
     }
 
-    /// Calls any method that changes nothing and answers with a stream.
+    /// Calls any read-only method that returns a stream, with an already encoded request.
     pub fn forward_stream(
         &self,
         path: PathAndQuery,
@@ -53,7 +55,8 @@ impl Client {
         self.open_stream(request, send)
     }
 
-    /// Hides the messages' types from the retries, so that all streams share one copy of them.
+    /// Opens a stream, with retries. The message types are erased, so that all streaming methods
+    /// share one compiled copy of the retry logic.
     pub(crate) fn open_stream<Q, S, F>(
         &self,
         message: Q,
@@ -75,7 +78,7 @@ impl Client {
     }
 
     pub(crate) fn unreadable(&self, error: &prost::DecodeError) -> Error {
-        // The server that answered last comes first.
+        // Attribute the error to the first route, which is the server that responded last.
         let endpoint = self.routes().first().map(|route| route.name().to_owned());
         Error::Protocol {
             endpoint: endpoint.unwrap_or_default(),

@@ -1,72 +1,76 @@
-//! Why a call has no answer: one closed set.
+//! The error type for all of the client's calls.
 
 use std::fmt;
 
 use berth_proto::v1::{Refusal, RefusalCode};
 use tonic::Code;
 
-/// Why a call has no answer.
+/// The reason why a call to Berth failed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// An option is wrong; nothing was sent.
+    /// A client option is invalid, so nothing was sent.
     #[error("{option}: {reason}")]
     Option {
-        /// Which: "endpoint", "tls.ca".
+        /// The option's name, such as "endpoint" or "tls.ca".
         option: &'static str,
-        /// What is wrong, and what would be right.
+        /// What is wrong with the option, and how to correct it.
         reason: String,
     },
-    /// Berth said no, and asking again will not help by itself.
+    /// Berth refused the request, and an automatic retry would not help.
     #[error("{}", .0.message)]
     Refused(Box<Refusal>),
-    /// No endpoint could be connected to. Nothing was sent.
+    /// No endpoint accepted a connection, so nothing was sent.
     #[error("no server can be reached: {}", Listed(attempts))]
     Unreachable {
-        /// The last of each endpoint.
+        /// The last failure at each endpoint.
         attempts: Vec<Attempt>,
     },
-    /// One side does not take the other's certificate, at every endpoint: trying on would change nothing. Nothing was done.
+    /// At every endpoint, one side rejected the other's TLS certificate. The request had no effect,
+    /// and retrying would not help.
     #[error("cannot establish a TLS connection: {}", Listed(attempts))]
     Distrusted {
-        /// The last of each endpoint.
+        /// The last failure at each endpoint.
         attempts: Vec<Attempt>,
     },
-    /// The deadline passed first.
+    /// The deadline passed before the call got a result.
     #[error("no answer before the deadline: {}", Listed(attempts))]
     DeadlineExceeded {
-        /// Whether anything was sent that may have had an effect.
+        /// True if the request was sent at least once, and so may have taken effect.
         sent: bool,
-        /// The last refusal that said "not now": busy, no leader, disk low.
+        /// The last temporary refusal, if any, such as that the server was busy or low on disk
+        /// space.
         refusal: Option<Box<Refusal>>,
-        /// The last of each endpoint.
+        /// The last failure at each endpoint.
         attempts: Vec<Attempt>,
     },
-    /// It was sent, and whether it had an effect is not known. Only for calls that must not be repeated blindly.
+    /// The request was sent, but it is unknown whether it took effect. This is returned only for
+    /// calls that are unsafe to retry.
     #[error("{endpoint} did not answer, so the request may or may not have taken effect: {reason}")]
     OutcomeUnknown {
-        /// Whom it was sent to.
+        /// The endpoint that the request was sent to.
         endpoint: String,
-        /// What broke.
+        /// How the connection failed.
         reason: String,
     },
-    /// The other side answered outside the protocol: not a Berth server, another version, a message too large.
+    /// The server returned a gRPC error that is not one of Berth's refusals. It may not be a Berth
+    /// server or may run another version, or the message was too large.
     #[error("{endpoint} returned the gRPC error {code:?}: {message}")]
     Protocol {
-        /// Who answered.
+        /// The endpoint that returned the error.
         endpoint: String,
-        /// gRPC's.
+        /// The gRPC status code.
         code: Code,
-        /// The other side's words.
+        /// The server's error message.
         message: String,
     },
 }
 
-/// What became of one endpoint.
+/// The outcome of a call's last attempt at one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attempt {
-    /// As given, or as a leader hint named it.
+    /// The endpoint, as configured or as named by a leader hint.
     pub endpoint: String,
-    /// "connection refused", "is not the leader".
+    /// A description of the failure, such as "connection refused" or "is not the leader".
     pub failure: String,
 }
 
@@ -75,7 +79,8 @@ struct Listed<'a>(&'a [Attempt]);
 // === impl Error ===
 
 impl Error {
-    /// What Berth said, whether as the answer or as the last "not now" before the deadline.
+    /// Returns Berth's refusal, if any. After a timeout, this is the last temporary refusal before
+    /// the deadline.
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {
             Self::Refused(refusal) => Some(refusal),
@@ -84,7 +89,7 @@ impl Error {
         }
     }
 
-    /// The code of [`Error::refusal`]; unspecified if Berth said nothing.
+    /// Returns the code of [`Error::refusal`], or `Unspecified` if there is no refusal.
     pub fn code(&self) -> RefusalCode {
         self.refusal()
             .map_or(RefusalCode::Unspecified, Refusal::code)

@@ -1,5 +1,5 @@
-//! A source of facts: keeps the full list, and a stream to whoever leads, and begins again by itself when either side
-//! goes away.
+//! Reports Kubernetes state (facts) to the leader, as the operator does. It keeps the full list of
+//! facts, streams the changes, and automatically starts a new stream when the old one breaks.
 
 mod age;
 mod list;
@@ -21,34 +21,42 @@ use age::LeaderClock;
 pub use list::{Facts, PolicyReporting};
 use list::{LeftOut, List, Reporting, Told, report};
 
-/// The server wants one at least each 30 s.
+/// The interval between heartbeats. The server requires one at least every 30 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// For a source that reports ages: each second of waiting adds to them.
+/// The heartbeat interval for a source that reports how old its data is. It is shorter, because the
+/// data ages while a heartbeat is waiting.
 const AGE_HEARTBEAT: Duration = Duration::from_secs(2);
-/// Between two streams that ended. Doubled while they end soon: a server that refuses is asked less and less.
+/// The first pause before reopening the stream. It doubles while streams keep ending quickly, so a
+/// server that refuses them is called less and less often.
 const REOPEN_AFTER: Duration = Duration::from_millis(200);
-/// See [`REOPEN_AFTER`]. What was mended meanwhile is found out this late.
+/// The longest pause before reopening the stream. It limits how long it takes to notice that a
+/// problem has been fixed.
 const REOPEN_MOST: Duration = Duration::from_secs(10);
-/// A stream that leaves kinds out ends after this time, because an upgraded server may have become the leader just before it began.
+/// How long a stream runs if it omits kinds of objects that an older leader did not support. The
+/// next stream offers them again, because an upgraded server may have become the leader.
 const OFFER_ALL_EVERY: Duration = Duration::from_secs(60);
 
-/// An epoch has the fencing token above this many bits, and counts one source's streams below.
+/// The number of low bits in a stream's epoch that count one source's streams. The bits above them
+/// hold the fencing token.
 const STREAM_BITS: u32 = 32;
 
-/// Who reports, before it does.
+/// The settings of a program that reports Kubernetes state (facts) to the servers.
+/// [`FactsSource::start`] begins the reporting.
 #[derive(Clone, Debug)]
 pub struct FactsSource {
-    /// The Kubernetes cluster whose facts these are. One source per cluster at a time.
+    /// The name of the Kubernetes cluster that is reported. A cluster has only one source at a
+    /// time.
     pub cluster: String,
-    /// The source's own name: "operator", "loadtest".
+    /// The name of the reporting program, such as "operator" or "loadtest".
     pub source: String,
-    /// See [`FactsSource::fenced`].
+    /// The token that orders sources that take turns. Set by [`FactsSource::fenced`].
     fencing_token: Option<u32>,
     reporting: Reporting,
     confirmed_at: Option<Instant>,
 }
 
-/// A source at work. Dropping it ends the stream; what was reported then grows old.
+/// A handle to a running report of Kubernetes state (facts). Dropping it ends the stream, after
+/// which the reported state becomes stale.
 #[derive(Debug)]
 pub struct FactsSession {
     list: Arc<List>,
@@ -57,22 +65,23 @@ pub struct FactsSession {
     task: JoinHandle<()>,
 }
 
-/// How far the leader has followed.
+/// How much of the reported state the leader has acknowledged, and the state of the stream.
 #[derive(Clone, Debug, Default)]
 struct Standing {
-    /// All changes up to this one are known to the leader.
+    /// The number of the last change that the leader has acknowledged.
     settled: u64,
-    /// Why there is no stream now.
+    /// The reason why there is currently no stream, if any.
     failure: Option<Error>,
-    /// It was refused for good: there will be none any more.
+    /// True if the servers have refused this source for good, so that no new stream is opened.
     is_over: bool,
 }
 
-/// The sending half of one stream.
+/// The sending side of one stream of facts to the leader.
 struct Feed {
     reports: mpsc::UnboundedSender<FactsReport>,
     version: u64,
-    /// (version, change) of what is not acknowledged yet, oldest first.
+    /// The reports that the leader has not acknowledged yet, oldest first. Each is a pair of the
+    /// stream's version number and the list's change number.
     unsettled: std::collections::VecDeque<(u64, u64)>,
     told: Told,
 }
@@ -80,7 +89,7 @@ struct Feed {
 // === impl FactsSource ===
 
 impl FactsSource {
-    /// Names a source.
+    /// Creates the settings for a source named `source` that reports on `cluster`.
     pub fn new(cluster: &str, source: &str) -> Self {
         Self {
             cluster: cluster.to_owned(),
@@ -91,28 +100,33 @@ impl FactsSource {
         }
     }
 
-    /// Without this, the source reports no NetworkPolicies.
+    /// Sets how NetworkPolicies are reported. By default, the source reports none.
     pub fn with_policies(mut self, policies: PolicyReporting) -> Self {
         self.reporting.policies = policies;
         self
     }
 
-    /// Whether the list has all of the cluster's Services and EndpointSlices. Otherwise none is sent, and nodes keep what they have.
+    /// Sets whether the list has all of the cluster's Services and EndpointSlices. If it does not,
+    /// none are sent, and nodes keep the ones they have.
     pub fn with_services(mut self, is_complete: bool) -> Self {
         self.reporting.has_services = is_complete;
         self
     }
 
-    /// When the API server last confirmed the first list. Such a source goes on with [`FactsSession::confirm`], or its facts grow old.
+    /// Sets the time at which the API server last confirmed the initial list. The source must then
+    /// call [`FactsSession::confirm`] regularly, or its facts become stale.
     pub fn confirmed_at(mut self, at: Instant) -> Self {
         self.confirmed_at = Some(at);
         self
     }
 
-    /// One of several sources that take turns, each with a higher token than the one before: servers refuse the older
-    /// one's facts from when the newer one has begun, however late they come. A source without a token counts like one
-    /// with a token of a few hundred; among its like the one that began last is the newest. So a person can report facts by hand
-    /// once a source with a token, which has one above a thousand, is silent.
+    /// Sets a fencing token, for sources that take turns. Each must use a higher token than the
+    /// previous one. Once a newer source has begun, the servers refuse the older one's facts,
+    /// however late they arrive.
+    ///
+    /// A source without a token ranks like one with a token of a few hundred, and among such
+    /// sources the last to start wins. Real tokens are above a thousand, so a person can report
+    /// facts by hand only once the source with a token has gone silent.
     pub fn fenced(self, token: u32) -> Self {
         Self {
             fencing_token: Some(token),
@@ -120,7 +134,8 @@ impl FactsSource {
         }
     }
 
-    /// The least that a stream's epoch may be now.
+    /// Returns the lowest epoch that a new stream may use, based on the fencing token or else on
+    /// the current time.
     fn epoch_min(&self) -> u64 {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
         let now_ms = since_1970.map_or(0, |since| since.as_millis() as u64);
@@ -128,14 +143,15 @@ impl FactsSource {
         self.fencing_token.map_or(now_ms, of_token)
     }
 
-    /// Starts with these facts as the full list. Needs a tokio runtime.
+    /// Starts reporting, with these facts as the initial full list. Must be called within a tokio
+    /// runtime.
     pub fn start(self, client: Client, facts: impl IntoIterator<Item = Report>) -> FactsSession {
         let mut all = Facts::default();
         all.extend(facts);
         self.start_with(client, all)
     }
 
-    /// The same for a list that was made bit by bit.
+    /// Starts reporting like `start`, but takes a list that was built incrementally.
     pub fn start_with(self, client: Client, facts: Facts) -> FactsSession {
         let list = Arc::new(List::new(facts, &self));
         let (standing, watched) = watch::channel(Standing::default());
@@ -153,28 +169,32 @@ impl FactsSource {
 // === impl FactsSession ===
 
 impl FactsSession {
-    /// A fact is new or has changed; with `gone` it is no more. Returns at once; see [`FactsSession::settled`].
+    /// Reports a new or changed object, or a deleted one if its `gone` field is set. Returns
+    /// immediately; [`FactsSession::settled`] waits for the leader.
     pub fn report(&self, fact: Report) {
         self.list.change(fact);
     }
 
-    /// Every change up to that time has been reported, and each Node that the list lacks was seen missing for at least so long.
+    /// Declares that every change up to the time `at` has been reported. Also declares that each
+    /// Node that is absent from the list has been missing for at least `nodes_missing_for`.
     pub fn confirm(&self, at: Instant, nodes_missing_for: Duration) {
         self.list.confirm(at, nodes_missing_for);
     }
 
-    /// Only a stream's first message says this, so a change begins a new stream.
+    /// Changes how NetworkPolicies are reported. A change starts a new stream, because only a
+    /// stream's first message carries this setting.
     pub fn set_policies(&self, policies: PolicyReporting) {
         self.list.change_reporting(|now| now.policies = policies);
     }
 
-    /// See [`FactsSource::with_services`]. A change begins a new stream.
+    /// Changes whether Services are reported, as in [`FactsSource::with_services`]. A change starts
+    /// a new stream.
     pub fn set_services(&self, is_complete: bool) {
         self.list
             .change_reporting(|now| now.has_services = is_complete);
     }
 
-    /// Waits until the leader knows all that was reported before this call.
+    /// Waits until the leader has acknowledged everything that was reported before this call.
     pub async fn settled(&self, within: Duration) -> Result<(), Error> {
         let all = self.list.changes();
         let mut standing = self.standing.clone();
@@ -194,28 +214,31 @@ impl FactsSession {
 }
 
 impl FactsSession {
-    /// Whether the servers have refused this source for good, so that nothing is tried any more; [`FactsSession::settled`] says why.
+    /// Returns true if the servers have refused this source for good, so that it has stopped
+    /// retrying. [`FactsSession::settled`] returns the reason.
     pub fn is_over(&self) -> bool {
         self.standing.borrow().is_over
     }
 
-    /// Waits until the servers say that one of the facts cannot be, and returns their words. A source that is no program may end then.
+    /// Waits until the servers reject one of the facts as invalid, and returns their error. A
+    /// source that reports hand-written facts can use this to exit.
     pub async fn refused(&self) -> Error {
         let mut standing = self.standing.clone();
         let is_refused = |failure: &Error| failure.code() == RefusalCode::Invalid;
         let refused = standing.wait_for(|now| now.failure.as_ref().is_some_and(is_refused));
         match refused.await.map(|standing| standing.failure.clone()) {
             Ok(Some(failure)) => failure,
-            // The session has ended.
+            // The reporting task has ended, so no refusal can arrive any more.
             _ => std::future::pending().await,
         }
     }
 
-    /// Ends the stream in good order: once the facts are stale the servers forget them, and wait for no other source.
-    /// Without it they wait, because a source that was lost is expected back. Takes no longer than `within`.
+    /// Closes the stream cleanly, and waits at most `within` for that. The servers then forget the
+    /// facts once they are stale. If a source disappears without calling this, the servers keep
+    /// waiting for it to return.
     pub async fn end(mut self, within: Duration) {
         self.ending.send_replace(true);
-        // Late, or ended by a panic: in both cases it ends as it does when it is lost.
+        // Ignore a timeout or a panic. The servers then treat the source as lost.
         drop(tokio::time::timeout(within, &mut self.task).await);
     }
 }
@@ -257,26 +280,28 @@ async fn run(
                 return;
             }
         }
-        // Somebody who ends the session does not wait for it.
+        // Cut the pause short if the session is being ended.
         drop(tokio::time::timeout(pause, ending.changed()).await);
         pause = (pause * 2).min(REOPEN_MOST);
     }
 }
 
-/// The cluster's name is refused, and stays what it is. Whatever else is wrong may be mended, here or there, while this goes on.
+/// Returns true if the servers refused the cluster's name, which cannot change while this source
+/// runs. Any other failure may be fixed in the meantime, so it is retried.
 fn is_final(failure: &Error) -> bool {
     let refusal = failure.refusal();
     refusal.is_some_and(|refusal| refusal.field == "begin.cluster")
 }
 
-/// A server that does not know a kind sees such a fact as an empty report, and ends the stream.
+/// Returns true if the leader is too old to support a kind of object that was sent. Such a server
+/// sees the fact as an empty report, and ends the stream.
 fn is_unknown_report(failure: &Error) -> bool {
     let refusal = failure.refusal();
     refusal
         .is_some_and(|refusal| refusal.field == "report" && refusal.message.ends_with("is empty"))
 }
 
-/// Opens a stream and sends the full list on it.
+/// Opens a stream to the leader, and sends the full list of facts on it.
 async fn open(
     source: &FactsSource,
     client: &Client,
@@ -303,7 +328,8 @@ async fn open(
     }
 }
 
-/// Sends changes and heartbeats until the stream ends. The reason, if it is more than an end.
+/// Sends changes and heartbeats until the stream ends. Returns the error that ended it, or `None`
+/// after a normal end.
 async fn keep(
     mut feed: Feed,
     mut acks: Streaming<FactsAck>,
@@ -320,13 +346,15 @@ async fn keep(
             () = &mut offer_all, if feed.told.left_out != LeftOut::Nothing => return None,
             _ = heartbeat.tick() => {
                 let heartbeat = list.heartbeat(&clock);
-                // It must not overtake the changes that it confirms.
+                // Send any pending changes first, so that the heartbeat does not overtake changes
+                // that it confirms.
                 feed.catch_up(list)?;
                 feed.send(Report::Heartbeat(heartbeat));
             }
             _ = ending.changed() => {
                 drop(feed);
-                // The server has seen the end when it ends its own half.
+                // Wait for the server to close its side, which shows that it has seen the end of
+                // our stream.
                 while let Ok(Some(_)) = acks.message().await {}
                 return None;
             }
@@ -347,7 +375,8 @@ async fn keep(
 // === impl Feed ===
 
 impl Feed {
-    /// A stream that already holds the full list.
+    /// Creates a stream that starts with the full list of facts, and the handle for sending later
+    /// changes on it.
     fn begin(source: &FactsSource, list: &List) -> (Self, impl Stream<Item = FactsReport> + use<>) {
         let (sender, receiver) = mpsc::unbounded();
         let (begin, facts, told) = list.begin(source);
@@ -358,7 +387,7 @@ impl Feed {
         let first = numbered(1, Report::Begin(begin));
         let version = facts.len() as u64 + 2;
         let last = numbered(version, Report::Synced(Default::default()));
-        // Each is made when the server takes it.
+        // Decode each fact lazily, only when the stream is ready to send it.
         let facts = { facts.into_iter().zip(2..) }.map(|(sent, version)| report(&sent, version));
         let list = std::iter::once(first).chain(facts).chain([last]);
         let feed = Self {
@@ -370,7 +399,7 @@ impl Feed {
         (feed, stream::iter(list).chain(receiver))
     }
 
-    /// None = a new stream is needed.
+    /// Sends the changes since the last call. Returns `None` if a new stream is needed.
     fn catch_up(&mut self, list: &List) -> Option<()> {
         for fact in list.since(&mut self.told)? {
             self.send(fact);
@@ -383,11 +412,13 @@ impl Feed {
         self.version += 1;
         let (version, report) = (self.version, Some(report));
         let report = FactsReport { version, report };
-        // An error means that the stream has ended; the acknowledgements end with it, and tell.
+        // An error means that the stream has ended. That is detected when the acknowledgements end
+        // too.
         drop(self.reports.unbounded_send(report));
     }
 
-    /// The last change that the leader knows now.
+    /// Records the leader's acknowledgement of a stream version. Returns the number of the last
+    /// change that it covers, if it covers any new one.
     fn acknowledged(&mut self, version: u64) -> Option<u64> {
         let mut settled = None;
         while let Some((_, change)) = self.unsettled.pop_front_if(|(sent, _)| *sent <= version) {

@@ -1,11 +1,12 @@
-//! Time limits after which a program goes on without an answer.
+//! Lets tests extend the timeouts after which a program continues without a response.
 
 use std::time::Duration;
 
-/// Below the 30 s that Kubernetes allows a webhook.
+/// The extended timeout for tests. It stays below the 30 s that Kubernetes allows a webhook.
 const IN_TESTS: Duration = Duration::from_secs(25);
 
-/// The usual limit. A test that needs the answer even on a stalling machine sets `BERTH_TEST_PATIENT`, which only debug builds read.
+/// Returns the timeout `usual`, or a much longer one if `BERTH_TEST_PATIENT` is set in a debug
+/// build. Tests set that variable when they need the response even on a stalling machine.
 pub fn fail_open_limit(usual: Duration) -> Duration {
     if cfg!(debug_assertions) && std::env::var_os("BERTH_TEST_PATIENT").is_some() {
         IN_TESTS

@@ -1,5 +1,6 @@
-//! A file in the form of /etc/hosts that says where servers are now. An endpoint then is only a name, which stays the same
-//! when its server moves. Its host may be an address too, such as that of a Service that no proxy serves.
+//! Reads a file in /etc/hosts format that gives the servers' current addresses. An endpoint can
+//! then keep its name when its server moves. The endpoint's host may also be an IP address, such as
+//! that of a Service that no proxy handles.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -12,17 +13,19 @@ use tracing::info;
 
 use crate::Error;
 
-/// Between the starts of two attempts, as RFC 8305 advises.
+/// The delay between starting two connection attempts, as RFC 8305 recommends.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// Read again for each new connection. The default has no file, and lists nobody.
+/// A file that maps the servers' host names to addresses. It is reread for each new connection. The
+/// default value has no file and lists no hosts.
 #[derive(Clone, Debug, Default)]
 pub struct HostsFile {
     path: Option<Arc<Path>>,
 }
 
 impl HostsFile {
-    /// Refuses a file that has another form. One that is missing may come later.
+    /// Checks the hosts file, and fails if it is malformed. A missing file is accepted, because it
+    /// may be created later.
     pub fn open(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else {
             return Ok(Self::default());
@@ -44,10 +47,12 @@ impl HostsFile {
         })
     }
 
-    /// Dials the listed addresses of `host`, and last the host itself (`None`), each shortly after the other: the file may be
-    /// outdated. The first success wins. If all fail, the error is that of the first attempt.
+    /// Connects to `host`, trying its listed addresses first and then the host name itself
+    /// (`None`), because the file may be outdated. The attempts start shortly after one another,
+    /// and the first success wins. If all fail, returns the first attempt's error.
     ///
-    /// `dial` should include the TLS handshake, because an outdated address may be another server's by now.
+    /// `dial` should include the TLS handshake, because an outdated address may now belong to
+    /// another server.
     pub async fn connect<T, E, F>(
         &self,
         host: &str,
@@ -98,7 +103,7 @@ fn listed(text: &str, host: &str) -> Vec<IpAddr> {
     found.map(|(address, _)| address).collect()
 }
 
-/// Each address with its hosts.
+/// Parses the text of a hosts file, and yields each line's address with its host names.
 fn lines(text: &str) -> impl Iterator<Item = Result<(IpAddr, Vec<&str>), String>> {
     text.lines().zip(1_u32..).filter_map(|(line, number)| {
         let mut words = line.split('#').next()?.split_whitespace();

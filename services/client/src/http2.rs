@@ -1,6 +1,7 @@
-//! gRPC on the `h2` crate: the parts that clients and servers share.
+//! The parts of gRPC over the `h2` crate that the client and the server share.
 //!
-//! A unary call needs only [`encode`] and [`read_message`]. [`Incoming`] and [`send_body`] connect every other call to tonic.
+//! A unary call needs only [`encode`] and [`read_message`]. All other calls go through tonic, by
+//! way of [`Incoming`] and [`send_body`].
 
 use std::future::poll_fn;
 use std::io;
@@ -18,27 +19,28 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-/// Of every request and response.
+/// The content type of every gRPC request and response.
 pub const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-/// A flag for compression, and the length.
+/// The size of a gRPC message's prefix: one byte for the compression flag, and four for the length.
 const PREFIX_BYTES: usize = 5;
 
-/// A connection's socket, which notes when the other side last spoke.
+/// Wraps a connection's socket, and records when data was last read from it.
 ///
-/// It hides vectored writes: with them `h2` makes one system call for each message above 256 bytes.
+/// It does not offer vectored writes, because with them `h2` makes one system call for each message
+/// larger than 256 bytes.
 pub struct Socket<T> {
     inner: T,
     heard: Heard,
 }
 
-/// When a [`Socket`] last read something.
+/// The time at which a [`Socket`] last read data, shared with the keepalive task.
 #[derive(Clone)]
 pub struct Heard(Arc<Mutex<Instant>>);
 
-/// What arrives on a stream, as tonic reads it.
+/// Adapts the receiving side of an HTTP/2 stream into a body that tonic can read.
 pub struct Incoming(pub RecvStream);
 
-/// One message with its prefix.
+/// Encodes a gRPC message, including its length prefix.
 pub fn encode(message: &impl Message) -> Bytes {
     let length = message.encoded_len();
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
@@ -48,7 +50,8 @@ pub fn encode(message: &impl Message) -> Bytes {
     bytes.into()
 }
 
-/// Reads a stream's data to its end, which is one message or none.
+/// Reads a stream to its end, and decodes the single message in it. Returns `None` if the stream is
+/// empty.
 pub async fn read_message<M: Message + Default>(
     stream: &mut RecvStream,
     bytes_max: usize,
@@ -73,7 +76,8 @@ pub async fn read_message<M: Message + Default>(
     }
 }
 
-/// The message's length, once its prefix is there.
+/// Returns the message length from the gRPC prefix, or `None` if the prefix is not complete yet.
+/// Fails if the message is compressed or too large.
 fn announced(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
     let Some([flag, length @ ..]) = bytes.first_chunk::<PREFIX_BYTES>() else {
         return Ok(None);
@@ -89,12 +93,13 @@ fn announced(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, Status> {
     }
 }
 
-/// Lets the other side send as much again. If the stream has broken, its next read says so.
+/// Returns flow control capacity for data that has been read. An error is ignored, because the next
+/// read on a broken stream reports it.
 fn release(stream: &mut RecvStream, data: &[u8]) {
     drop(stream.flow_control().release_capacity(data.len()));
 }
 
-/// Sends a body no faster than the other side reads it, until it ends or the other side resets the stream.
+/// Sends a body, respecting flow control, until it ends or the other side resets the stream.
 pub async fn send_body(
     body: tonic::body::Body,
     mut stream: SendStream<Bytes>,
@@ -102,7 +107,8 @@ pub async fn send_body(
     send_body_with(body, &mut stream, Duration::MAX, |trailers| trailers).await
 }
 
-/// The same, but it resets a stream that takes nothing for `stall_timeout`, and `edit` sees the trailers first.
+/// Sends a body like `send_body`, but resets the stream if it accepts no data for `stall_timeout`.
+/// `edit` can change the trailers before they are sent.
 pub async fn send_body_with(
     mut body: tonic::body::Body,
     stream: &mut SendStream<Bytes>,
@@ -135,7 +141,8 @@ pub async fn send_body_with(
     }
 }
 
-/// `h2` buffers without a limit, so this waits until the window has room beyond what is buffered.
+/// Waits until the flow control window has room, and then sends the data. Without the wait, `h2`
+/// would buffer without limit.
 pub async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<(), h2::Error> {
     stream.reserve_capacity(1);
     while stream.capacity() == 0 {
@@ -146,7 +153,7 @@ pub async fn send_data(stream: &mut SendStream<Bytes>, data: Bytes) -> Result<()
     stream.send_data(data, false)
 }
 
-/// The status of a call whose stream or connection broke, with the cause as its source.
+/// Converts an HTTP/2 stream or connection error into a gRPC status, with the error as its source.
 pub fn broken(error: h2::Error) -> Status {
     let mut status = match error.reason() {
         Some(Reason::CANCEL) => Status::cancelled(error.to_string()),
@@ -174,7 +181,8 @@ impl Body for Incoming {
             }
         };
         Poll::Ready(match frame {
-            // A server that has answered may end the stream so (RFC 9113 §8.1).
+            // Treat a reset with NO_ERROR as a normal end. A server may send one after its complete
+            // response (RFC 9113 §8.1).
             Err(error) if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) => None,
             frame => frame.map_err(broken).transpose(),
         })
@@ -186,7 +194,8 @@ impl Heard {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when the other side was silent for `interval`, and stayed so for `patience` after a ping.
+    /// Waits until the connection is dead: the other side has been silent for `interval`, and then
+    /// for `patience` after a ping.
     pub async fn gone(self, pings: Option<PingPong>, interval: Duration, patience: Duration) {
         let Some(mut pings) = pings else {
             return std::future::pending().await;
@@ -197,7 +206,8 @@ impl Heard {
             if *self.at() != before {
                 continue;
             }
-            // This fails while an earlier ping is unanswered, and then that one is waited for.
+            // Sending fails while an earlier ping is unanswered. In that case, wait for the reply
+            // to that ping instead.
             drop(pings.send_ping(Ping::opaque()));
             let pong = timeout(patience, poll_fn(|context| pings.poll_pong(context))).await;
             if !matches!(pong, Ok(Ok(_))) && *self.at() == before {
@@ -208,7 +218,7 @@ impl Heard {
 }
 
 impl<T> Socket<T> {
-    /// Wraps a connected socket.
+    /// Wraps a connected socket, and also returns the handle that shows when it last read data.
     pub fn new(inner: T) -> (Self, Heard) {
         let heard = Heard(Arc::new(Mutex::new(Instant::now())));
         (

@@ -1,4 +1,5 @@
-//! Carries an agent's [`LedgerPosition`] to the servers with each call, and theirs back.
+//! Sends an agent's [`LedgerPosition`] to the servers in a header of each call, and reads the
+//! servers' position from the response.
 
 use berth_proto::v1::LedgerPosition;
 use http::HeaderMap;
@@ -6,22 +7,25 @@ use prost::Message;
 use tonic::metadata::{BinaryMetadataValue, MetadataMap};
 
 const HEADER: &str = "berth-ledger-bin";
-/// The `field` of a refusal NOT_LEADER from a cluster that a recovery has replaced.
+/// The value of `field` in a NOT_LEADER refusal that comes from a cluster that a recovery has
+/// replaced.
 pub const REPLACED_FIELD: &str = "ledger";
 
-/// The caller's memory of the ledger. See [`crate::Client::tracking`].
+/// Stores the caller's position in the ledger between calls. See [`crate::Client::tracking`].
 pub trait LedgerTracker: Send + Sync {
-    /// What to send with the next try.
+    /// Returns the ledger position to send with the next attempt.
     fn position(&self) -> LedgerPosition;
 
-    /// Called before the caller gets a successful answer. None = the server is of an earlier release.
+    /// Receives the server's ledger position, before a successful response is returned to the
+    /// caller. `None` if the server is too old to send one.
     fn answered(&self, position: Option<LedgerPosition>);
 
-    /// This server belongs to a replaced cluster. The client goes on with the others.
+    /// Called when a server turns out to belong to a cluster that a recovery has replaced. The
+    /// client then tries the other servers.
     fn met_replaced(&self, endpoint: &str, message: &str);
 }
 
-/// None if there is no such header, or it cannot be read.
+/// Reads the ledger position from HTTP headers. Returns `None` if the header is missing or invalid.
 pub fn read(headers: &HeaderMap) -> Option<LedgerPosition> {
     let value = headers.get(HEADER)?.clone();
     let mut only = HeaderMap::with_capacity(1);
@@ -29,7 +33,7 @@ pub fn read(headers: &HeaderMap) -> Option<LedgerPosition> {
     get(&MetadataMap::from_headers(only))
 }
 
-/// Adds the header.
+/// Adds the ledger position to HTTP headers.
 pub fn write(position: &LedgerPosition, headers: &mut HeaderMap) {
     let mut metadata = MetadataMap::from_headers(std::mem::take(headers));
     insert(position, &mut metadata);
@@ -42,7 +46,8 @@ pub(crate) fn get(metadata: &MetadataMap) -> Option<LedgerPosition> {
 
 pub(crate) fn insert(position: &LedgerPosition, metadata: &mut MetadataMap) {
     let mut value = BinaryMetadataValue::from_bytes(&position.encode_to_vec());
-    // It differs from call to call, and would push the constant headers out of HPACK's table.
+    // Mark the header as sensitive, so that HPACK does not index it. It changes with every call,
+    // and would evict the constant headers from the table.
     value.set_sensitive(true);
     metadata.insert_bin(HEADER, value);
 }

@@ -1,4 +1,5 @@
-//! Every call of `berth.v1`, one line each: what is sent, what comes back, and whether it may be sent twice.
+//! Defines a client method for every call of `berth.v1`. Each takes one line, which gives the
+//! request type, the response type, and whether the call is safe to repeat.
 
 use std::time::Duration;
 
@@ -21,13 +22,14 @@ use tonic::Streaming;
 use crate::call::{Method, run};
 use crate::{Client, Error, request_id};
 
-/// What a request learns from the call that carries it.
+/// A request message that may need to be updated before each attempt.
 pub(crate) trait Carried: Clone + Send + 'static {
-    /// How long the caller still waits, each time it is sent.
+    /// Stores the time that remains until the caller's deadline. Called each time the request is
+    /// sent.
     fn set_remaining(&mut self, _remaining: Duration) {}
 }
 
-/// Bounds of `deadline_ms` on the wire; see allocator.proto.
+/// The minimum and maximum of a request's `deadline_ms`, as allocator.proto defines them.
 const DEADLINE_MS: (u64, u64) = (1_000, 120_000);
 
 fn deadline_ms(remaining: Duration) -> u64 {
@@ -35,8 +37,9 @@ fn deadline_ms(remaining: Duration) -> u64 {
     ms.clamp(DEADLINE_MS.0, DEADLINE_MS.1)
 }
 
-/// The server parks an ADD until half a second before the deadline it was told, which is a second at least: with less
-/// left than this, an ADD could be done for a caller who has gone.
+/// The minimum time that must remain to retry an ADD. The server may hold an ADD until half a
+/// second before its deadline, which is never under one second. With less time left, it could
+/// allocate an address after the caller has given up.
 const ALLOCATE_LEAST: Duration = Duration::from_millis(600);
 
 impl Carried for AllocateRequest {
@@ -59,7 +62,8 @@ impl Carried for ReleaseRequest {
     }
 }
 
-/// A change carries a request id, so that a repeat is answered with the first result; the caller's own is kept.
+/// Gives a change a request ID unless the caller has set one. The servers use the ID to answer a
+/// retry with the first attempt's result.
 fn identify(change: &mut Option<Change>) {
     let change = change.get_or_insert_default();
     if change.request_id.is_empty() {
@@ -67,7 +71,8 @@ fn identify(change: &mut Option<Change>) {
     }
 }
 
-/// The futures are boxed, because every crate that awaits an `async fn` compiles it again.
+/// Defines unary client methods. Their futures are boxed, because every crate that awaits an
+/// `async fn` would compile it again.
 macro_rules! calls {
     ($service:ident: $( $(#[$doc:meta])* $name:ident = $inner:ident($request:ty $(, $change:ident)?) -> $response:ty, $method:expr; )*) => {
         impl Client { $(
@@ -82,7 +87,7 @@ macro_rules! calls {
     };
 }
 
-/// Calls that answer with a stream.
+/// Defines client methods whose response is a stream.
 macro_rules! streams {
     ($( $(#[$doc:meta])* $name:ident = $service:ident.$inner:ident($request:ty) -> $item:ty; )*) => {
         impl Client { $(
@@ -114,9 +119,10 @@ pub(crate) const STREAM: Method = Method {
     ..REPEATABLE
 };
 
-/// The two calls that every pod makes skip the generated client.
+/// ADD and DEL are made for every pod, so they bypass tonic's generated client to save work.
 impl Client {
-    /// ADD. `deadline_ms` is set from the call's deadline.
+    /// Allocates addresses for a CNI ADD. The request's `deadline_ms` is filled in from the call's
+    /// deadline.
     pub async fn allocate(&self, request: AllocateRequest) -> Result<AllocateResponse, Error> {
         run(self, ALLOCATE, request, |channel, request| {
             channel.unary("/berth.v1.Allocator/Allocate", request)
@@ -124,7 +130,8 @@ impl Client {
         .await
     }
 
-    /// DEL. `deadline_ms` is set from the call's deadline.
+    /// Releases addresses for a CNI DEL. The request's `deadline_ms` is filled in from the call's
+    /// deadline.
     pub async fn release(&self, request: ReleaseRequest) -> Result<ReleaseResponse, Error> {
         run(self, REPEATABLE, request, |channel, request| {
             channel.unary("/berth.v1.Allocator/Release", request)
@@ -134,267 +141,284 @@ impl Client {
 }
 
 calls! { Allocator:
-    /// CHECK.
+    /// Verifies an attachment's addresses for a CNI CHECK.
     check = Check(CheckRequest) -> CheckResponse, REPEATABLE;
-    /// GC.
+    /// Releases a node's stale attachments for a CNI GC.
     collect = Collect(CollectRequest) -> CollectResponse, REPEATABLE;
-    /// STATUS.
+    /// Asks whether an ADD could be served now, for a CNI STATUS.
     status = Status(StatusRequest) -> StatusResponse, REPEATABLE;
 }
 
 calls! { Admin:
-    /// A new vSwitch. An empty request id is replaced by a fresh one, here and in every change.
+    /// Creates a vSwitch. As in every call that changes something, an empty request ID is replaced
+    /// by a new one.
     create_vswitch = CreateVSwitch(CreateVSwitchRequest, change) -> VSwitch, REPEATABLE;
-    /// Other CIDRs, exclusions or rest of a vSwitch.
+    /// Changes a vSwitch's CIDRs, exclusions or other settings.
     set_vswitch = SetVSwitch(SetVSwitchRequest, change) -> VSwitch, REPEATABLE;
-    /// Ends a vSwitch that nothing uses.
+    /// Deletes a vSwitch that is not in use.
     delete_vswitch = DeleteVSwitch(DeleteVSwitchRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One vSwitch.
+    /// Returns one vSwitch.
     get_vswitch = GetVSwitch(GetVSwitchRequest) -> VSwitch, REPEATABLE;
-    /// A page of vSwitches.
+    /// Returns a page of vSwitches.
     list_vswitches = ListVSwitches(ListVSwitchesRequest) -> ListVSwitchesResponse, REPEATABLE;
-    /// Makes a BGP peer, or replaces one.
+    /// Creates or replaces a BGP peer.
     set_bgp_peer = SetBgpPeer(SetBgpPeerRequest, change) -> BgpPeer, REPEATABLE;
     /// Deletes a BGP peer.
     delete_bgp_peer = DeleteBgpPeer(DeleteBgpPeerRequest, change) -> DeleteResponse, REPEATABLE;
-    /// All BGP peers, and on request the nodes' sessions with them.
+    /// Returns all BGP peers, and optionally the nodes' sessions with them.
     list_bgp_peers = ListBgpPeers(ListBgpPeersRequest) -> ListBgpPeersResponse, REPEATABLE;
-    /// Makes a node known, or changes its attributes.
+    /// Registers a node, or changes its attributes.
     register_node = RegisterNode(RegisterNodeRequest, change) -> Node, REPEATABLE;
-    /// Forgets a node.
+    /// Removes a node from the ledger.
     remove_node = RemoveNode(RemoveNodeRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One node.
+    /// Returns one node.
     get_node = GetNode(GetNodeRequest) -> Node, REPEATABLE;
-    /// A page of nodes.
+    /// Returns a page of nodes.
     list_nodes = ListNodes(ListNodesRequest) -> ListNodesResponse, REPEATABLE;
-    /// Makes a pool of nodes, or changes one. The same again changes nothing.
+    /// Creates or changes a node pool. Repeating the same request changes nothing.
     set_node_pool = SetNodePool(SetNodePoolRequest, change) -> NodePool, REPEATABLE;
-    /// Ends a pool that has no nodes.
+    /// Deletes a node pool that has no nodes.
     delete_node_pool = DeleteNodePool(DeleteNodePoolRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One pool.
+    /// Returns one node pool.
     get_node_pool = GetNodePool(GetNodePoolRequest) -> NodePool, REPEATABLE;
-    /// All pools.
+    /// Returns all node pools.
     list_node_pools = ListNodePools(ListNodePoolsRequest) -> ListNodePoolsResponse, REPEATABLE;
-    /// ENIs that Berth has made.
+    /// Lists the ENIs that Berth has created.
     list_enis = ListEnis(ListEnisRequest) -> ListEnisResponse, REPEATABLE;
-    /// Records an ENI that the ledger lacks.
+    /// Adds an existing ENI to the ledger.
     adopt_eni = AdoptEni(AdoptEniRequest, change) -> Eni, REPEATABLE;
-    /// Deletes an ENI that the ledger lacks.
+    /// Deletes an ENI that exists in the cloud but not in the ledger.
     delete_eni = DeleteEni(DeleteEniRequest, change) -> DeleteResponse, ONCE;
-    /// Cloud calls under way.
+    /// Lists the cloud jobs in progress, which are changes that take several calls to the cloud.
     list_jobs = ListJobs(ListJobsRequest) -> ListJobsResponse, REPEATABLE;
-    /// What the leader asks of the cloud.
+    /// Returns the status of the leader's calls to the cloud API.
     cloud_status = CloudStatus(CloudStatusRequest) -> CloudStatusResponse, REPEATABLE;
-    /// What cloud and ledger do not have alike.
+    /// Returns the differences between the cloud and the ledger.
     compare_cloud = CompareCloud(CompareCloudRequest) -> CompareCloudResponse, REPEATABLE;
-    /// Begins to delete all ENIs, or undoes that.
+    /// Starts deleting all of Berth's ENIs, or cancels that.
     release_cloud = ReleaseCloud(ReleaseCloudRequest, change) -> ReleaseCloudResponse, REPEATABLE;
-    /// A new claim.
+    /// Creates a claim for a static address.
     create_claim = CreateClaim(CreateClaimRequest, change) -> Claim, REPEATABLE;
-    /// Ends a claim.
+    /// Deletes a claim.
     delete_claim = DeleteClaim(DeleteClaimRequest, change) -> DeleteResponse, REPEATABLE;
-    /// The word that a claim's holder is gone.
+    /// Declares that the pod that holds a claim's address is gone.
     release_claim = ReleaseClaim(ReleaseClaimRequest, change) -> Claim, REPEATABLE;
-    /// Sessions of the nodes' agents.
+    /// Lists the sessions of the nodes' agents.
     list_sessions = ListSessions(ListSessionsRequest) -> ListSessionsResponse, REPEATABLE;
-    /// One claim.
+    /// Returns one claim.
     get_claim = GetClaim(GetClaimRequest) -> Claim, REPEATABLE;
-    /// A page of claims.
+    /// Returns a page of claims.
     list_claims = ListClaims(ListClaimsRequest) -> ListClaimsResponse, REPEATABLE;
-    /// A page of allocations.
+    /// Returns a page of allocations.
     list_allocations = ListAllocations(ListAllocationsRequest) -> ListAllocationsResponse, REPEATABLE;
-    /// The word that a pod's sandboxes are gone.
+    /// Declares that a pod's sandboxes are gone, which releases their addresses.
     release_allocations = ReleaseAllocations(ReleaseAllocationsRequest, change) -> ReleaseAllocationsResponse, REPEATABLE;
-    /// What is known of one pod.
+    /// Returns everything that the servers know about one pod.
     explain_pod = ExplainPod(ExplainPodRequest) -> ExplainPodResponse, REPEATABLE;
-    /// A page of the history.
+    /// Returns a page of the ledger's history.
     list_history = ListHistory(ListHistoryRequest) -> ListHistoryResponse, REPEATABLE;
-    /// Who holds, or held, an address.
+    /// Looks up which pod has an address, or had it in the past.
     who_has = WhoHas(WhoHasRequest) -> WhoHasResponse, REPEATABLE;
-    /// What the replica that is asked knows of the cluster.
+    /// Returns the cluster's status, as seen by the server that receives the call.
     cluster_status = ClusterStatus(ClusterStatusRequest) -> ClusterStatusResponse, REPEATABLE;
-    /// Hands leadership over. Never sent twice: the second could move it again.
+    /// Transfers the leadership to another server. The call is never retried, because a repeat
+    /// could transfer it again.
     transfer_leadership = TransferLeadership(TransferLeadershipRequest) -> TransferLeadershipResponse, ONCE;
-    /// Who takes part.
+    /// Lists the servers that are members of the cluster.
     list_members = ListMembers(ListMembersRequest) -> ListMembersResponse, REPEATABLE;
-    /// A learner gets its vote.
+    /// Promotes a Raft learner to a voting member.
     promote_member = PromoteMember(PromoteMemberRequest, change) -> ChangeMemberResponse, REPEATABLE;
-    /// A member leaves for good.
+    /// Permanently removes a server from the cluster.
     remove_member = RemoveMember(RemoveMemberRequest, change) -> ChangeMemberResponse, REPEATABLE;
-    /// Raises the cluster version. The same one again changes nothing.
+    /// Raises the cluster version. Setting the same version again changes nothing.
     set_cluster_version = SetClusterVersion(SetClusterVersionRequest, change) -> SetClusterVersionResponse, REPEATABLE;
-    /// A digest of the whole ledger at the replica that is asked.
+    /// Returns a digest of the whole ledger on the server that receives the call.
     ledger_digest = LedgerDigest(LedgerDigestRequest) -> LedgerDigestResponse, REPEATABLE;
-    /// What a node of an instance type has room for.
+    /// Returns the capacity of a node with a given instance type.
     capacity = Capacity(CapacityRequest) -> CapacityResponse, REPEATABLE;
-    /// What in an address plan does not go together.
+    /// Checks an address plan for conflicts.
     validate_plan = ValidatePlan(ValidatePlanRequest) -> ValidatePlanResponse, REPEATABLE;
 }
 
 calls! { Policies:
-    /// Makes a PodNetworking, or changes one. The same again changes nothing.
+    /// Creates or changes a PodNetworking rule. Repeating the same request changes nothing.
     set_pod_networking = SetPodNetworking(SetPodNetworkingRequest, change) -> PodNetworking, REPEATABLE;
-    /// Ends a PodNetworking.
+    /// Deletes a PodNetworking rule.
     delete_pod_networking = DeletePodNetworking(DeletePodNetworkingRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One PodNetworking, with the pods that it reaches.
+    /// Returns one PodNetworking rule, with the pods that it applies to.
     get_pod_networking = GetPodNetworking(GetPodNetworkingRequest) -> PodNetworking, REPEATABLE;
-    /// All PodNetworkings.
+    /// Returns all PodNetworking rules.
     list_pod_networkings = ListPodNetworkings(ListPodNetworkingsRequest) -> ListPodNetworkingsResponse, REPEATABLE;
-    /// Which PodNetworking applies to a pod.
+    /// Returns the PodNetworking rule that applies to a pod.
     match_pod = MatchPod(MatchPodRequest) -> MatchPodResponse, REPEATABLE;
 }
 
 calls! { Claims:
-    /// Makes a claim template with its slots, or changes one. The same again changes nothing.
+    /// Creates or changes a claim template and its slots. Repeating the same request changes
+    /// nothing.
     set_claim_template = SetClaimTemplate(SetClaimTemplateRequest, change) -> ClaimTemplate, REPEATABLE;
-    /// Ends a claim template that no pod uses.
+    /// Deletes a claim template that no pod uses.
     delete_claim_template = DeleteClaimTemplate(DeleteClaimTemplateRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One claim template.
+    /// Returns one claim template.
     get_claim_template = GetClaimTemplate(GetClaimTemplateRequest) -> ClaimTemplate, REPEATABLE;
-    /// All claim templates.
+    /// Returns all claim templates.
     list_claim_templates = ListClaimTemplates(ListClaimTemplatesRequest) -> ListClaimTemplatesResponse, REPEATABLE;
-    /// A claim ends by another policy, or later.
+    /// Changes a claim's release policy, or postpones its expiry.
     extend_claim = ExtendClaim(ExtendClaimRequest, change) -> Claim, REPEATABLE;
-    /// A claim is somebody else's from now on.
+    /// Transfers a claim to another owner.
     transfer_claim = TransferClaim(TransferClaimRequest, change) -> Claim, REPEATABLE;
-    /// A claim gets addresses of another vSwitch.
+    /// Gives a claim new addresses from another vSwitch.
     move_claim = MoveClaim(MoveClaimRequest, change) -> Claim, REPEATABLE;
     /// Creates an egress claim, or changes its spec.
     set_egress_claim = SetEgressClaim(SetEgressClaimRequest, change) -> Claim, REPEATABLE;
 }
 
 calls! { Identities:
-    /// Locks out an identity, or one of its certificates.
+    /// Revokes a caller's identity, or one of its certificates.
     revoke_identity = RevokeIdentity(RevokeIdentityRequest, change) -> CallerIdentity, REPEATABLE;
-    /// Takes a revocation back.
+    /// Undoes the revocation of an identity or a certificate.
     restore_identity = RestoreIdentity(RestoreIdentityRequest, change) -> CallerIdentity, REPEATABLE;
-    /// One page of the identities with a revocation, and of the nodes' certificates.
+    /// Returns a page of the revoked identities and of the nodes' certificates.
     list_identities = ListIdentities(ListIdentitiesRequest) -> ListIdentitiesResponse, REPEATABLE;
 }
 
 calls! { Checks:
-    /// The hash of the history at a revision, of the replica that is asked.
+    /// Returns the history's hash at a revision, on the server that receives the call.
     hash_at = HashAt(HashAtRequest) -> HashAtResponse, REPEATABLE;
-    /// What can be mended.
+    /// Lists the problems that can be repaired automatically.
     plan_repair = PlanRepair(PlanRepairRequest) -> PlanRepairResponse, REPEATABLE;
-    /// Mends one finding.
+    /// Repairs one problem that `berthctl check` reports.
     repair = Repair(RepairRequest, change) -> RepairResponse, REPEATABLE;
-    /// What keeps pods and nodes waiting.
+    /// Lists the reasons why pods and nodes are waiting.
     list_troubles = ListTroubles(ListTroublesRequest) -> ListTroublesResponse, REPEATABLE;
-    /// What each node offers Kubernetes' scheduler.
+    /// Lists the resources that each node advertises to the Kubernetes scheduler.
     list_node_resources = ListNodeResources(ListNodeResourcesRequest) -> ListNodeResourcesResponse, REPEATABLE;
-    /// What a new pod must request, and where it can run.
+    /// Returns the resources that a new pod must request, and the nodes on which it can run.
     get_pod_placement = GetPodPlacement(GetPodPlacementRequest) -> GetPodPlacementResponse, REPEATABLE;
-    /// Who reports facts now, and how full the history is.
+    /// Returns which program currently reports the Kubernetes state, and how full the history is.
     get_load_test_status = GetLoadTestStatus(GetLoadTestStatusRequest) -> GetLoadTestStatusResponse, REPEATABLE;
-    /// The pods whose status shows an address that has left them.
+    /// Lists the pods whose Kubernetes status still shows an address that they no longer have.
     list_former_holders = ListFormerHolders(ListFormerHoldersRequest) -> ListFormerHoldersResponse, REPEATABLE;
 }
 
 calls! { Sessions:
-    /// Begins the session of a node's agent, or goes on with it.
+    /// Opens a session for a node's agent, or resumes the existing one.
     open_session = Open(OpenSessionRequest) -> OpenSessionResponse, REPEATABLE;
-    /// Keeps it alive. It counts from before this is called.
+    /// Renews a node's session. The caller must count the session's lifetime from before this call.
     renew_session = Renew(RenewSessionRequest) -> RenewSessionResponse, REPEATABLE;
-    /// What the node's agent gave to a sandbox by itself.
+    /// Reports an address that the node's agent assigned by itself while the servers were
+    /// unreachable.
     report_bind = ReportBind(ReportBindRequest) -> ReportBindResponse, REPEATABLE;
-    /// Reports what the node does for egress claims, and waits up to five seconds for something else to do.
+    /// Reports the node's state for egress claims, and waits up to five seconds for new
+    /// assignments.
     sync_egress = SyncEgress(SyncEgressRequest) -> NodeEgress, REPEATABLE;
 }
 
 calls! { Disks:
-    /// What one server's disk holds; see [`Client::each`].
+    /// Returns the disk usage of one server. Use [`Client::each`] to ask every server.
     get_disk = GetDisk(GetDiskRequest) -> GetDiskResponse, REPEATABLE;
 }
 
 calls! { Recovery:
-    /// The last recovery.
+    /// Returns the status of the most recent recovery.
     get_recovery = GetRecovery(GetRecoveryRequest) -> GetRecoveryResponse, REPEATABLE;
-    /// Everything that lives on a node, by its own word.
+    /// Reports all pods that are running on a node, on behalf of its agent, during a recovery.
     node_report = NodeReport(NodeReportRequest) -> ConfirmNodeResponse, REPEATABLE;
-    /// Nothing lives on a node but what is known, by an administrator's word.
+    /// Confirms, on behalf of an administrator, that a node runs no pods other than those in the
+    /// ledger.
     confirm_node = ConfirmNode(ConfirmNodeRequest, change) -> ConfirmNodeResponse, REPEATABLE;
-    /// Makes agents accept a replaced cluster again.
+    /// Makes agents accept a cluster again after a recovery had replaced it.
     reinstate = Reinstate(ReinstateRequest, change) -> GetRecoveryResponse, ONCE;
-    /// Lets a recovered cluster change all its ENIs.
+    /// Allows a recovered cluster to change all of its ENIs.
     take_over = TakeOver(TakeOverRequest, change) -> GetRecoveryResponse, REPEATABLE;
 }
 
 calls! { Usage:
-    /// The state of each address of a subnet, now or in the past.
+    /// Returns the state of each address in a subnet, now or at a time in the past.
     get_address_map = GetAddressMap(GetAddressMapRequest) -> AddressMap, REPEATABLE;
-    /// How full each subnet is, and when it runs out.
+    /// Returns how full each subnet is, and when it is expected to run out.
     list_forecasts = ListForecasts(ListForecastsRequest) -> ListForecastsResponse, REPEATABLE;
-    /// Who has the most addresses.
+    /// Lists the consumers that use the most addresses.
     list_consumers = ListConsumers(ListConsumersRequest) -> ListConsumersResponse, REPEATABLE;
-    /// Searches what exists now.
+    /// Searches the ledger's current contents.
     list_matches = ListMatches(ListMatchesRequest) -> ListMatchesResponse, REPEATABLE;
-    /// Why a question about the past may have found nothing.
+    /// Returns possible reasons why a query about the past found nothing.
     list_hints = ListHints(ListHintsRequest) -> ListHintsResponse, REPEATABLE;
-    /// What needs attention.
+    /// Lists the warnings that need an administrator's attention.
     list_warnings = ListWarnings(ListWarningsRequest) -> ListWarningsResponse, REPEATABLE;
-    /// Accepts a finding for a while.
+    /// Temporarily acknowledges a problem that `berthctl check` reports.
     acknowledge_finding = AcknowledgeFinding(AcknowledgeFindingRequest, change) -> Acknowledgement, REPEATABLE;
-    /// Ends that early.
+    /// Ends the acknowledgement of a problem before it expires.
     unacknowledge_finding = UnacknowledgeFinding(UnacknowledgeFindingRequest, change) -> DeleteResponse, REPEATABLE;
-    /// Who has the addresses of a range.
+    /// Lists what currently holds each address in a range.
     list_holders = ListHolders(ListHoldersRequest) -> ListHoldersResponse, REPEATABLE;
-    /// Who held which address from when to when.
+    /// Lists which pod held which address, and during which period.
     list_holdings = ListHoldings(ListHoldingsRequest) -> ListHoldingsResponse, REPEATABLE;
-    /// The pods that one replica has refused.
+    /// Lists the pods whose ADD one server has refused.
     list_refused_pods = ListRefusedPods(ListRefusedPodsRequest) -> ListRefusedPodsResponse, REPEATABLE;
     /// Sets the description of a vSwitch or a claim.
     set_description = SetDescription(SetDescriptionRequest, change) -> SetDescriptionResponse, REPEATABLE;
-    /// Creates or updates subnets, reservations and claims, all or none.
+    /// Creates or updates subnets, reservations and claims in one atomic change.
     import_rows = ImportRows(ImportRowsRequest) -> ImportRowsResponse, REPEATABLE;
-    /// Keeps a range from pods.
+    /// Reserves an address range, so that no pod gets an address from it.
     reserve = Reserve(ReserveRequest, change) -> VSwitch, REPEATABLE;
-    /// Ends a reservation.
+    /// Removes the reservation of an address range.
     unreserve = Unreserve(UnreserveRequest, change) -> VSwitch, REPEATABLE;
     /// Changes a vSwitch's tags.
     set_tags = SetTags(SetTagsRequest, change) -> VSwitch, REPEATABLE;
-    /// Stores an imported network's ranges.
+    /// Stores the address ranges of an imported network.
     set_network_ranges = SetNetworkRanges(SetNetworkRangesRequest, change) -> VSwitch, REPEATABLE;
-    /// Limits a vSwitch to namespaces.
+    /// Restricts a vSwitch to pods in certain namespaces.
     set_namespaces = SetNamespaces(SetNamespacesRequest, change) -> VSwitch, REPEATABLE;
     /// Sets a namespace's quota.
     set_quota = SetQuota(SetQuotaRequest, change) -> Quota, REPEATABLE;
     /// Deletes a namespace's quota.
     delete_quota = DeleteQuota(DeleteQuotaRequest, change) -> DeleteResponse, REPEATABLE;
-    /// One quota, with its use.
+    /// Returns one namespace's quota and its usage.
     get_quota = GetQuota(GetQuotaRequest) -> Quota, REPEATABLE;
-    /// All quotas, with their use.
+    /// Returns all quotas and their usage.
     list_quotas = ListQuotas(ListQuotasRequest) -> ListQuotasResponse, REPEATABLE;
-    /// Records addresses from another IPAM. It needs no request id: a repeat changes nothing.
+    /// Imports an allocation from another IPAM plugin. It needs no request ID, because a repeat
+    /// changes nothing.
     adopt_allocation = AdoptAllocation(AdoptAllocationRequest) -> AdoptAllocationResponse, REPEATABLE;
-    /// Adopts a node's ENIs and pods from Terway.
+    /// Imports a node's ENIs and pods from Terway.
     import_enis = ImportEnis(ImportEnisRequest) -> ImportEnisResponse, REPEATABLE;
-    /// What an agent finds of Terway.
+    /// Reports the Terway pods that an agent found on its node.
     report_terway = ReportTerway(TerwayReport) -> TerwayReportResponse, REPEATABLE;
 }
 
 streams! {
-    /// The history from a revision on, then as it comes. The deadline is for the first answer, not for the stream.
+    /// Streams the ledger's history from a revision onwards, including new events. The deadline
+    /// applies only to opening the stream.
     watch_history = AdminClient.watch_history(WatchHistoryRequest) -> EventGroup;
-    /// The whole history of the replica that is asked, read again. The deadline is for the first answer, not for the stream.
+    /// Rereads and verifies the whole history on the server that receives the call. The deadline
+    /// applies only to opening the stream.
     verify_history = ChecksClient.verify_history(VerifyHistoryRequest) -> VerifyHistoryResponse;
-    /// A backup, as the bytes of its file. The deadline is for the first answer, not for the stream.
+    /// Streams the bytes of a backup file. The deadline applies only to opening the stream.
     save_snapshot = RecoveryClient.save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse;
-    /// A copy of the claims and settings. The deadline is for the first answer, not for the stream.
+    /// Streams a copy of the ledger's claims and settings. The deadline applies only to opening the
+    /// stream.
     copy_ledger = RecoveryClient.copy_ledger(CopyLedgerRequest) -> CopyLedgerResponse;
-    /// Nodes and address locations, then their changes. The deadline is for the first answer, not for the stream. It ends when its
-    /// server stops leading; call again with the last synced revision, and the new leader goes on from there.
+    /// Streams the nodes and the location of each address, followed by changes. The deadline
+    /// applies only to opening the stream.
+    ///
+    /// The stream ends when its server stops being the leader. Call again with the last synced
+    /// revision, and the new leader continues from there.
     watch_network = NetworkClient.watch(WatchNetworkRequest) -> NetworkUpdate;
-    /// What a node must enforce, then its changes. The deadline is for the first answer, not for the stream.
+    /// Streams the NetworkPolicy rules that a node must enforce, followed by changes. The deadline
+    /// applies only to opening the stream.
     watch_policies = NetworkPoliciesClient.watch(WatchPoliciesRequest) -> PolicyUpdate;
-    /// The cluster's Services, then their changes. The deadline is for the first answer, not for the stream.
+    /// Streams the cluster's Services, followed by changes. The deadline applies only to opening
+    /// the stream.
     watch_services = ServicesClient.watch(WatchServicesRequest) -> ServiceUpdate;
-    /// The leader's queries for a node's flows. The deadline is for the stream's beginning.
+    /// Streams the leader's queries for a node's recorded flows. The deadline applies only to
+    /// opening the stream.
     watch_flow_queries = FlowsClient.watch(WatchFlowQueriesRequest) -> FlowQuery;
 }
 
 impl Client {
-    /// The ADDs of several interfaces of one pod: all of them, or none.
+    /// Allocates addresses for several interfaces of one pod. Either all of them get addresses, or
+    /// none does.
     pub fn allocate_all(
         &self,
         request: AllocateAllRequest,
@@ -407,28 +431,30 @@ impl Client {
 }
 
 calls! { Flows:
-    /// The connections of a period.
+    /// Lists the connections that were recorded in a period.
     list_flows = ListFlows(ListFlowsRequest) -> ListFlowsResponse, REPEATABLE;
-    /// Who may have been behind nodes' addresses.
+    /// Lists the pods that may have made connections from behind a node's address.
     list_callers = ListCallers(ListCallersRequest) -> ListCallersResponse, REPEATABLE;
-    /// An agent's answer to a query.
+    /// Sends an agent's answer to a flow query from the leader.
     answer_flow_query = Answer(FlowAnswer) -> FlowAnswerResponse, REPEATABLE;
-    /// A node's own flows, with their names.
+    /// Returns a node's own flows, with the pods' names added.
     export_flows = Export(ExportFlowsRequest) -> ExportFlowsResponse, REPEATABLE;
 }
 
 calls! { NetworkPolicies:
-    /// A node's denials and problems. A repeat would count the denials twice.
+    /// Reports a node's denied connections and policy problems. The call is never retried, because
+    /// a repeat would count the denials twice.
     report_policies = Report(PolicyReport) -> PolicyReportResponse, ONCE;
-    /// Whether the policies allow a connection.
+    /// Checks whether the NetworkPolicies allow a connection.
     trace = Trace(TraceRequest) -> TraceResponse, REPEATABLE;
-    /// Recently denied connections.
+    /// Lists the connections that NetworkPolicies denied recently.
     list_denials = ListDenials(ListDenialsRequest) -> ListDenialsResponse, REPEATABLE;
 }
 
 impl Client {
-    /// Opens a stream of facts to the leader. `reports` is called for each try, as a stream that was begun cannot be begun
-    /// again. [`crate::FactsSource`] does the rest of it.
+    /// Opens a stream for reporting Kubernetes state (facts) to the leader. `reports` is called for
+    /// each attempt, because a stream cannot be replayed. Most callers should use
+    /// [`crate::FactsSource`] instead.
     pub async fn report_facts<S, M>(&self, reports: M) -> Result<Streaming<FactsAck>, Error>
     where
         S: futures::Stream<Item = FactsReport> + Send + 'static,

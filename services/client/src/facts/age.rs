@@ -1,9 +1,11 @@
-//! Tells the leader when the API server last confirmed the facts, on the leader's own clock.
+//! Converts local times to the leader's clock, to report when the API server last confirmed the
+//! Kubernetes state.
 
 use berth_proto::v1::FactsAck;
 use tokio::time::Instant;
 
-/// The leader's clock in its last acknowledgement, and when that was read. A delay on the way only makes the facts seem older.
+/// The leader's clock reading from its last acknowledgement, and the local time at which that
+/// arrived. A network delay can only make the reported state seem older than it is.
 #[derive(Default)]
 pub(super) struct LeaderClock(Option<(u64, Instant)>);
 
@@ -14,6 +16,7 @@ impl LeaderClock {
 
     pub(super) fn time_ms(&self, instant: Option<Instant>) -> Option<i64> {
         self.0.zip(instant).map(|((clock_ms, read_at), at)| {
+            // Compute the difference in both directions, because a `Duration` cannot be negative.
             // One of the two is zero.
             let (later, earlier) = (
                 at.saturating_duration_since(read_at),

@@ -1,4 +1,5 @@
-//! The facts as they stand, and what has changed since somebody last looked.
+//! Holds the current list of Kubernetes objects (facts) to report, and the changes that have not
+//! been sent yet.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,27 +13,29 @@ use tokio::time::Instant;
 
 use super::{FactsSource, LeaderClock};
 
-/// A full list. It has the facts as they are sent, which takes less memory: a large cluster has a hundred thousand.
+/// A full list of Kubernetes objects (facts). They are stored in encoded form to save memory,
+/// because a large cluster has a hundred thousand.
 #[derive(Debug, Default)]
 pub struct Facts(BTreeMap<Key, Sent>);
 
-/// What a source says about NetworkPolicies as a whole.
+/// The settings for reporting a cluster's NetworkPolicies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PolicyReporting {
-    /// The source's list has all of the cluster's policies. Otherwise none is sent, and nodes keep their rules.
+    /// True if the source's list has all of the cluster's policies. Otherwise none are sent, and
+    /// nodes keep their current rules.
     pub is_complete: bool,
-    /// The cluster's choice.
+    /// The NetworkPolicy mode that is configured for the cluster.
     pub mode: NetworkPolicyMode,
 }
 
-/// Which of the kinds that a list may lack are in it.
+/// Which optional kinds of objects, NetworkPolicies and Services, the list includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reporting {
     pub(super) policies: PolicyReporting,
     pub(super) has_services: bool,
 }
 
-/// What a stream leaves out, because the leader does not know it.
+/// The kinds of objects that a stream omits, because the leader is too old to support them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LeftOut {
     #[default]
@@ -41,11 +44,12 @@ pub(super) enum LeftOut {
     ServicesAndPolicies,
 }
 
-/// The newest kinds sort first, so that a server that does not know them refuses the list at its start.
+/// The key prefix of Services. The prefixes of the newest kinds sort first, so that a server that
+/// does not support them refuses the list at its very start.
 const SERVICE_KIND: &str = "+";
 const POLICY_KIND: &str = "0";
 
-/// A [`FactsReport`] without its version.
+/// An encoded [`FactsReport`], without its version number.
 pub(super) type Sent = Arc<[u8]>;
 
 #[derive(Debug)]
@@ -57,7 +61,8 @@ pub(super) struct List {
 #[derive(Debug, Default)]
 struct ListState {
     facts: Facts,
-    /// Since the stream began or caught up; none are kept while there is no stream.
+    /// The changes that the current stream has not sent yet. None are collected while there is no
+    /// stream.
     fresh: Vec<Report>,
     streaming: bool,
     confirmed_at: Option<Instant>,
@@ -68,39 +73,42 @@ struct ListState {
     left_out: LeftOut,
 }
 
-/// Which stream has been told how much.
+/// Records how much of the list one stream has sent, and with which settings.
 #[derive(Debug)]
 pub(super) struct Told {
     epoch: u64,
-    /// All changes up to this one.
+    /// The number of the last change that the stream has sent.
     pub(super) changes: u64,
     reporting: Reporting,
     pub(super) left_out: LeftOut,
 }
 
-/// Its kind and what it is called, in one text.
+/// Identifies a fact by its object's kind and name, joined into one string.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Key(Box<str>);
 
 // === impl Facts ===
 
 impl Facts {
-    /// Whether this is no news.
+    /// Returns true if the list already reflects this fact, so that it need not be sent.
     fn has(&self, fact: &Report) -> bool {
         let Some((key, gone)) = key(fact) else {
             return false;
         };
         match self.0.get(&key) {
-            // A map has no order, so its bytes may differ.
+            // Compare the decoded facts, because a protobuf map has no fixed order and so its bytes
+            // may differ.
             Some(sent) => !gone && report(sent, 0).report.as_ref() == Some(fact),
-            // Services and slices that nodes do not translate are reported as gone with each change. Of a node, that is news.
+            // Skip the deletion of an unlisted Service or EndpointSlice, because those that nodes
+            // do not handle are reported as deleted on every change. Other deletions, such as a
+            // Node's, are sent even if the object is not listed.
             None => gone && key.0.starts_with(SERVICE_KIND),
         }
     }
 }
 
 impl Extend<Report> for Facts {
-    /// In order: what is gone is taken away.
+    /// Applies the facts in order. A fact that is marked `gone` removes its object from the list.
     fn extend<I: IntoIterator<Item = Report>>(&mut self, facts: I) {
         for fact in facts {
             match key(&fact) {
@@ -118,7 +126,7 @@ fn sent(fact: &Report) -> Sent {
     bytes.into()
 }
 
-/// To send it as the stream's report of this version.
+/// Decodes a stored fact into a report with the given stream version.
 pub(super) fn report(sent: &[u8], version: u64) -> FactsReport {
     let report = FactsReport::decode(sent).unwrap_or_default(); // we wrote it ourselves
     FactsReport { version, ..report }
@@ -159,7 +167,7 @@ impl List {
             facts,
             reporting: source.reporting,
             confirmed_at: source.confirmed_at,
-            // So that even an empty list is something to be settled.
+            // Start at 1, so that even an empty list has to be acknowledged by the leader.
             changes: 1,
             ..ListState::default()
         };
@@ -171,7 +179,8 @@ impl List {
 
     pub(super) fn change(&self, fact: Report) {
         let mut state = self.state();
-        // Whoever follows Kubernetes sees an object change many times without a change of what is told of it.
+        // Skip a fact that has not changed. Kubernetes objects are often updated in fields that we
+        // do not report.
         if state.facts.has(&fact) {
             return;
         }
@@ -212,17 +221,18 @@ impl List {
         self.state().confirmed_at
     }
 
-    /// How many changes there have been.
+    /// Returns the total number of changes made to the list.
     pub(super) fn changes(&self) -> u64 {
         self.state().changes
     }
 
-    /// Ready when there is something to tell.
+    /// Waits until there is a change to send.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 
-    /// The full list, for a stream of a newer epoch than all before.
+    /// Starts a new stream, with a higher epoch than any before. Returns its first message, the
+    /// full list of facts, and its position.
     pub(super) fn begin(&self, source: &FactsSource) -> (FactsBegin, Vec<Sent>, Told) {
         let mut state = self.state();
         state.epoch = source.epoch_min().max(state.epoch + 1);
@@ -251,7 +261,8 @@ impl List {
         (begin, facts, told)
     }
 
-    /// What changed since, in order. None = the stream's beginning is out of date, and a new stream is needed.
+    /// Returns the changes since the stream's last call, in order. Returns `None` if the stream's
+    /// epoch or settings are outdated, so that a new stream is needed.
     pub(super) fn since(&self, told: &mut Told) -> Option<Vec<Report>> {
         let mut state = self.state();
         if told.epoch != state.epoch || told.reporting != state.reporting {
@@ -267,8 +278,8 @@ impl List {
         Some(fresh)
     }
 
-    /// The stream is no more; the next one begins with the full list. A leader does not say which kind it does not know, so the
-    /// newest is left out first.
+    /// Records that the stream has ended, and returns the kinds that the next stream must omit. An
+    /// old leader does not report which kind it lacks, so the newest kind is omitted first.
     pub(super) fn ended(&self, is_leader_old: bool) -> LeftOut {
         let mut state = self.state();
         state.left_out = match state.left_out {
@@ -282,18 +293,19 @@ impl List {
     }
 
     fn state(&self) -> MutexGuard<'_, ListState> {
-        // Nothing that runs under the lock can leave it half changed.
+        // Ignore poisoning, because no code under this lock can leave the state half changed.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What a fact is about, and whether that is no more. None for what is not a fact.
+/// Returns the key of the object that a fact describes, and whether that object was deleted.
+/// Returns `None` for control messages such as heartbeats.
 fn key(fact: &Report) -> Option<(Key, bool)> {
     let (parts, gone) = match fact {
         Report::Namespace(fact) => (["1", &fact.name, "", ""], fact.gone),
         Report::Node(fact) => (["2", &fact.name, "", ""], fact.gone),
         Report::Workload(fact) => (["3", &fact.namespace, &fact.name, ""], fact.gone),
-        // With the uid: two pods of one name may overlap for a moment.
+        // Include the UID in a pod's key, because two pods with the same name can briefly coexist.
         Report::Pod(fact) => (["4", &fact.namespace, &fact.name, &fact.uid], fact.gone),
         Report::NetworkPolicy(fact) => ([POLICY_KIND, &fact.namespace, &fact.name, ""], fact.gone),
         Report::Service(fact) => (
