@@ -191,8 +191,8 @@ impl Writer<'_> {
 
     fn sides(&self, change: &Change) -> Sides {
         match change {
-            // An address without a row has never been used, so it is described on both sides even
-            // if a row is missing.
+            // Describe both sides even if one has no row. An address without a row is free and has
+            // never been used.
             Change::Address {
                 address,
                 before,
