@@ -1,6 +1,10 @@
-//! At its start each replica sends the leader its id, endpoint and store. So the leader learns a changed endpoint and detects a
-//! changed store; its answer lists the members. A replica repeats this after it was rejected, because it may have been removed
-//! while cut off. It also repeats it after rejecting another replica, which may be a new leader.
+//! Announces this replica to the leader. At startup, each replica sends its member ID, its
+//! endpoints and its data directory's UUID. The leader thus learns of a changed endpoint and
+//! detects a replaced data directory. Its reply lists the members.
+//!
+//! A replica announces itself again after another one rejects it, because it may have been removed
+//! while it was cut off. It also does so after rejecting another replica, which may be a new
+//! leader.
 
 use super::{Dialer, LeaderList, LocalMember, Membership, Registry, join};
 use berth_domain::id::Endpoint;
@@ -13,30 +17,34 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
-/// Everything that is said.
+/// The details with which this replica announces itself to the leader.
 pub struct Announcement {
-    /// Who, in which cluster, out of which store.
+    /// This replica's cluster ID, member ID and data directory UUID.
     pub local_member: LocalMember,
     pub name: String,
-    /// Where clients reach it.
+    /// The endpoint on which this replica accepts clients.
     pub client: Endpoint,
-    /// Where replicas reach it.
+    /// The endpoint on which this replica accepts other replicas.
     pub peer: Endpoint,
 }
 
-/// Between two tries: a start waits for this, and one try is one small call.
+/// The pause between two attempts to announce this replica. It is short because startup waits for
+/// the announcement, and each attempt is only one small call.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Between two announcements of one that disagrees with another: one side may only be behind.
+/// The minimum pause between two announcements that are triggered by a disagreement about
+/// membership. One of the replicas may simply need time to catch up.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);
 
-/// A learner never campaigns, so nobody rejects one that has missed the entry of its own removal.
+/// How often a learner checks with the leader that it is still a member. A learner never starts an
+/// election, so no other replica would reject it if it had missed its own removal.
 const LEARNER_ASKS_EVERY: Duration = Duration::from_secs(20);
 
-/// A member that has its data never gives up: the others need it for their majority. It says so often what it waits for.
+/// How often a replica logs that it is still waiting for a leader. A replica that has data never
+/// stops waiting, because the others need it for their majority.
 pub const REMIND_EVERY: Duration = Duration::from_secs(10);
 
-/// Why the cluster will not have this replica.
+/// The error with which the cluster has permanently rejected this replica.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster rejected this server: {0}")]
 pub struct Refused(pub String);
@@ -44,7 +52,8 @@ pub struct Refused(pub String);
 // === impl Announcement ===
 
 impl Announcement {
-    /// Until the leader knows it; an error if it refuses for good.
+    /// Announces this replica, retrying until the leader has accepted it. Returns an error if the
+    /// leader rejects it permanently.
     pub async fn make(
         &self,
         membership: &Membership,
@@ -69,7 +78,8 @@ impl Announcement {
         Ok(())
     }
 
-    /// Why the leader does not know it yet; none = it does.
+    /// Makes one attempt to announce this replica. Returns `None` on success, and otherwise the
+    /// reason why it should be retried.
     async fn try_once(
         &self,
         membership: &Membership,
@@ -101,7 +111,9 @@ impl Announcement {
         }
     }
 
-    /// Says it again each time that this replica and another disagree; ends when the cluster refuses it for good.
+    /// Announces this replica again whenever it disagrees with another one about membership, and
+    /// periodically while it is a learner. Only returns when the cluster has rejected it
+    /// permanently.
     pub async fn repeat(
         &self,
         disagreed: &Notify,

@@ -1,4 +1,4 @@
-//! Opens a connection to another replica, within a limit.
+//! Opens a connection to another replica, with a timeout.
 
 use super::{KEEPALIVE_INTERVAL, KEEPALIVE_TIMEOUT};
 use berth_client::{Certificates, HostsFile};
@@ -8,29 +8,32 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::{self, Channel, Uri};
 
+/// How long to wait for the TCP connection to another replica.
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
-/// With the TLS handshake, for which tonic has no limit. A replica that is still joining has bound its port and answers nothing.
+/// The timeout for connecting including the TLS handshake, which tonic does not limit. It is needed
+/// because a replica that is still joining has bound its port but does not respond.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How other replicas are called. The default calls their endpoints in clear text.
+/// Connects to other replicas. The default value connects without TLS, and without a hosts file.
 #[derive(Clone, Default)]
 pub struct Dialer {
-    /// Ours, and whom we trust.
+    /// This replica's certificate and the certificate authorities that it trusts. `None` disables
+    /// TLS.
     pub certificates: Option<Certificates>,
-    /// Where the endpoints' hosts are now.
+    /// An optional file with the current IP addresses of the endpoints' host names.
     pub hosts: HostsFile,
 }
 
-/// Why another replica cannot be called.
+/// The reason why a connection to another replica failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Unreachable {
-    /// Ours has expired, or one side does not take the other's.
+    /// This replica's certificate has expired, or one side does not trust the other's certificate.
     #[error("{0}")]
     Certificate(String),
-    /// Its port is open, and nobody serves it.
+    /// The other replica's port is open, but the handshake got no reply in time.
     #[error("no answer to the handshake within {} s; the other server may be starting, joining the cluster or hung: check its log", CONNECT_TIMEOUT.as_secs())]
     Silent,
-    /// Anything else, with its causes.
+    /// Any other connection error, formatted with its causes.
     #[error("{0}")]
     Transport(String),
 }
@@ -45,7 +48,8 @@ impl From<transport::Error> for Unreachable {
 }
 
 impl Dialer {
-    /// With the certificates and the hosts as their files are now.
+    /// Connects to a replica, using the current contents of the certificate files and the hosts
+    /// file.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, Unreachable> {
         let origin = transport::Endpoint::from_shared(endpoint.to_string())?;
         let origin = origin.uri();
@@ -82,7 +86,7 @@ impl Dialer {
     }
 }
 
-/// Without the brackets of an IPv6 address.
+/// Returns the URI's host, without the brackets around an IPv6 address.
 fn host(origin: &Uri) -> &str {
     origin.host().unwrap_or_default().trim_matches(['[', ']'])
 }

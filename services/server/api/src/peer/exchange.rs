@@ -1,4 +1,5 @@
-//! One incoming stream. It checks the greeting, and then passes each frame on.
+//! Handles one incoming stream from another replica. It checks the first frame (the greeting), and
+//! then passes each further frame to the local replica.
 
 use super::greeting::check_certificate;
 use super::{Greeting, LocalMember, Rejection, Replica};
@@ -8,10 +9,12 @@ use std::time::Duration;
 use tonic::Status;
 use tracing::{info, warn};
 
-/// A replica greets as soon as its stream is open; who says nothing must not hold a stream for ever.
+/// How long to wait for a stream's first frame. A replica sends it immediately, and a client that
+/// sends nothing must not keep a stream open forever.
 const GREETING_WITHIN: Duration = Duration::from_secs(10);
 
-/// Reads the stream until its end. `certificate` is the caller's name by its certificate; empty = clear text.
+/// Receives another replica's frames until its stream ends. `certificate` is the name in the
+/// sender's certificate, and is empty without TLS.
 pub(crate) async fn receive(
     local_member: &LocalMember,
     replica: &dyn Replica,
@@ -36,7 +39,8 @@ pub(crate) async fn receive(
     })?;
     info!(member = %greeting.from, "accepted a connection from another server");
     while let Some(frame) = frames.try_next().await? {
-        // A member can be removed, or registered with a new store, while its stream is open.
+        // Check the sender again for each frame, because a member can be removed, or get a new data
+        // directory, while its stream is open.
         admitted(replica, &greeting)?;
         if let Some(vitals) = frame.vitals {
             replica.heard(greeting.from, vitals.into());

@@ -1,4 +1,5 @@
-//! The first frame of a stream: cluster, sender, receiver and the sender's store.
+//! The greeting, which is the first frame on a stream between replicas. It names the cluster, the
+//! sender, the intended receiver and the sender's data directory.
 
 use super::LocalMember;
 use berth_domain::id::MemberId;
@@ -6,71 +7,74 @@ use berth_domain::version::{VersionRange, applies};
 use berth_proto::peer::v1::Frame;
 use berthd_replica::versions::{CannotApply, range};
 
-/// What the first frame says.
+/// The sender's details from the first frame of a stream between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
-    /// Who speaks.
+    /// The sender's member ID.
     pub from: MemberId,
-    /// Its store's uuid.
+    /// The UUID of the sender's data directory.
     pub store: [u8; 16],
-    /// Which cluster versions its program applies.
+    /// The range of cluster versions that the sender supports.
     pub applies: VersionRange,
 }
 
-/// Why a sender is turned away. The sentence is for the sender's log: it says what to do there.
+/// The reason why a stream from another replica is rejected. The message appears in the sender's
+/// log, so it explains what to do on that server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
-    /// No greeting at all.
+    /// The first frame lacks a valid member ID or data directory UUID.
     #[error(
         "the connecting server did not send a valid member id and data directory id; check that only berthd connects to the peer port"
     )]
     Unnamed,
-    /// Of another cluster.
+    /// The sender belongs to a different cluster.
     #[error(
         "a server of cluster {theirs} connected to a server of cluster {ours}; check the peer endpoints in the member list"
     )]
     OtherCluster {
-        /// The sender's.
+        /// The sender's cluster ID.
         theirs: String,
-        /// The receiver's.
+        /// The receiver's cluster ID.
         ours: String,
     },
-    /// For another member.
+    /// The stream was meant for a different member.
     #[error(
         "a connection meant for member {to} reached member {me}; check the peer endpoints in the member list"
     )]
     Misdirected {
-        /// Whom the sender meant.
+        /// The member that the sender wanted to reach.
         to: MemberId,
-        /// Who the receiver is.
+        /// The member that received the stream.
         me: MemberId,
     },
-    /// Not a member, or not any more.
+    /// The sender is not a member of the cluster, or has been removed.
     #[error(
         "server {0} is not a member of this cluster; start it with --rejoin to join as a new member"
     )]
     NoMember(MemberId),
-    /// A member's id out of another store: wiped, copied, or restored from a backup.
+    /// The sender uses a member's ID with a different data directory, which was wiped, copied or
+    /// restored from a backup.
     #[error(
         "member {0} has a different data directory than it was registered with (wiped or replaced), so it cannot keep its id; start it \
          with --rejoin to join as a new member"
     )]
     OtherStore(MemberId),
-    /// An older program, or one that is far too new.
+    /// The sender does not support the current cluster version, because its release is too old or
+    /// much too new.
     #[error("member {member}: {reason}")]
     CannotApply {
         member: MemberId,
         reason: CannotApply,
     },
-    /// The certificate is another member's.
+    /// The sender's certificate was issued for a different name than the member's.
     #[error(
         "member {member} is named {name}, but its peer certificate is for {certificate}; give it a certificate for member/{name}"
     )]
     OtherCertificate {
         member: MemberId,
-        /// How that one is named.
+        /// The name under which the member is registered.
         name: String,
-        /// How the certificate names it.
+        /// The name in the sender's certificate.
         certificate: String,
     },
 }
@@ -78,7 +82,7 @@ pub enum Rejection {
 // === impl Greeting ===
 
 impl Greeting {
-    /// The first frame that `me` sends to a member.
+    /// Builds the first frame of a stream from the local member `me` to the member `to`.
     pub(crate) fn frame(me: &LocalMember, to: MemberId) -> Frame {
         Frame {
             cluster_id: me.cluster_id.clone(),
@@ -92,7 +96,8 @@ impl Greeting {
         }
     }
 
-    /// Reads one that came to `me`.
+    /// Parses the first frame of an incoming stream, and checks that it is meant for this cluster
+    /// and for the local member `me`.
     pub fn read(me: &LocalMember, frame: &Frame) -> Result<Self, Rejection> {
         let store: Result<[u8; 16], _> = frame.store.as_ref().try_into();
         let (Ok(store), 1..) = (store, frame.from) else {
@@ -118,7 +123,8 @@ impl Greeting {
     }
 }
 
-/// Whether a certificate's name is that of the member it speaks for; without certificates everybody's is.
+/// Checks that the name in the sender's certificate is the member's name. Always succeeds without
+/// TLS, where `certificate` is empty.
 pub(crate) fn check_certificate(
     member: MemberId,
     name: &str,

@@ -1,4 +1,5 @@
-//! Fetches event groups that this replica's history lacks, from whichever other replica has them.
+//! Fetches the events that are missing from this replica's history, from any other replica that has
+//! them.
 
 use super::{Dialer, Links, LocalMember};
 use berth_domain::id::{Endpoint, MemberId, Revision};
@@ -12,27 +13,28 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use tonic::Streaming;
 
-/// Over the links' address book.
+/// Downloads history events from other replicas. It gets their endpoints from `Links`.
 pub struct PeerHistories {
     local_member: LocalMember,
     dialer: Dialer,
     links: Links,
-    /// Asked first: who answered last.
+    /// The member that provided the last events. It is tried first next time.
     preferred: Option<MemberId>,
-    /// The last fetch's stream stays open, because its sender has read ahead.
+    /// The stream of the previous fetch. It is kept open for the next one, because its sender has
+    /// already read ahead.
     transfer: Option<Transfer>,
-    /// The runtime that drives that stream's connection.
+    /// The tokio runtime that drives the connection of the open `transfer`.
     runtime: Option<Runtime>,
 }
 
-/// A stream that has yet to bring the revisions from `first` to `last`.
+/// An open history download that still has to deliver the revisions from `first` to `last`.
 struct Transfer {
     parts: Streaming<HistoryPart>,
     first: u64,
     last: u64,
 }
 
-/// Nobody had them.
+/// The error for when no other replica could provide the missing history events.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot fetch history revisions {first} to {last} from any other server (last error: {reason}); check that the others are running \
@@ -44,9 +46,11 @@ struct NobodyHasThem {
     reason: String,
 }
 
-/// Groups of one fetch: about a MiB, which the stream's window holds while the previous fetch is decoded.
+/// The number of event groups after which a fetch returns. They take about 1 MiB, which fits into
+/// the stream's flow-control window while the previous batch is decoded.
 const GROUPS_MAX: usize = 2_000;
-/// Who does not bring a part in this time has it not, or is drowning.
+/// How long to wait for the next message of a history download. A replica that takes longer either
+/// lacks the events or is overloaded.
 const PART_PATIENCE: Duration = Duration::from_secs(10);
 
 type Failure = Box<dyn StdError + Send + Sync>;
@@ -54,7 +58,7 @@ type Failure = Box<dyn StdError + Send + Sync>;
 // === impl PeerHistories ===
 
 impl PeerHistories {
-    /// For the history's thread.
+    /// Creates the source from which the history thread fetches missing events.
     pub fn new(local_member: LocalMember, dialer: Dialer, links: Links) -> Self {
         Self {
             local_member,
@@ -67,7 +71,8 @@ impl PeerHistories {
     }
 
     async fn some(&mut self, first: u64, last: u64) -> Result<Fetched, Failure> {
-        // A broken stream needs no report: the members are asked again below.
+        // Continue the previous download if it covers this range. If its stream has broken, ignore
+        // the error, because all members are tried again below.
         if let Some(transfer) = self.transfer.take()
             && transfer.first == first
             && transfer.last == last
@@ -84,7 +89,8 @@ impl PeerHistories {
                 continue;
             };
             match self.of(&endpoint, first, last).await {
-                // Another one may keep more.
+                // This member has already deleted the oldest of the requested events. Remember its
+                // result, but first try the others, which may have kept more.
                 Ok(fetched) if fetched.oldest > 0 => {
                     let is_more = |kept: &Fetched| fetched.oldest < kept.oldest;
                     if shortened.as_ref().is_none_or(is_more) {
@@ -126,7 +132,8 @@ impl PeerHistories {
         self.read(Transfer { parts, first, last }).await
     }
 
-    /// Reads the next groups, and keeps the stream if more are due.
+    /// Reads the next batch of event groups from a download. Keeps the stream for the next fetch if
+    /// more revisions are outstanding.
     async fn read(&mut self, mut transfer: Transfer) -> Result<Fetched, Failure> {
         let first = transfer.first;
         let mut fetched = Fetched::default();
@@ -161,7 +168,8 @@ impl PeerHistories {
     }
 }
 
-/// Revisions that a recovery skipped have no group; the one behind them says so.
+/// Returns true if `part` starts after the `expected` revision only because a recovery skipped the
+/// revisions in between. The first event group after such a jump records which revision it follows.
 fn skips(part: &HistoryPart, expected: u64) -> Result<bool, Failure> {
     let Some(first) = part.groups.first() else {
         return Ok(false);

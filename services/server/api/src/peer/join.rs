@@ -1,4 +1,5 @@
-//! Joins a running cluster: asks any replica, follows its hint to the leader, and receives the members.
+//! Joins a running cluster. The new member contacts any replica, follows its redirect to the
+//! leader, and receives the list of members.
 
 use super::Dialer;
 use berth_client::fail_open_limit;
@@ -10,51 +11,58 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 use tracing::info;
 
-/// What a new member was told.
+/// The reply to a successful request to join the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Joined {
-    /// The cluster's identity.
+    /// The cluster's ID.
     pub cluster_id: String,
-    /// All members there are, the new one included.
+    /// All members of the cluster, including the one that has just joined.
     pub members: Vec<PeerMember>,
-    /// The ledger's revision that they are of; 0 = of none.
+    /// The ledger revision at which `members` was read, or 0 if the list is not tied to a revision.
     pub revision: u64,
 }
 
-/// It did not get in.
+/// The reason why a server could not join the cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The cluster said no, for good.
+    /// The cluster rejected the request permanently.
     #[error("the request was rejected: {0}")]
     Refused(String),
-    /// Nobody said yes in time.
+    /// No replica accepted the request before the time limit.
     #[error("no server accepted the request within {} s; a majority of the servers must be running with their data, otherwise restore a \
          backup. Last responses: {last}", PATIENCE.as_secs())]
     Nobody {
-        /// What each replica answered last.
+        /// The most recent response from each replica.
         last: String,
     },
 }
 
-/// An election and a restart of the leader fit in.
+/// How long a new member keeps trying to join. This is enough for an election and a restart of the
+/// leader.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The pause between two rounds of attempts to join.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A hint is at most one election old, so the leader is found in one or two steps.
+/// The maximum number of replicas tried when following redirects to the leader. A redirect is at
+/// most one election out of date, so one or two steps are normally enough.
 const HINTS_MAX: usize = 3;
-/// One try: the leader answers after the membership change is committed.
+/// The timeout for one join request. The leader only replies after the membership change is
+/// committed.
 pub(super) const ANSWER: Duration = Duration::from_secs(15);
 
-/// How long a peer has to name its cluster. It may be starting too, and servers that come back together must not wait long for each other.
+/// How long to wait for another server to report its cluster ID. It may be starting too, and
+/// servers that restart together must not wait long for each other.
 const IDENTIFY_WITHIN: Duration = Duration::from_millis(500);
 
-/// What one replica answered.
+/// One replica's response to a join request: success, a redirect to the leader, or a reason to
+/// retry later.
 enum Answer {
     Joined(Joined),
     Ask(Endpoint),
     Later(String),
 }
 
-/// Asks until somebody says yes, or no for good. A request that names no cluster asks only which one this is.
+/// Sends a join request repeatedly, until it is accepted, permanently rejected, or `PATIENCE` has
+/// passed. A request without a cluster ID only asks for that ID.
 pub async fn ask(
     endpoints: &[Endpoint],
     dialer: &Dialer,
@@ -72,7 +80,8 @@ pub async fn ask(
     }
 }
 
-/// Asks each once, following hints to the leader.
+/// Sends a join request to each endpoint once, following redirects to the leader, and stops at the
+/// first one that accepts it.
 pub(crate) async fn once(
     endpoints: &[Endpoint],
     dialer: &Dialer,
@@ -105,7 +114,8 @@ pub(crate) async fn once(
     Err(Error::Nobody { last })
 }
 
-/// Which cluster each of these is of, as far as they answer at once.
+/// Returns the cluster ID of each of these endpoints. Those that do not reply within
+/// `IDENTIFY_WITHIN` are left out.
 pub async fn clusters(
     endpoints: Vec<Endpoint>,
     dialer: &Dialer,
@@ -148,7 +158,8 @@ async fn ask_one(
     }
 }
 
-/// No repetition changes the answer. Replicas of an older release say a malformed name or endpoint in the second way.
+/// Returns true if retrying a join request cannot change this error. Older releases report a
+/// malformed name or endpoint as `InvalidArgument`, so that code is final too.
 pub(crate) fn is_final(status: &Status) -> bool {
     matches!(
         status.code(),

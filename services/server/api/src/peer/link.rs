@@ -1,4 +1,5 @@
-//! One outgoing stream. If it breaks, the link opens it again after a pause.
+//! The outgoing stream of raft messages to one other replica. If the stream breaks, it is opened
+//! again after a pause.
 
 use super::links::{Context, QUEUE_BATCHES_MAX};
 use super::{Address, Greeting, MESSAGE_BYTES_MAX, Unreachable};
@@ -13,23 +14,27 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 use tracing::{debug, warn};
 
-/// After the first failure; doubled up to the longest, far below an election's patience.
+/// The pause before reconnecting after the first failure. It doubles with each further failure up
+/// to `BACKOFF_LONGEST`.
 const BACKOFF_FIRST: Duration = Duration::from_millis(50);
+/// The longest pause before reconnecting to another replica.
 const BACKOFF_LONGEST: Duration = Duration::from_secs(1);
-/// A frame is closed once it has this much; its limit leaves room for one more of raft's largest messages.
+/// No more messages are added to a frame once it has this size. The gRPC message limit leaves room
+/// for one more raft message of the maximum size.
 const FRAME_BYTES: usize = 1024 * 1024;
-/// Frames on their way into HTTP/2; more would only be old when they arrive.
+/// The number of frames that may be queued for the HTTP/2 stream. A longer queue would only deliver
+/// outdated raft messages.
 const FRAMES_UNDER_WAY: usize = 4;
 
 pub(super) struct Link {
     context: Context,
     address: Address,
     batches: mpsc::Receiver<Vec<Bytes>>,
-    /// Taken from the queue, not yet in a frame.
+    /// Raft messages that were taken from the queue, but are not in a frame yet.
     pending: VecDeque<Bytes>,
 }
 
-/// Why a stream ended.
+/// The reason why the stream to another replica ended.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("cannot connect: {0}")]
@@ -43,13 +48,16 @@ enum Error {
 // === impl Error ===
 
 impl Error {
-    /// The other side has said no, and why; anything else may pass by itself.
+    /// Returns true if the other replica has explicitly rejected this one. Any other error may be
+    /// temporary.
     fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(status) if status.code() == Code::PermissionDenied)
     }
 }
 
-/// A replica that does not take our certificate says so only when it is asked something (TLS 1.3).
+/// Returns the message of a failed call, or a description of the certificate problem that caused
+/// it. With TLS 1.3, a rejected client certificate only shows up on the first request, not in the
+/// handshake.
 fn said(status: &Status) -> String {
     let source = std::error::Error::source(status);
     let distrust = source.and_then(|source| berth_client::distrust(source, None));
@@ -63,7 +71,8 @@ fn why(ended: Result<Response<ExchangeEnd>, Status>) -> Error {
     }
 }
 
-/// The queue's sender is gone: nobody wants this link any more.
+/// The error for when the link's queue has been closed, which means that the link is no longer
+/// needed.
 struct Closed;
 
 // === impl Link ===
@@ -82,7 +91,8 @@ impl Link {
         }
     }
 
-    /// Until the queue is closed.
+    /// Sends queued raft messages to the other replica, and reconnects after failures. Returns when
+    /// the queue is closed.
     pub(super) async fn run(mut self) {
         let mut backoff = BACKOFF_FIRST;
         let mut last_said = String::new();
@@ -106,7 +116,7 @@ impl Link {
         }
     }
 
-    /// Says why, once as long as the reason is the same.
+    /// Logs why the connection failed, unless the reason is the same as last time.
     fn say(&self, error: &Error, last_said: &mut String) {
         let text = error.to_string();
         if text != *last_said {
@@ -120,7 +130,8 @@ impl Link {
         }
     }
 
-    /// One stream from greeting to end; none = nobody wants the link any more.
+    /// Opens one stream and sends frames until it fails, then returns the error. Returns `None` if
+    /// the link's queue was closed.
     async fn stream(&mut self) -> Option<Error> {
         let channel = self.context.dialer.connect(&self.address.endpoint).await;
         let mut client = match channel {
@@ -129,7 +140,7 @@ impl Link {
         };
         let (frames, body) = mpsc::channel(FRAMES_UNDER_WAY);
         let greeting = Greeting::frame(&self.context.local_member, self.address.member);
-        // The channel is new and has room.
+        // Queueing the greeting cannot fail, because the channel is new and empty.
         frames.try_send(greeting).ok()?;
         let mut call = std::pin::pin!(client.exchange(ReceiverStream::new(body)));
         debug!(member = %self.address.member, endpoint = %self.address.endpoint, "link to a replica");
@@ -150,7 +161,8 @@ impl Link {
         }
     }
 
-    /// What is queued, in order, up to a frame's size; one message at least.
+    /// Builds a frame from the queued raft messages, in order, until it reaches `FRAME_BYTES`. The
+    /// frame also carries this replica's health data.
     fn pack(&mut self) -> Frame {
         let (mut messages, mut bytes) = (Vec::new(), 0);
         while bytes < FRAME_BYTES {
@@ -174,7 +186,8 @@ impl Link {
         }
     }
 
-    /// Old raft messages are worse than none: what comes while there is no stream is dropped.
+    /// Waits for `time`, and drops all raft messages that are queued meanwhile. Delivering outdated
+    /// messages after reconnecting would be worse than losing them.
     async fn discard_for(&mut self, time: Duration) -> Result<(), Closed> {
         self.pending.clear();
         let end = tokio::time::sleep(time);

@@ -1,4 +1,5 @@
-//! The links to all other replicas. The raft thread queues messages, and each link's task sends them.
+//! The outgoing connections (links) to all other replicas. The raft thread queues messages, and a
+//! task for each link sends them.
 
 use super::link::Link;
 use super::{Address, Dialer, LocalMember, Replica};
@@ -11,10 +12,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-/// Batches that wait for a link. Raft sends again what was dropped; a quarter of a second's worth is plenty.
+/// The number of message batches that can be queued for one link. Raft retransmits dropped
+/// messages, so about a quarter of a second's worth is plenty.
 pub(super) const QUEUE_BATCHES_MAX: usize = 256;
 
-/// The links to all other replicas; clones share them.
+/// The outgoing connections to all other replicas. Clones share the same connections.
 #[derive(Clone, Default)]
 pub struct Links {
     shared: Arc<Shared>,
@@ -22,7 +24,8 @@ pub struct Links {
 
 #[derive(Default)]
 struct Shared {
-    /// Read by the raft thread on every send, written when the membership changes.
+    /// The link to each other member, by member ID. The raft thread reads this map on every send,
+    /// and it is only written when the membership changes.
     outgoing: RwLock<BTreeMap<u64, Outgoing>>,
     dropped: AtomicU64,
 }
@@ -33,7 +36,7 @@ struct Outgoing {
     task: AbortHandle,
 }
 
-/// Everything a link needs to greet and to report.
+/// What a link needs to connect to another replica, to identify this one, and to report failures.
 #[derive(Clone)]
 pub(super) struct Context {
     pub local_member: LocalMember,
@@ -41,7 +44,8 @@ pub(super) struct Context {
     pub replica: Arc<dyn Replica>,
 }
 
-/// The raft thread's side: never blocks, drops what does not fit.
+/// The transport through which the raft thread sends messages. It never blocks, and drops messages
+/// if a link's queue is full.
 pub struct PeerTransport {
     links: Links,
 }
@@ -49,8 +53,8 @@ pub struct PeerTransport {
 // === impl Links ===
 
 impl Links {
-    /// Links to exactly these members from now on: new ones are opened, changed ones opened anew, others closed.
-    /// Must be called inside the runtime.
+    /// Updates the links to match `addresses`. It opens links to new members, reopens those whose
+    /// address has changed, and closes the rest. Must be called from within the tokio runtime.
     pub fn update(
         &self,
         local_member: &LocalMember,
@@ -78,19 +82,20 @@ impl Links {
         }
     }
 
-    /// For the raft driver.
+    /// Returns the transport that the raft driver uses to send messages over these links.
     pub fn transport(&self) -> PeerTransport {
         PeerTransport {
             links: self.clone(),
         }
     }
 
-    /// Messages dropped because a queue was full or a member unknown, since the start.
+    /// Returns how many raft messages have been dropped since startup, because a queue was full or
+    /// the receiver was unknown.
     pub fn dropped(&self) -> u64 {
         self.shared.dropped.load(Ordering::Relaxed)
     }
 
-    /// Where a member is reached, if there is a link to it.
+    /// Returns the peer endpoint of a member, or `None` if there is no link to it.
     pub fn endpoint(&self, member: MemberId) -> Option<Endpoint> {
         let outgoing = self
             .shared
@@ -102,7 +107,7 @@ impl Links {
             .map(|link| link.address.endpoint.clone())
     }
 
-    /// To whom there are links now.
+    /// Returns the members to which this replica currently has a link.
     pub fn members(&self) -> Vec<MemberId> {
         let outgoing = self
             .shared

@@ -1,4 +1,5 @@
-//! The peers' view of this replica: [`Replica`] over the raft driver, the registry and the history.
+//! Implements [`Replica`], through which other replicas access this one, using the raft driver, the
+//! member registry and the history.
 
 use super::{Greeting, Membership, Pacer, Registry, Rejection, Replica, Vitals, VitalsTable};
 use berth_domain::id::{MemberId, Revision};
@@ -17,21 +18,21 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 use tracing::trace;
 
-/// One per process.
+/// The local replica as the peer service sees it. There is one per process.
 pub struct LocalReplica {
-    /// The raft driver.
+    /// The handle of the raft driver, which receives the other replicas' messages.
     pub handle: Handle,
-    /// Who is a member.
+    /// The known members, against which incoming streams are checked.
     pub registry: Arc<Registry>,
-    /// Who becomes one.
+    /// Handles requests to join the cluster.
     pub membership: Arc<Membership>,
-    /// Reads.
+    /// Provides read access to the ledger and the history.
     pub backend: Backend,
-    /// How everybody is.
+    /// The latest health data of this replica and the others.
     pub vitals_table: VitalsTable,
-    /// Told when this replica and another do not agree on who is a member.
+    /// Notified when this replica and another one disagree about who is a member.
     pub disagreed: Arc<Notify>,
-    /// The budget of transfers to other members.
+    /// Limits the rate at which snapshots and history are sent to other members.
     pub pacer: Pacer,
 }
 
@@ -46,7 +47,7 @@ impl LocalReplica {
         for number in numbers {
             let (done, answer) = oneshot::channel();
             let told = Box::new(move |chunk| {
-                // Whoever asked may have gone away.
+                // Ignore a failure to send, because the caller may have been cancelled.
                 drop(done.send(chunk));
             });
             let busy = |_| Status::unavailable("the server is too busy to send its snapshot");
@@ -55,7 +56,8 @@ impl LocalReplica {
                 .map_err(busy)?;
             answers.push(answer);
         }
-        // The disk answers in order, so a wait for the last chunk wakes this thread only once.
+        // Wait for the chunks in reverse order. The disk returns them in order, so waiting for the
+        // last one first wakes this thread only once.
         let mut chunks = Vec::new();
         while let Some(answer) = answers.pop() {
             let chunk = answer
@@ -67,7 +69,8 @@ impl LocalReplica {
         Ok(chunks)
     }
 
-    /// Whether the pacer would delay even one byte.
+    /// Returns true if the server is busy serving pods, so that transfers to other members are
+    /// currently being slowed down.
     fn is_busy(&self) -> bool {
         let now = Instant::now();
         self.pacer
@@ -79,7 +82,8 @@ impl LocalReplica {
         let now = Instant::now();
         let revision = self.backend.reads.history().newest();
         let due = self.pacer.due(bytes, revision, now);
-        // A timer takes a millisecond even if it is due.
+        // Skip the sleep if no delay is needed, because a timer takes a millisecond even if its
+        // deadline has passed.
         if due > now {
             sleep_until(due).await;
         }
@@ -146,7 +150,8 @@ impl Replica for LocalReplica {
         index: u64,
         numbers: &[u32],
     ) -> Result<Vec<Bytes>, Status> {
-        // The log's thread reads the chunks, so a busy server lets its appends in between them.
+        // On a busy server, read one chunk at a time. The log thread reads the chunks, and can then
+        // append raft entries between them.
         let batch = if self.is_busy() {
             1
         } else {

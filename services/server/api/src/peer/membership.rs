@@ -1,6 +1,8 @@
-//! The leader admits new members, registers their stores, and promotes them to voters.
+//! Manages the raft membership on the leader: it admits new members, records their data
+//! directories, and promotes them to voters.
 //!
-//! A new member is registered, then a learner, then a voter; the one whose place it takes leaves in the same step.
+//! A new member is first registered in the ledger, then added to raft as a learner, and finally
+//! promoted to a voter. A member that it replaces is removed in the same step as the promotion.
 
 mod admin;
 mod promotion;
@@ -30,28 +32,31 @@ use tokio::sync::oneshot;
 use tonic::Status as Answer;
 use tracing::info;
 
-/// One per process; it does something on the leader only.
+/// Changes the raft membership. There is one per process, but it only makes changes on the leader.
 pub struct Membership {
     backend: Backend,
     handle: Handle,
     registry: Arc<Registry>,
     cluster_id: ClusterId,
     vitals_table: VitalsTable,
-    /// Learner → whose place it takes, as it said itself. A leader that was not asked goes by the name.
+    /// Maps each learner to the member that it asked to replace when it joined. A leader that did
+    /// not receive that request looks for a voter of the same name instead.
     replaces: Mutex<BTreeMap<u64, u64>>,
-    /// One at a time: between its registration and its first part in the cluster a new member looks like a forgotten one.
+    /// Held during each membership change, so that only one runs at a time. Between its
+    /// registration and its addition to raft, a new member would otherwise look like a removed one.
     changing: tokio::sync::Mutex<()>,
-    /// Held by the one administrator's change that is under way, and which that is.
+    /// Held during an administrator's membership change. `under_way` describes that change.
     turn: tokio::sync::Mutex<()>,
     under_way: Mutex<UnderWay>,
-    /// Where this replica's ledger was a look ago: whose history is shorter has not come along.
+    /// This replica's ledger revision at the previous periodic check. A learner whose history does
+    /// not reach this revision has not caught up.
     seen: AtomicU64,
 }
 
 // === impl Membership ===
 
 impl Membership {
-    /// Over this replica.
+    /// Creates the membership manager for this replica.
     pub fn new(
         backend: Backend,
         handle: Handle,
@@ -73,7 +78,8 @@ impl Membership {
         }
     }
 
-    /// Answers a member that asks which cluster this is, to be registered, or to take part.
+    /// Handles a `Join` request. Depending on its fields, the caller asks for the cluster's ID,
+    /// announces itself as an existing member, or asks to be added as a new one.
     pub async fn join(&self, request: JoinRequest) -> Result<JoinResponse, Answer> {
         let status = self
             .backend
@@ -94,7 +100,8 @@ impl Membership {
         if !(status.role.leads() && status.role.ready) {
             return Ok(self.leader_hint(&status));
         }
-        // It says the same whenever it asks.
+        // Report a malformed request as a permanent error, because the caller would send the same
+        // request again.
         let member = read(&request, &self.cluster_id)
             .map_err(|refusal| Answer::permission_denied(refusal.to_string()))?;
         let id = member.id;
@@ -133,7 +140,8 @@ impl Membership {
         }
     }
 
-    /// A learner that lost its data joins again under its name. No promotion would remove the old one, since that replaces only voters.
+    /// Removes any learner with this name, because it has lost its data and is joining again under
+    /// a new ID. A promotion would never remove it, since that only replaces voters.
     async fn remove_former_learners(
         &self,
         name: &str,
@@ -152,8 +160,9 @@ impl Membership {
         Ok(())
     }
 
-    /// Who has a past here and takes part no more was removed. A leader that was deposed may not know a newer member, so
-    /// a quorum is asked before anybody is refused for good.
+    /// Checks that a member which has run before is still part of the raft cluster, and rejects it
+    /// permanently if it was removed. The check uses a quorum read, because a deposed leader may
+    /// not know about a newer member.
     async fn check_part(&self, id: MemberId) -> Result<MemberList, Answer> {
         let roll = self.roll().await?;
         match takes_part(&roll.status.membership, id.0) {
@@ -165,7 +174,7 @@ impl Membership {
         }
     }
 
-    /// How a member is, as far as this replica knows.
+    /// Returns a member's latest health data, or `None` if this replica has received none recently.
     pub(crate) fn vitals(&self, status: &Status, member: MemberId) -> Option<super::Vitals> {
         match status.member == member.0 {
             true => Some(self.vitals_table.own()),
@@ -177,7 +186,8 @@ impl Membership {
         &self.cluster_id
     }
 
-    /// Makes a member's store and endpoints known; the ledger refuses another store under a known id.
+    /// Records a member's data directory UUID and endpoints in the ledger, unless they are
+    /// unchanged. The ledger refuses a different data directory for a known member ID.
     pub async fn register(&self, member: RegisterMember) -> Result<(), Failure> {
         let known = self.registry.addresses();
         let id = member.id;
@@ -201,7 +211,7 @@ impl Membership {
     async fn change(&self, change: Change) -> Result<Taking, ChangeRefused> {
         let (done, answer) = oneshot::channel();
         let told = Box::new(move |result| {
-            // Whoever asked may have gone away.
+            // Ignore a failure to send, because the caller may have been cancelled.
             drop(done.send(result));
         });
         if self.handle.change_membership(change, told).is_err() {
@@ -245,7 +255,8 @@ impl Membership {
         }
     }
 
-    /// For a member that may be behind: the members of the roll, with the stores that they may be believed by.
+    /// Builds the reply for an existing member whose own ledger may be behind. It lists all members
+    /// with their data directory UUIDs, so that this member can accept their streams.
     fn told(&self, roll: &MemberList) -> JoinResponse {
         let members = roll.rows.iter().map(|row| PeerMember {
             id: row.id.0,
@@ -272,10 +283,12 @@ fn takes_part(membership: &Taking, id: u64) -> bool {
     lists.iter().any(|list| list.contains(&id))
 }
 
-/// What the ledger refuses here it refuses for good: another store under a known id.
+/// Converts a failed registration to a gRPC status. A refusal by the ledger is permanent, because
+/// it means that a known member ID has a different data directory.
 fn denied(failure: Failure) -> Answer {
     match failure {
-        // It will be allowed once the cluster version has risen.
+        // This refusal is temporary. The registration will succeed once the cluster version has
+        // been raised.
         Failure::Refused(Refusal::VersionTooLow { .. }) => failure.into(),
         Failure::Refused(refusal) => Answer::permission_denied(format!(
             "{refusal}; if its data directory was wiped or copied, start it with --rejoin to join as a new member"

@@ -1,16 +1,18 @@
-//! Slows the transfer of a snapshot or the history while pods are served, so that it does not delay them.
+//! Slows down transfers of snapshots and history to other replicas while this server is serving
+//! pods, so that they do not delay ADDs.
 
 use berth_domain::id::Revision;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A busy server sends so much in a second, to all members together.
+/// The rate at which a busy server sends snapshots and history, to all members together.
 const BUSY_BYTES_PER_S: f64 = 16e6;
-/// A server is busy for so long after a change.
+/// A server counts as busy for this long after each change of the ledger.
 const BUSY_FOR: Duration = Duration::from_millis(100);
 
-/// One per process.
+/// Limits the rate of transfers to other members while the server is busy. There is one per
+/// process.
 #[derive(Debug, Default)]
 pub struct Pacer(Mutex<Option<Budget>>);
 
@@ -18,12 +20,13 @@ pub struct Pacer(Mutex<Option<Budget>>);
 struct Budget {
     revision: Revision,
     busy_until: Instant,
-    /// When all that was sent while busy is paid for.
+    /// The time by which all bytes sent so far would have been sent at the limited rate.
     paid_at: Instant,
 }
 
 impl Pacer {
-    /// Returns when so many bytes may be sent. `revision` is the newest one.
+    /// Returns the time at which `bytes` more bytes may be sent. `revision` is the ledger's newest
+    /// revision; a change of it marks the server as busy.
     pub fn due(&self, bytes: usize, revision: Revision, now: Instant) -> Instant {
         let mut budget = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let budget = budget.get_or_insert(Budget {

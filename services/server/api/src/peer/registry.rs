@@ -1,5 +1,6 @@
-//! Knows each member's store and name: from the ledger, and at first from the cluster's initial member list. A replica that is
-//! behind trusts the leader about members that it does not know yet.
+//! Tracks each member's name, endpoint and data directory UUID. These come from the ledger, or from
+//! the cluster's initial member list until the members are registered. A replica that is behind
+//! also uses the leader's list, for members that its own ledger lacks.
 
 mod leader_list;
 mod saved;
@@ -16,7 +17,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::Notify;
 
-/// One per process.
+/// The cluster members that this replica knows of, and accepts streams from. There is one per
+/// process.
 #[derive(Debug, Default)]
 pub struct Registry {
     known: RwLock<Known>,
@@ -25,13 +27,15 @@ pub struct Registry {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Where the ledger was when they changed last.
+    /// The ledger revision at which the registered members last changed.
     revision: Revision,
-    /// By the ledger.
+    /// The members that are registered in this replica's ledger.
     registered: BTreeMap<MemberId, Arc<Member>>,
-    /// By the leader, until the ledger is as far.
+    /// The members according to the leader. They are used until this replica's ledger has caught up
+    /// with that list.
     told: LeaderList,
-    /// By the list, with the store that each was first seen with: until it is registered it must keep to that.
+    /// The members from the initial member list that are not registered yet. Each has the data
+    /// directory UUID that it first connected with, and must keep using that one.
     listed: BTreeMap<MemberId, (Address, Option<[u8; 16]>)>,
 }
 
@@ -52,7 +56,8 @@ impl Registry {
         }
     }
 
-    /// What the ledger says now. Who was registered and is not any more is no member, list or not.
+    /// Updates the members from the ledger. A member that was registered and has been removed is
+    /// dropped, even if it is in the initial member list.
     pub fn update(&self, members: &Registered) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let rows = members.rows.iter();
@@ -69,7 +74,8 @@ impl Registry {
         }
     }
 
-    /// What the leader says. Nothing is taken from it that this replica's ledger knows better.
+    /// Stores the leader's list of members. The list is ignored unless it is newer than this
+    /// replica's ledger and than the previous list.
     pub fn tell(&self, told: LeaderList) {
         {
             let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
@@ -81,8 +87,9 @@ impl Registry {
         self.told.notify_one();
     }
 
-    /// Drops the initial members that raft no longer has, and whose name a registered member has. The ledger cannot remove
-    /// one that never registered, so it would be dialled for ever, at its successor's endpoint.
+    /// Drops the initial members that raft no longer has, and whose name now belongs to a
+    /// registered member. The ledger cannot remove a member that never registered, so this replica
+    /// would otherwise keep connecting to it at its successor's endpoint.
     pub(crate) fn forget_replaced(&self, takes_part: impl Fn(MemberId) -> bool) {
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         let Known {
@@ -100,12 +107,14 @@ impl Registry {
         }
     }
 
-    /// Until the addresses have changed other than by the ledger. For one caller.
+    /// Waits until the members' addresses change for a reason other than a ledger update. Only one
+    /// task may wait on this.
     pub async fn is_told(&self) {
         self.told.notified().await;
     }
 
-    /// Its name, if this id is a member and this its store.
+    /// Checks that `member` belongs to the cluster and that `store` is its data directory's UUID.
+    /// Returns the member's name.
     pub(crate) fn admit(&self, member: MemberId, store: [u8; 16]) -> Result<String, Rejection> {
         if planted::has(Planted::TrustAnyStore) {
             return Ok(String::new());
@@ -135,7 +144,7 @@ impl Registry {
         }
     }
 
-    /// Where everybody is.
+    /// Returns the name and the peer endpoint of every known member.
     pub fn addresses(&self) -> Vec<Address> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let listed = known.listed.values().map(|(address, _)| address.clone());
@@ -146,14 +155,15 @@ impl Registry {
             name: row.name.to_string(),
             endpoint: row.peer_endpoint.clone(),
         });
-        // Who knows better comes later.
+        // Chain the sources from least to most reliable, so that later entries overwrite earlier
+        // ones in the map.
         let all = listed.chain(told).chain(registered);
         let all: BTreeMap<MemberId, Address> =
             all.map(|address| (address.member, address)).collect();
         all.into_values().collect()
     }
 
-    /// Where a registered member listens for clients; empty if it is not registered yet.
+    /// Returns a member's client endpoint, or an empty string if the member is not registered yet.
     pub(crate) fn client_endpoint(&self, member: MemberId) -> String {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let row = known.registered.get(&member);
@@ -161,14 +171,16 @@ impl Registry {
             .unwrap_or_default()
     }
 
-    /// It wants no vote.
+    /// Returns true if the member has asked to remain a learner, so that it must not be promoted
+    /// automatically.
     pub(crate) fn stays_learner(&self, member: MemberId) -> bool {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let row = known.registered.get(&member);
         row.is_some_and(|row| row.stays_learner)
     }
 
-    /// The registered stores, for raft.
+    /// Returns the data directory UUID of each registered member, which raft uses to check the
+    /// senders of messages.
     pub fn stores(&self) -> BTreeMap<u64, [u8; 16]> {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         known

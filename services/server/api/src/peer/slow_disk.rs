@@ -1,5 +1,5 @@
-//! A leader whose disk has become slow hands over to a member whose disk is not: every answer waits for the leader's own
-//! durable write, however fast the others are.
+//! Makes a leader whose disk has become slow transfer the leadership to a member with a faster
+//! disk. Every reply waits for the leader's own durable write, however fast the other replicas are.
 
 use super::vitals::VitalsTable;
 use berth_domain::id::MemberId;
@@ -10,25 +10,30 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
+/// How often the leader checks its disk's write latency.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A write that takes so long is slow whatever the disk: a spinning one needs 10 to 20 ms, and a fifth of the shortest
-/// election timeout has passed.
+/// A durable write that takes this long is slow on any disk. A spinning disk needs 10 to 20 ms, and
+/// this is a fifth of the shortest election timeout.
 const SLOW_MICROS: u64 = 100_000;
-/// For so long without a pause: a burst, or a snapshot beside it, passes.
+/// How long the disk must be slow without interruption before the leadership is transferred. This
+/// ignores short bursts of writes, such as a snapshot.
 const SLOW_FOR: Duration = Duration::from_secs(3);
-/// Who takes over writes so many times faster, or nothing is won.
+/// The new leader's writes must be at least this many times faster, or a transfer is not worth it.
 const FASTER: u64 = 4;
-/// If it comes back here the lead must not go round in circles.
+/// The minimum time between two transfers by this replica, so that the leadership does not
+/// circulate if it comes back here.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(60);
 
-/// When to hand over, and to whom; without a clock or a cluster of its own.
+/// The state for deciding when to transfer the leadership because of a slow disk. It reads no clock
+/// and does no I/O.
 #[derive(Debug, Default)]
 struct Decision {
     slow_since: Option<Instant>,
     handed_over: Option<Instant>,
 }
 
-/// Until it is aborted.
+/// Monitors the disk's write latency, and transfers the leadership if it stays slow. Runs until the
+/// task is aborted.
 pub async fn watch(reads: Reads, vitals_table: VitalsTable) {
     let mut look = ticker::every(LOOK_EVERY);
     let mut decision = Decision::default();
@@ -65,7 +70,8 @@ pub async fn watch(reads: Reads, vitals_table: VitalsTable) {
 // === impl Decision ===
 
 impl Decision {
-    /// To whom to hand over now, given how long a durable write takes here and there, us.
+    /// Returns the member to transfer the leadership to now, if any. `own` and `others` are the
+    /// durable write latencies of this replica and the other voters, in microseconds.
     fn made(
         &mut self,
         now: Instant,

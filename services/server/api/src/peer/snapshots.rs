@@ -1,7 +1,9 @@
-//! Fetches a snapshot from the member that offered it: called on a thread of its own by the raft driver.
+//! Downloads a raft snapshot from the member that offered it. The raft driver calls this on a
+//! separate thread.
 //!
-//! A stream that breaks is opened again and goes on at the chunk that is missing. When the member is gone for longer the
-//! driver gives up, keeps what came, and calls again once the snapshot is offered again, perhaps by another member.
+//! If the stream breaks, it is opened again and resumes at the first missing chunk. If the member
+//! stays unreachable, the driver gives up but keeps the chunks it has. It calls again when the
+//! snapshot is next offered, possibly by another member.
 
 use super::{Dialer, Links, LocalMember, Unreachable};
 use berth_domain::id::{Endpoint, MemberId};
@@ -16,20 +18,20 @@ use tokio::time::{sleep, timeout};
 use tonic::{Code, Status, Streaming};
 use tracing::debug;
 
-/// Over the links' address book.
+/// Downloads snapshots from other replicas. It gets their endpoints from `Links`.
 pub struct PeerSnapshots {
     local_member: LocalMember,
     dialer: Dialer,
     links: Links,
 }
 
-/// Who has the snapshot, and where.
+/// The member that has offered the snapshot, and its endpoint.
 struct Holder {
     member: MemberId,
     endpoint: Endpoint,
 }
 
-/// Why a snapshot did not come.
+/// The reason why a snapshot download failed.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error(
@@ -62,16 +64,19 @@ enum Error {
     },
     #[error("cannot connect to the server that has the snapshot: {0}")]
     Unreachable(#[from] Unreachable),
-    /// The driver takes no more.
+    /// The raft driver refused to accept another chunk.
     #[error(transparent)]
     Driver(FetchError),
 }
 
-/// A chunk is 60 KiB: who does not bring one forth in this time is dead or drowning.
+/// How long to wait for the next chunk of a snapshot. A chunk is at most 60 KiB, so a member that
+/// takes longer is dead or overloaded.
 const PART_PATIENCE: Duration = Duration::from_secs(10);
-/// So often in a row a stream may break without a chunk in between; the driver is told then.
+/// How many times in a row a download may break without delivering a chunk. After that, the error
+/// is returned to the raft driver.
 const BREAKS_MAX: u32 = 3;
-/// A member that restarts, or a link that flaps, is there again soon.
+/// The pause before a broken download is resumed. It is short because a restarting member or a
+/// flapping link soon comes back.
 const PAUSE: Duration = Duration::from_millis(200);
 
 type Sink<'a> = &'a mut dyn FnMut(Bytes) -> Result<(), FetchError>;
@@ -79,7 +84,7 @@ type Sink<'a> = &'a mut dyn FnMut(Bytes) -> Result<(), FetchError>;
 // === impl PeerSnapshots ===
 
 impl PeerSnapshots {
-    /// For the raft driver.
+    /// Creates the source from which the raft driver fetches snapshots.
     pub fn new(local_member: LocalMember, dialer: Dialer, links: Links) -> Self {
         Self {
             local_member,
@@ -88,7 +93,7 @@ impl PeerSnapshots {
         }
     }
 
-    /// All chunks from number `came` on, over as many streams as it takes.
+    /// Downloads all chunks from number `came` onwards, and opens a new stream whenever one breaks.
     async fn all(
         &self,
         from: &Holder,
@@ -113,7 +118,8 @@ impl PeerSnapshots {
         Ok(())
     }
 
-    /// One stream, until its end.
+    /// Downloads chunks over a single stream until it ends. `came` is the number of the next chunk,
+    /// and is advanced for each one received.
     async fn stream(
         &self,
         from: &Holder,
@@ -125,7 +131,8 @@ impl PeerSnapshots {
         let mut parts = in_time(asked).await??;
         let broken = |at| move |source| Error::Broken { at, source };
         while let Some(part) = in_time(parts.message()).await?.map_err(broken(*came))? {
-            // A sender that does not know `first_chunk` begins at the beginning.
+            // Skip chunks that were already received. An older release ignores `first_chunk` and
+            // starts from the beginning.
             if part.number < *came {
                 continue;
             }
@@ -161,7 +168,8 @@ impl PeerSnapshots {
     }
 }
 
-/// The snapshot that was offered, in order and undamaged; the CRC of all of it is the driver's to check.
+/// Checks that a chunk belongs to the offered snapshot, is the expected one, and has a correct
+/// checksum. The raft driver checks the checksum of the whole snapshot.
 fn check(
     member: MemberId,
     meta: &SnapshotMeta,
@@ -198,7 +206,8 @@ async fn in_time<F: Future>(future: F) -> Result<F::Output, Error> {
 // === impl Error ===
 
 impl Error {
-    /// Whether another stream may do better. A snapshot that is gone does not come again.
+    /// Returns true if the download may succeed on a new stream. That is not the case if the sender
+    /// no longer has the snapshot.
     fn may_pass(&self) -> bool {
         match self {
             Self::Broken { source, .. } => source.code() != Code::NotFound,

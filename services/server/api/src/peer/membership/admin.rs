@@ -1,7 +1,8 @@
-//! Administrators' requests: list the members, promote a learner, remove a member.
+//! Handles administrators' requests to list the members, promote a learner, or remove a member.
 //!
-//! A change is made in raft and noted in the ledger, with who asked and why. What was done and not noted, because the
-//! leader was lost in between, is noted when the call is repeated.
+//! Each change is first made in raft, and then recorded in the ledger with the caller and the
+//! reason. If the leader fails between these steps, the change is recorded when the request is
+//! retried.
 
 use super::{Membership, takes_part};
 use berth_domain::command::{Command, Proposal, RegisterMember, RemoveMember, Vote};
@@ -18,44 +19,47 @@ use tokio::sync::MutexGuard;
 use tokio::time::timeout;
 use tracing::info;
 
-/// Who asks, and why.
+/// The caller and the reason of a membership change, which are recorded in the history.
 #[derive(Clone, Debug)]
 pub struct Audit {
     pub principal: Principal,
-    /// The caller's id of this request.
+    /// The ID that the caller chose for this request, so that retries can be recognised.
     pub request_id: RequestId,
     pub trace_id: Option<[u8; 16]>,
     pub reason: Reason,
 }
 
-/// The change that holds the turn.
+/// Describes the administrator's membership change that is currently in progress.
 #[derive(Debug, Default)]
 pub(super) struct UnderWay {
     what: String,
     request_id: Option<RequestId>,
 }
 
-/// No other administrator's change, and nobody joins or gets a vote by itself, as long as it lives.
+/// The locks that an administrator's membership change holds. They block other administrators'
+/// changes, as well as joins and automatic promotions.
 type Turn<'a> = (MutexGuard<'a, ()>, MutexGuard<'a, ()>);
 
-/// A joining or a vote is one commit; with a quorum that takes milliseconds, and without one it ends with the leadership.
+/// How long an administrator's change waits for a running join or automatic promotion. Those need a
+/// single commit, which takes milliseconds with a quorum, and fails when the leadership is lost
+/// without one.
 const HOUSEKEEPING_PATIENCE: Duration = Duration::from_secs(3);
 
-/// Everybody, at one revision.
+/// The cluster's members at one ledger revision.
 #[derive(Clone, Debug)]
 pub struct MemberList {
-    /// As registered.
+    /// The members that are registered in the ledger.
     pub rows: Vec<Arc<Member>>,
-    /// As raft sees them on the leader.
+    /// The raft status of the replica that was read, which includes the voters and learners.
     pub status: Status,
-    /// When this was true.
+    /// The ledger revision at which `rows` was read.
     pub revision: Revision,
 }
 
 // === impl Membership ===
 
 impl Membership {
-    /// Who takes part, as of now: the leader asks a quorum first.
+    /// Returns the current members, using a linearizable read. Fails on a follower.
     pub(crate) async fn roll(&self) -> Result<MemberList, Failure> {
         let read = self
             .backend
@@ -74,7 +78,7 @@ impl Membership {
         })
     }
 
-    /// Who takes part, as far as this replica has heard.
+    /// Returns the members according to this replica's own state, which may be stale.
     pub(crate) async fn roll_stale(&self) -> Result<MemberList, Failure> {
         let read = self.backend.reads.read_stale(|ledger, status| MemberList {
             rows: ledger.members().cloned().collect(),
@@ -84,7 +88,8 @@ impl Membership {
         read.await
     }
 
-    /// Gives a learner its vote; who is replaced leaves in the same step. Done already is done.
+    /// Promotes a learner to a voter. If `replaces` is given, removes that member in the same step.
+    /// Also succeeds if the change has already been made.
     pub(crate) async fn promote(
         &self,
         member: &str,
@@ -105,7 +110,8 @@ impl Membership {
         let voters = &membership.voters;
         let done = voters.contains(&row.id.0) && old.is_none_or(|old| !takes_part(membership, old));
         if !done {
-            // A voter may lead by now, and a leader has no report of its own history.
+            // Only check the history of a learner. A member that is already a voter may be the
+            // leader, which receives no report about its own history.
             if !voters.contains(&row.id.0) && !self.has_history(row.id) {
                 return Err(Failure::Membership {
                     reason: format!(
@@ -113,7 +119,8 @@ impl Membership {
                     ),
                 });
             }
-            // A leader hands over before it leaves, so an only voter needs its successor to vote first.
+            // Promote and remove in two steps if the replaced member is the only voter. It must
+            // transfer the leadership before it leaves, so its successor has to be a voter first.
             let is_in_one_step = !voters.contains(&row.id.0) && voters != old.as_slice();
             if !voters.contains(&row.id.0) {
                 let replaces = old.filter(|_| is_in_one_step);
@@ -143,7 +150,8 @@ impl Membership {
             client_endpoint: row.client_endpoint.clone(),
             peer_endpoint: row.peer_endpoint.clone(),
             store: row.store,
-            // Said only where it changes something: the cluster version may not allow it yet.
+            // Only set the vote explicitly if that changes something, because the cluster version
+            // may not support this field yet.
             vote: match row.stays_learner {
                 true => Vote::Given,
                 false => Vote::AsKnown,
@@ -158,13 +166,15 @@ impl Membership {
                     ..audit.clone()
                 };
                 self.noted(vote, &unnamed).await?;
-                // The last step bears the request's id: a repeat that finds it finds everything done.
+                // Only the last step uses the request's ID, so a retry that finds this ID in the
+                // ledger knows that all steps are done.
                 self.noted(old, &audit).await
             }
         }
     }
 
-    /// Whom a call names is no member: it may be the repeat of the one that ended it, which is told the same as that.
+    /// Handles a request that names a member which does not exist. Succeeds if this is a retry of
+    /// the request that removed it, and fails with `missing` otherwise.
     async fn repeated(&self, audit: &Audit, missing: Refusal) -> Result<Revision, Failure> {
         let before = self
             .backend
@@ -176,7 +186,8 @@ impl Membership {
         }
     }
 
-    /// Ends a member's part. Who leads hands over first and is to be asked again.
+    /// Removes a member from raft and from the ledger. If the member is the leader, it first
+    /// transfers the leadership, and the caller must retry.
     pub async fn remove(
         &self,
         member: &str,
@@ -190,7 +201,8 @@ impl Membership {
         let id = match roll.find(member) {
             Ok(row) => row.id,
             Err(missing) => match member.parse() {
-                // An initial member that never started has a vote, but no row.
+                // Also accept the ID of an initial member that never started. It is a raft voter,
+                // but has no row in the ledger.
                 Ok(id) if takes_part(&roll.status.membership, id) => MemberId(id),
                 _ => return self.repeated(&audit, missing).await,
             },
@@ -207,8 +219,9 @@ impl Membership {
             .await
     }
 
-    /// One administrator's change at a time: a second one is refused, so that nobody decides on a membership that is about
-    /// to change. A repeat of the one under way, as a client makes that lost its connection, waits for it.
+    /// Takes the locks for an administrator's membership change. A second, concurrent change is
+    /// refused, so that no decision is based on a membership that is about to change. A retry of
+    /// the running change, for example after a lost connection, waits for it instead.
     async fn begin(&self, what: String, audit: &Audit) -> Result<Turn<'_>, Failure> {
         let asked = match self.turn.try_lock() {
             Ok(turn) => turn,
@@ -242,7 +255,7 @@ impl Membership {
         let reason = refused.to_string();
         Err(match refused {
             ChangeRefused::NotLeader => self.backend.reads.not_leader(),
-            // Asked again in a moment there is a leader that can do it.
+            // These errors are temporary. Shortly there will be a leader that can make the change.
             ChangeRefused::NotReady | ChangeRefused::HandingOver | ChangeRefused::Stopping => {
                 Failure::Unavailable { reason }
             }
@@ -262,11 +275,13 @@ impl Membership {
             facts: None,
             command,
         };
-        // In raft it is done by now.
+        // The change has already been made in raft, so an error here must tell the caller that it
+        // took effect.
         let answer = self.backend.admission.propose(proposal).await;
         let answer = answer.map_err(Failure::after_it_was_done)?;
         match answer.result {
-            // A repeat of this call, or the leader's own housekeeping, was faster.
+            // `NotFound` also counts as success. A retry of this request, or the leader's own
+            // cleanup, has already removed the member.
             Ok(_) | Err(Refusal::NotFound { .. }) => Ok(answer.revision),
             Err(refusal) => Err(refusal.into()),
         }
@@ -295,7 +310,7 @@ fn under_way(what: &str) -> Failure {
 // === impl MemberList ===
 
 impl MemberList {
-    /// By name, or by id.
+    /// Finds a member by its name or its ID.
     pub fn find(&self, member: &str) -> Result<&Arc<Member>, Refusal> {
         let id = member.parse().ok().map(MemberId);
         let takes_part = |row: &&Arc<Member>| takes_part(&self.status.membership, row.id.0);
@@ -304,7 +319,8 @@ impl MemberList {
                 .iter()
                 .filter(|row| row.name.as_str() == member || Some(row.id) == id)
         };
-        // Of two of one name the one that takes part is meant: the other is about to be forgotten.
+        // If two members have this name, prefer the one that is in raft. The other has been
+        // replaced and is about to be removed.
         let found = named().find(takes_part).or_else(|| named().next());
         found.ok_or_else(|| Refusal::NotFound {
             what: "member",

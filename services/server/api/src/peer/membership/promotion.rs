@@ -1,4 +1,5 @@
-//! The leader promotes learners that have caught up, and forgets the members that they replace.
+//! Automatically promotes learners that have caught up, and removes the members that they replace.
+//! This runs on the leader.
 
 use super::{Membership, Taking, takes_part};
 use crate::peer::Vitals;
@@ -14,17 +15,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::{info, warn};
 
-/// How often learners are looked at.
+/// How often the leader checks whether a learner can be promoted.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Until the process ends: gives learners that have caught up their vote, and forgets whom they replaced.
+    /// Periodically promotes the learners that have caught up, and removes the members that they
+    /// have replaced. Never returns.
     pub async fn supervise(&self, min_voters: u64) {
         let mut look = ticker::every(LOOK_EVERY);
         let mut was_withholding = false;
         loop {
             look.tick().await;
-            // Before the look: what a joining member has changed meanwhile is in it.
+            // Take the lock before reading the raft status, so that the status includes any join
+            // that was in progress.
             let _changing = self.changing.lock().await;
             let seen = self
                 .backend
@@ -50,7 +53,8 @@ impl Membership {
         }
     }
 
-    /// Returns whether a learner that has caught up must wait for more servers.
+    /// Promotes the learners that have caught up. Returns true if one of them has to wait, because
+    /// the cluster would still have fewer than `min_voters` voters.
     async fn give_votes(&self, status: &Status, min_voters: u64) -> bool {
         let voters = &status.membership.voters;
         let active = status
@@ -86,14 +90,17 @@ impl Membership {
         additional > 0 && !may_grow
     }
 
-    /// A member without the history would be no help to anybody who asks about the past, and if the others were lost
-    /// with it the past would be too. Compared with where the leader was a look ago: what came since is on its way.
+    /// Returns true if the learner has fetched the complete history. A voter without it could not
+    /// answer history queries, and the history would be lost if the other members failed. It is
+    /// compared with the leader's revision at the previous check, because newer events are still in
+    /// transit.
     pub(super) fn has_history(&self, learner: MemberId) -> bool {
         let at_least = Revision(self.seen.load(Ordering::Acquire));
         is_whole(self.vitals_table.of(learner), at_least)
     }
 
-    /// As the learner said, else the voter of the same name.
+    /// Returns the voter that this learner replaces: the one it named when it joined, or else the
+    /// voter with the same name.
     fn replaced_by(&self, learner: u64, voters: &[u64]) -> Option<u64> {
         let said = self
             .replaces
@@ -117,14 +124,16 @@ impl Membership {
         said.filter(|id| voters.contains(id)).or_else(same_name)
     }
 
-    /// Registered members that take part no more, because another took their place.
+    /// Removes from the ledger the members that are no longer in raft because another member has
+    /// replaced them.
     async fn forget(&self, membership: &Taking) {
         let addresses = self.registry.addresses();
         for gone in addresses
             .iter()
             .filter(|address| !takes_part(membership, address.member.0))
         {
-            // One that registers at this moment and is not a learner yet has nobody of its name beside it.
+            // Only remove a member if another one with the same name is in raft. That spares a new
+            // member which is registered but not a learner yet.
             let replaced = addresses
                 .iter()
                 .any(|other| other.name == gone.name && takes_part(membership, other.member.0));

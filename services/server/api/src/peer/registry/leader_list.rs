@@ -1,24 +1,27 @@
-//! The leader's member list for a replica that is behind. Without it, a replica whose ledger lacks the leader would reject the
-//! leader, and never catch up.
+//! The member list that the leader sends to a replica which is behind. Without it, a replica whose
+//! ledger does not contain the leader would reject the leader's stream, and so never catch up.
 
 use crate::peer::Address;
 use berth_domain::id::{Endpoint, MemberId, Revision};
 use berth_proto::peer::v1::PeerMember;
 use std::collections::BTreeMap;
 
-/// Good until this replica's ledger is as far itself.
+/// The members according to the leader. The list is used until this replica's own ledger reaches
+/// its revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderList {
-    /// The leader's ledger, after it had asked a quorum.
+    /// The leader's ledger revision at which the list was read, with a linearizable read.
     pub revision: Revision,
-    /// Who was registered there, with which store.
+    /// The members that were registered at that revision, each with its address and its data
+    /// directory's UUID.
     pub members: BTreeMap<MemberId, (Address, [u8; 16])>,
 }
 
 // === impl LeaderList ===
 
 impl LeaderList {
-    /// Whoever is not named in full is left out: an answer of no revision says nothing of stores.
+    /// Parses the members in a `Join` reply, and skips those with incomplete data. A reply without
+    /// a revision has no data directory UUIDs, so it gives an empty list.
     pub fn read(revision: u64, members: &[PeerMember]) -> Self {
         let one = |member: &PeerMember| {
             let id = MemberId(member.id);
@@ -35,7 +38,7 @@ impl LeaderList {
         }
     }
 
-    /// Whether there is nothing in it that a ledger at `own` does not know.
+    /// Returns true if a ledger at revision `own` already has everything in this list.
     pub(crate) fn is_old(&self, own: Revision) -> bool {
         self.revision <= own
     }

@@ -1,5 +1,6 @@
-//! Notes the members for the next start. A start knows only the log that is certainly committed, which may name no member. With
-//! the note, it does not need the initial member list again.
+//! Saves the known members to a file for the next start. At startup, a replica only applies the log
+//! entries that are known to be committed, which may not include any member. With this file, it
+//! does not need the initial member list again.
 
 use super::{LeaderList, Registry};
 use crate::peer::Address;
@@ -8,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use std::sync::PoisonError;
 use uuid::Uuid;
 
-/// As the note has it.
+/// The members that an earlier run of this server saved to disk.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SavedMembers {
-    /// By the list that the cluster was begun with, and not registered yet.
+    /// The members from the cluster's initial member list that were not registered yet.
     pub listed: Vec<Address>,
-    /// By the ledger as it was.
+    /// The members that were registered in the ledger when the file was saved.
     pub told: LeaderList,
 }
 
@@ -29,14 +30,14 @@ struct Line {
     id: u64,
     name: String,
     peer_endpoint: String,
-    /// None = not registered yet.
+    /// The UUID of the member's data directory, or `None` if the member is not registered yet.
     store: Option<String>,
 }
 
 // === impl Registry ===
 
 impl Registry {
-    /// A note of everybody, for [`SavedMembers::read`].
+    /// Serialises the known members as JSON, in the format that [`SavedMembers::read`] parses.
     pub fn noted(&self, cluster: &str) -> String {
         let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
         let line = |address: &Address, store| Line {
@@ -65,7 +66,8 @@ impl Registry {
 // === impl SavedMembers ===
 
 impl SavedMembers {
-    /// Nobody, if it is another cluster's or of no form that this program reads: then it is as if there were none.
+    /// Parses the saved members. Returns an empty list if the text is from another cluster or has
+    /// an unknown format, as if nothing had been saved.
     pub fn read(note: &str, cluster: &str) -> Self {
         let Ok(text) = serde_json::from_str::<Text>(note) else {
             return Self::default();
