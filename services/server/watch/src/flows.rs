@@ -1,4 +1,5 @@
-//! Flows on the leader. It keeps none: it asks the agents over the streams that they have opened, and names what they answer.
+//! Queries flows (recorded connections) on the leader. The leader stores no flows itself. It sends
+//! queries to the agents over streams that they have opened, and adds pod names to their replies.
 
 pub mod callers;
 pub mod gaps;
@@ -23,24 +24,34 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 pub use gaps::CLOCKS_DIFFER_MS;
 
+/// How long to wait for an agent's reply to a flow query.
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// An agent stops searching earlier, so that its partial answer still arrives.
+/// The time limit for an agent's search of its flow records. It is shorter than `ANSWER_WITHIN`, so
+/// that a partial result still arrives in time.
 const SEARCH_WITHIN_MS: u64 = 8_000;
-/// A query waits a little for an agent whose stream has ended this recently, because it is probably restarting.
+/// If an agent's stream ended less than this long ago, the agent is probably restarting, so a query
+/// waits briefly for it to reconnect.
 const RESTARTS_WITHIN: Duration = Duration::from_secs(30);
+/// How long a query waits for a restarting agent to reconnect.
 const RESTART_PATIENCE: Duration = Duration::from_secs(3);
-/// Agents store how far their clocks are off, so they hear the leader's time this often.
+/// How often the leader sends its time on an idle stream. Agents use it to record how far their
+/// clocks are off.
 const TIME_EVERY: Duration = Duration::from_secs(30);
+/// The number of flow queries that can be queued for one agent.
 const QUEUED_QUERIES_MAX: usize = 8;
-/// No true record begins so long before its query's period. A forged one would tell an exporting node older holders.
+/// No genuine flow record begins more than this long before the queried period, so earlier times
+/// are clamped. A node that exports its flows could otherwise forge a record to learn which pods
+/// had an address earlier.
 pub const RECORD_REACH_MS: u64 = 2 * 3_600_000;
+/// The length at which the protocol name in a flow record is truncated.
 const PROTOCOL_LETTERS_MAX: usize = 16;
 
-/// The agents that record flows. One per process; clones share it.
+/// The query streams to the agents that record flows. There is one per process, which all clones
+/// share.
 #[derive(Clone)]
 pub struct Agents {
     reads: Reads,
-    /// Each node's latest stream, by its name in small letters.
+    /// The most recent stream of each node, keyed by the node's name in lower case.
     streams: watch::Sender<HashMap<String, Stream>>,
     last_id: Arc<AtomicU64>,
 }
@@ -48,12 +59,12 @@ pub struct Agents {
 #[derive(Clone)]
 struct Stream {
     queries: mpsc::Sender<FlowQuery>,
-    /// The queries that wait for an answer, by their ids.
+    /// The queries that are waiting for this agent's reply, keyed by query ID.
     waiting: Arc<Mutex<HashMap<u64, oneshot::Sender<FlowAnswer>>>>,
     ended_at: Option<Instant>,
 }
 
-/// One agent's stream of queries.
+/// The stream over which one agent receives flow queries.
 pub struct Watcher {
     agents: Agents,
     node: String,
@@ -61,18 +72,19 @@ pub struct Watcher {
     time_due_at: Instant,
 }
 
-/// What one node has answered.
+/// One node's reply to a flow query.
 #[derive(Debug, Default)]
 pub struct NodeFlows {
     pub node: String,
     pub records: Vec<Record>,
-    /// What the node's answer lacks. These gaps have no messages yet.
+    /// The periods for which the node's reply may be incomplete. Their messages are filled in
+    /// later.
     pub gaps: Vec<FlowGap>,
-    /// The beginning of the node's oldest record; 0 = unknown.
+    /// The start time of the oldest flow record that the node still has, or 0 if unknown.
     pub oldest_wall_ms: u64,
 }
 
-/// A [`FlowRecord`] that has been checked.
+/// A [`FlowRecord`] from an agent, after validation and with absolute times.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub source: IpAddr,
@@ -98,7 +110,7 @@ impl Agents {
         }
     }
 
-    /// Begins a node's stream, which replaces any earlier one.
+    /// Opens the query stream for a node's agent, replacing any earlier one. Fails on a follower.
     pub fn watch(&self, node: &str) -> Result<Watcher, Failure> {
         if !self.reads.role().leads() {
             return Err(self.reads.not_leader());
@@ -120,7 +132,8 @@ impl Agents {
         })
     }
 
-    /// Hands an answer to its query, if that still waits for this very node.
+    /// Passes an agent's reply to the query that is waiting for it. The reply is dropped unless
+    /// that query was sent to this same node.
     pub async fn answered(&self, node: &str, answer: FlowAnswer) {
         if let Some(stream) = self.stream(&node.to_ascii_lowercase())
             && let Some(waiting) = stream.waiting.lock().await.remove(&answer.id)
@@ -129,7 +142,8 @@ impl Agents {
         }
     }
 
-    /// A node that does not answer is a gap over the query's whole period.
+    /// Sends a flow query to a node's agent, and returns its reply. If the agent does not reply,
+    /// the result has a gap that covers the query's whole period.
     pub async fn ask(&self, node: &str, query: &FlowQuery) -> NodeFlows {
         let asked_ms = now_wall_ms();
         let answer = timeout(
@@ -172,7 +186,8 @@ impl Agents {
             drop(timeout(RESTART_PATIENCE, is_back).await.ok()?);
         }
         let stream = self.stream(node)?;
-        // The id 0 is left to the queries that only tell the time, which older agents answer.
+        // Start the IDs at 1. The ID 0 is used for the queries that only carry the leader's time,
+        // and older agents reply to those too.
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, answer) = oneshot::channel();
         let mut waiting = stream.waiting.lock().await;
@@ -201,7 +216,8 @@ impl Agents {
 }
 
 impl Watcher {
-    /// Waits for the next query. Fails when this replica stops leading.
+    /// Waits for the next query to send to the agent. Fails when this replica is no longer the
+    /// leader.
     pub async fn next(&mut self) -> Result<FlowQuery, Failure> {
         let query = tokio::select! {
             failure = self.agents.reads.deposed() => return Err(failure),
@@ -219,7 +235,8 @@ impl Watcher {
 }
 
 impl NodeFlows {
-    /// Adds a second answer of the node, without the flows that the first one has.
+    /// Merges a second reply from the same node into this one, skipping the flows and gaps that are
+    /// already present.
     pub fn complete(&mut self, mut more: Self) {
         let key = |one: &Record| {
             (
@@ -251,7 +268,8 @@ impl Drop for Watcher {
     }
 }
 
-/// A node's texts end up on terminals, so only plain ones pass.
+/// Validates an agent's reply, and converts its relative times to absolute ones. Special characters
+/// are removed from its texts, because they will be shown on terminals.
 fn checked(answer: FlowAnswer, query: &FlowQuery) -> NodeFlows {
     let starts = query.selectors.iter().map(|one| one.from_wall_ms);
     let earliest_ms = starts.min().unwrap_or(0).saturating_sub(RECORD_REACH_MS);

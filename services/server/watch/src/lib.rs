@@ -1,8 +1,11 @@
-//! The streams that nodes watch: routes, NetworkPolicies, Services, and queries for their flows.
+//! The streams that the nodes' agents watch: routes, NetworkPolicies, Services, and queries for
+//! their flows (recorded connections).
 //!
-//! They only read. Knows nothing of how addresses are chosen, or of listeners.
+//! These streams only read the ledger. This crate knows nothing of how addresses are chosen, or of
+//! listeners.
 
-// std's macros panic when their reader goes away: see berth_conventions::output.
+// Forbid `println!` and `eprintln!`, which panic if their output pipe is closed. Use
+// berth_conventions::output instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod flows;

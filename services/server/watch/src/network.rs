@@ -1,7 +1,9 @@
-//! The stream that tells nodes about their cluster: subnets, nodes, and where each address is.
+//! The stream from which nodes learn about the pod network: its subnets, the other nodes, and which
+//! node has each address.
 //!
-//! Every replica turns applied changes into encoded batches (`feed`), so that a new leader can resume its predecessor's streams.
-//! A [`Watcher`] is only a revision in that shared backlog. None of this runs on the threads that serve ADDs.
+//! Every replica converts the changes that it applies into encoded batches (see `feed`), so that a
+//! new leader can resume the streams of the previous one. All watchers share this backlog, and a
+//! [`Watcher`] only stores its revision in it. None of this runs on the threads that serve ADDs.
 
 mod backlog;
 mod changes;
@@ -33,27 +35,33 @@ use tokio::sync::{Mutex, broadcast, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
-/// network.proto promises an update every 15 s.
+/// How often an empty update is sent when nothing changes. network.proto promises an update at
+/// least every 15 s.
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// Nodes that start together share a snapshot. A later one gets a new snapshot, rather than many batches after an old one.
+/// How long a snapshot is reused, so that nodes which start together share it. A node that starts
+/// later gets a new snapshot, rather than an old one followed by many batches.
 const SNAPSHOT_REUSE: Duration = Duration::from_secs(5);
-/// A snapshot is kept longer among many watchers, because it is dear then and batches are rare.
+/// With many watchers, a snapshot is reused for this long per watcher instead. In a large cluster a
+/// snapshot is expensive to build, and batches are sent less often.
 const SNAPSHOT_REUSE_PER_WATCHER: Duration = Duration::from_millis(5);
 
-/// One per process; clones share it.
+/// The source of the nodes' network streams. There is one per process, which all clones share.
 #[derive(Clone)]
 pub struct Network(Arc<Shared>);
 
 struct Shared {
     reads: Reads,
-    /// Its receivers are the watchers. Only a change on the wire wakes them.
+    /// The recent batches of changes. Each watcher holds a receiver, and is only woken if there is
+    /// something to send.
     backlog: watch::Sender<Backlog>,
-    /// How far the backlog is; none before the first look at the ledger.
+    /// The ledger revision that the backlog has reached, or `None` until the ledger has first been
+    /// read.
     fed: watch::Sender<Option<Revision>>,
-    /// The last snapshot of each [`Encoding`].
+    /// The most recent snapshot in each [`Encoding`], kept for reuse.
     snapshots: [Mutex<Option<Snapshot>>; 2],
     watchers: Thread,
-    /// Apart from the watchers, so that a thousand snapshots do not make it miss changes.
+    /// The thread that follows the ledger. It is separate from the watchers' thread, so that
+    /// sending a thousand snapshots cannot make it miss changes.
     feeder: Thread,
 }
 
@@ -64,27 +72,30 @@ struct Snapshot {
     made: Instant,
 }
 
-/// A runtime on a thread that ends when this is dropped.
+/// A dedicated thread that runs a single-threaded tokio runtime. The thread ends when this value is
+/// dropped.
 pub struct Thread {
     pub runtime: Handle,
     _alive: oneshot::Sender<()>,
 }
 
-/// One node's place in the stream.
+/// One node's position in the network stream.
 pub struct Watcher {
     network: Network,
     backlog: watch::Receiver<Backlog>,
     node: (NodeId, NodeName),
     encoding: Encoding,
-    /// The node has everything up to here.
+    /// The node has received all changes up to `revision` of the ledger that `origin` identifies.
     origin: String,
     revision: Revision,
-    /// The ledger's revision when the call came; none once the node has been synced.
+    /// The revision that the backlog must reach before the next messages are sent. It starts as the
+    /// ledger's revision at the time of the call, and is `None` once the node has caught up.
     begins_at: Option<Revision>,
 }
 
 impl Network {
-    /// Starts both threads. Abort the returned task to stop following the ledger.
+    /// Starts the thread that follows the ledger, and the one that serves the watchers. Abort the
+    /// returned task to stop following the ledger.
     pub fn start(
         reads: Reads,
         applied: broadcast::Receiver<Applied>,
@@ -102,14 +113,17 @@ impl Network {
         Ok((Self(shared), feed))
     }
 
-    /// Where streams, and the connections that carry them, should run.
+    /// Returns the runtime on which the watch streams, and the connections that carry them, should
+    /// run.
     pub fn runtime(&self) -> &Handle {
         &self.0.watchers.runtime
     }
 
-    /// Begins a stream for a registered node that has everything up to `revision` of `origin`.
+    /// Starts a stream for a registered node that already has all changes up to `revision` of the
+    /// ledger that `origin` identifies.
     ///
-    /// Only the leader does: a follower learns of a commit a heartbeat later, and cannot tell how far behind it is.
+    /// This only works on the leader. A follower learns of a commit one heartbeat later, and cannot
+    /// tell how far behind it is.
     pub async fn watch(
         &self,
         name: NodeName,
@@ -128,7 +142,8 @@ impl Network {
             backlog: self.0.backlog.subscribe(),
             node: (id.ok_or_else(|| unregistered(&name))?, name),
             encoding,
-            // What is ahead of the leader is not of this ledger.
+            // A revision ahead of the leader's cannot be from this ledger, so clear the origin to
+            // force a snapshot.
             origin: if revision <= newest {
                 origin
             } else {
@@ -139,18 +154,21 @@ impl Network {
         })
     }
 
-    /// Returns when this replica has stopped leading, with where to go instead.
+    /// Waits until this replica is no longer the leader, and returns an error that names the new
+    /// leader if it is known.
     pub async fn deposed(&self) -> Failure {
         self.0.reads.deposed().await
     }
 
     async fn until_fed(&self, revision: Revision) {
         let mut fed = self.0.fed.subscribe();
-        // `self` holds the sender, so this cannot fail.
+        // The wait cannot fail, because `self` keeps the sender alive.
         drop(fed.wait_for(|fed| *fed >= Some(revision)).await);
     }
 
-    /// A snapshot from which the backlog goes on. The lock makes all who need one wait for the same.
+    /// Returns a snapshot of the whole network that the backlog can continue from, reusing a recent
+    /// one if possible. The lock makes concurrent callers wait for the same snapshot instead of
+    /// each building one.
     async fn snapshot(&self, encoding: Encoding) -> Result<Snapshot, Failure> {
         let mut kept = self.0.snapshots[encoding as usize].lock().await;
         let age_max = SNAPSHOT_REUSE.max(SNAPSHOT_REUSE_PER_WATCHER * feed::watchers(&self.0));
@@ -185,7 +203,8 @@ impl Network {
 }
 
 impl Watcher {
-    /// Waits for the next gRPC messages to send. Their bytes are shared with all other watchers.
+    /// Waits for the next encoded gRPC messages to send to the node. Their bytes are shared with
+    /// all other watchers.
     pub async fn next(&mut self) -> Result<Vec<Bytes>, Failure> {
         match self.begins_at {
             Some(revision) => self.network.until_fed(revision).await,
@@ -201,7 +220,8 @@ impl Watcher {
         Ok(messages)
     }
 
-    /// None if the backlog does not reach back far enough.
+    /// Returns the messages that bring this node up to date, or `None` if the backlog does not
+    /// reach back far enough and a snapshot is needed.
     fn catch_up(&mut self) -> Result<Option<Vec<Bytes>>, Failure> {
         let backlog = self.backlog.borrow_and_update();
         if !backlog.has_node(self.node.0) {

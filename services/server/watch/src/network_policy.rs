@@ -1,7 +1,9 @@
-//! NetworkPolicies on the leader: each node's stream of rules, the nodes' reports, and answers for administrators.
+//! NetworkPolicies on the leader: it streams each node's rules, receives the nodes' reports, and
+//! answers administrators' queries.
 //!
-//! `berth-policy` has the logic. Its models exist only while nodes filter, and live on a thread of their own (`feed`). Questions
-//! never touch them: they read the facts and the ledger.
+//! The policy logic is in `berth-policy`. Its models only exist while some node enforces policies,
+//! and they run on a dedicated thread (see `feed`). Queries never use the models. They read the
+//! ledger and the Kubernetes state that the operator reports.
 
 mod addresses;
 mod denials;
@@ -40,23 +42,26 @@ use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 
-/// One per process; clones share it.
+/// The leader's NetworkPolicy service. There is one per process, which all clones share.
 #[derive(Clone)]
 pub struct NetworkPolicies(Arc<Shared>);
 
 struct Shared {
     reads: Reads,
-    /// Only `thread` takes this lock, which it may hold for a second.
+    /// The policy models and the nodes' streams. Only `thread` may take this lock, because it can
+    /// be held for up to a second.
     hub: Mutex<Hub>,
     nodes: Mutex<Nodes>,
     denials: Mutex<Denials>,
     reuses: Mutex<BTreeSet<Reuse>>,
-    /// Wakes the feed: facts have changed, or a stream has begun or ended.
+    /// Wakes the feed task when the reported Kubernetes state has changed, or a node's stream has
+    /// started or ended.
     wake: Arc<Notify>,
     thread: Thread,
 }
 
-/// One node's stream. Use and drop it on [`NetworkPolicies::runtime`].
+/// One node's stream of NetworkPolicy rules. It must be used and dropped on
+/// [`NetworkPolicies::runtime`].
 pub struct Watcher {
     shared: Arc<Shared>,
     id: WatcherId,
@@ -65,7 +70,7 @@ pub struct Watcher {
 }
 
 impl NetworkPolicies {
-    /// Starts the thread. Abort the returned task to stop following the ledger.
+    /// Starts the thread for NetworkPolicies. Abort the returned task to stop following the ledger.
     pub fn start(
         reads: Reads,
         applied: broadcast::Sender<Applied>,
@@ -86,12 +91,13 @@ impl NetworkPolicies {
         Ok((Self(shared), feed))
     }
 
-    /// Where the nodes' calls must run.
+    /// Returns the runtime on which the nodes' NetworkPolicy calls must run.
     pub fn runtime(&self) -> &Handle {
         &self.0.thread.runtime
     }
 
-    /// Begins a stream. Its snapshot will have every bind that was answered before this call.
+    /// Starts a node's stream of rules. Its first snapshot will include every allocation whose ADD
+    /// was answered before this call.
     pub async fn watch(&self, request: v1::WatchPoliciesRequest) -> Result<Watcher, Failure> {
         let node = request.node.clone();
         let revision = self.0.reads.read(Ledger::revision).await?;
@@ -106,7 +112,8 @@ impl NetworkPolicies {
         })
     }
 
-    /// Takes a node's report, whose texts have been checked.
+    /// Processes a node's report about its NetworkPolicy enforcement and denied connections. The
+    /// caller must already have sanitised its texts.
     pub async fn report(&self, mut report: v1::PolicyReport) -> Result<(), Failure> {
         let reads = &self.0.reads;
         if !reads.role().leads() {
@@ -131,7 +138,7 @@ impl NetworkPolicies {
         Ok(())
     }
 
-    /// The newest first.
+    /// Returns the denied connections that match the filter, newest first. Fails on a follower.
     pub async fn denials(
         &self,
         filter: &v1::ListDenialsRequest,
@@ -142,7 +149,8 @@ impl NetworkPolicies {
 }
 
 impl Watcher {
-    /// Waits for the next updates. Fails when this replica stops leading.
+    /// Waits for the next updates to send to the node, or returns a heartbeat if there are none.
+    /// Fails when this replica is no longer the leader.
     pub async fn next(&mut self) -> Result<Vec<v1::PolicyUpdate>, Failure> {
         let heartbeat_at = Instant::now() + AGE_EVERY;
         loop {
@@ -178,7 +186,8 @@ impl Drop for Watcher {
     }
 }
 
-/// A release build aborts on a panic, so no lock is poisoned there.
+/// Locks the mutex, ignoring poisoning. A release build aborts on a panic, so a lock cannot be
+/// poisoned there.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,5 +1,6 @@
-//! Each frame reports its sender's disk latency and history. The leader uses both to choose which member may vote, and which can
-//! take over.
+//! Tracks the members' health data ("vitals"). Each frame between replicas reports its sender's
+//! disk latency and how complete its history is. The leader uses these to decide which learner to
+//! promote, and which member can take over the leadership.
 
 use berth_domain::id::{MemberId, Revision};
 use berth_proto::peer::v1;
@@ -10,23 +11,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Often enough that a stuck disk is seen within a few heartbeats; one look is a short closure on the raft thread.
+/// How often this replica updates its own health data. That is often enough to detect a stuck disk
+/// within a few heartbeats, and each update is only a short query on the raft thread.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// What a member said longer ago says nothing of it now. Heartbeats carry vitals ten times in this time.
+/// How long a member's reported health data remains valid. Raft heartbeats carry new data about ten
+/// times in this period.
 const FRESH_FOR: Duration = Duration::from_secs(3);
 
-/// How a member is.
+/// The health data that a member sends with each frame.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vitals {
-    /// How long its durable writes take: the moving average, or how long it has waited for one by now; us.
+    /// The duration of the member's durable writes, in microseconds. This is the moving average, or
+    /// the time that a pending write has taken so far if that is longer.
     pub sync_micros: u64,
-    /// Its history is complete up to here; 0 = a part is missing.
+    /// The revision up to which the member's history is complete, or 0 if a part of it is missing.
     pub history: Revision,
-    /// See [`berthd_leader::StaleBackups`].
+    /// Set if the member's scheduled backups are failing, to the time of its newest backup in
+    /// seconds since the Unix epoch. See [`berthd_leader::StaleBackups`].
     pub stale_backup_s: Option<u64>,
 }
 
-/// One per process; clones share it.
+/// The latest health data of this replica and of the other members. There is one table per process,
+/// which all clones share.
 #[derive(Clone, Debug, Default)]
 pub struct VitalsTable {
     pages: Arc<Mutex<Pages>>,
@@ -38,7 +44,7 @@ struct Pages {
     others: BTreeMap<MemberId, (Vitals, Instant)>,
 }
 
-/// Since when the disk has had something to write and nothing has become durable.
+/// Tracks for how long the disk has had pending writes without completing any of them.
 #[derive(Debug, Default)]
 struct Stuck {
     persisted: u64,
@@ -48,7 +54,7 @@ struct Stuck {
 // === impl VitalsTable ===
 
 impl VitalsTable {
-    /// What is told to others.
+    /// Returns this replica's own health data, which is sent to the other members.
     pub fn own(&self) -> Vitals {
         self.pages().own
     }
@@ -57,14 +63,14 @@ impl VitalsTable {
         self.pages().others.insert(from, (vitals, Instant::now()));
     }
 
-    /// What a member said lately.
+    /// Returns the health data that a member has reported within `FRESH_FOR`, if any.
     pub fn of(&self, member: MemberId) -> Option<Vitals> {
         let pages = self.pages();
         let (vitals, at) = pages.others.get(&member)?;
         (at.elapsed() <= FRESH_FOR).then_some(*vitals)
     }
 
-    /// Keeps this replica's own page true, until it is aborted.
+    /// Periodically updates this replica's own health data. Runs until the task is aborted.
     pub async fn keep(&self, backend: &Backend) {
         let reads = &backend.reads;
         let mut look = ticker::every(LOOK_EVERY);
@@ -88,7 +94,7 @@ impl VitalsTable {
     }
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
-        // Nothing in here panics between two writes.
+        // A poisoned lock is safe to use, because no code can panic in the middle of an update.
         self.pages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -96,7 +102,8 @@ impl VitalsTable {
 // === impl Stuck ===
 
 impl Stuck {
-    /// us for which nothing has become durable although something waits.
+    /// Returns how many microseconds writes have been pending without any of them completing.
+    /// `waits` is true if a write is pending now.
     fn waited(&mut self, now: Instant, persisted: u64, waits: bool) -> u64 {
         if !waits || persisted != self.persisted {
             *self = Self {

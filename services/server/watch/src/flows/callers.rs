@@ -1,4 +1,5 @@
-//! Decides who may have been behind the address of a node or an egress claim. Pure.
+//! Determines which pods may have made a connection whose source was the address of a node or of an
+//! egress claim. This module does no I/O.
 
 use super::holders::{Holders, distance_ms};
 use super::{NodeFlows, Record, gaps};
@@ -7,50 +8,52 @@ use berth_proto::v1::{Callers, Candidate, FlowGap, FlowSelector, FlowStage, Hist
 use std::collections::HashSet;
 use std::net::IpAddr;
 
-/// One use of an address, as a log has it.
+/// An observation of a source address at some time, as found in an external log.
 #[derive(Clone, Debug)]
 pub struct Sighting {
     pub address: IpAddr,
-    /// The sighting's period, with both ends included.
+    /// The period in which the address was seen. Both ends are inclusive.
     pub from_wall_ms: u64,
     pub until_wall_ms: u64,
-    /// How far the log's clock may differ.
+    /// How far the clock of the log's source may differ from the cluster's.
     pub margin_ms: u64,
     pub peers: Vec<IpAddr>,
     pub ports: Vec<u32>,
-    /// The connection began in the period, so older ones do not count.
+    /// True if the connection began in the period, so that connections opened earlier do not match.
     pub is_start: bool,
-    /// The port of `address`; 0 = not known.
+    /// The connection's source port, or 0 if it is unknown.
     pub source_port: u32,
-    /// The address was an egress claim's.
+    /// True if the address belonged to an egress claim at the time.
     pub is_egress: bool,
 }
 
-/// What is known of one node in the sightings' time.
+/// What is known about one node for the period in which the addresses were seen.
 pub struct NodeView {
-    /// The node's own addresses, and those of its pods.
+    /// Who had which address on this node: the node itself and its pods.
     pub holders: Holders,
-    /// The vSwitches whose pods it did not masquerade.
+    /// The vSwitches whose pods this node did not masquerade.
     pub unmasqueraded: HashSet<String>,
     pub flows: NodeFlows,
 }
 
-/// A holder that may have used the address.
+/// A pod or node that may have made the observed connection. `has_called` is true if a matching
+/// flow record exists.
 pub struct Suspect<'a> {
     holding: &'a Holding,
     has_called: bool,
 }
 
-/// The suspects on one node that held a block of an egress claim.
+/// The candidate pods on one node that had a block of an egress claim's source ports.
 pub struct BlockSuspects<'a> {
-    /// The block has the sighting's source port.
+    /// True if this node's port block contains the observed source port.
     pub has_port: bool,
     pub suspects: Vec<Suspect<'a>>,
     pub gaps: Vec<FlowGap>,
 }
 
-/// Keeps the nodes that may have sent a sighting. The port's node always stays. Other callers stay beside it only if it has no such call,
-/// because a gateway may have changed the port.
+/// Keeps the nodes that may have sent an observed connection from an egress address. The node whose
+/// port block contains the source port is always kept. Other nodes are only kept if that node has
+/// no matching connection, because a gateway on the way may have changed the port.
 pub fn narrow_by_block(mut blocks: Vec<BlockSuspects<'_>>) -> Vec<BlockSuspects<'_>> {
     let has_called =
         |block: &BlockSuspects| block.suspects.iter().any(|suspect| suspect.has_called);
@@ -70,7 +73,7 @@ pub fn narrow_by_block(mut blocks: Vec<BlockSuspects<'_>>) -> Vec<BlockSuspects<
 }
 
 impl Sighting {
-    /// The period with its margins.
+    /// Returns the start and the end of the observed period, extended by the margin on both sides.
     pub fn near(&self) -> [u64; 2] {
         [
             self.from_wall_ms.saturating_sub(self.margin_ms),
@@ -82,8 +85,9 @@ impl Sighting {
         distance_ms(holding, self.from_wall_ms, self.until_wall_ms) <= self.margin_ms
     }
 
-    /// A line without the other end may be about any connection, also one that was opened days ago. Only a few pods use an egress
-    /// claim's address, so there that narrows the suspects too.
+    /// Returns true if flow records can narrow down the candidates for this observation. Without a
+    /// peer or port, it could match any connection, even one opened days ago. For an egress claim's
+    /// address the records still help, because only a few pods use it.
     pub fn names_a_call(&self) -> bool {
         self.is_egress || !self.peers.is_empty() || !self.ports.is_empty()
     }
@@ -93,14 +97,18 @@ impl Sighting {
         from_wall_ms <= near_until_ms && near_from_ms <= until_wall_ms
     }
 
-    /// Whether the sighting may be about a record that its selector has matched. Agents sum up open connections apart.
+    /// Returns true if a flow record that the agent has matched can be the observed connection.
+    /// Denied connections cannot. If the connection began in the period, neither can records that
+    /// only count connections which were already open.
     fn admits(&self, record: &Record) -> bool {
         let may_begin = (record.calls > 0 || record.open == 0)
             && self.overlaps(record.first_wall_ms, record.last_wall_ms);
         record.stage != FlowStage::Denied && (may_begin || !self.is_start)
     }
 
-    /// Lists the suspects of all nodes that had the address. `lost`: the history's gaps.
+    /// Builds the result for this observation from the candidates of all nodes that had the
+    /// address. `lost` lists the gaps in the history; a recovery at that time makes the result
+    /// uncertain.
     pub fn callers(
         &self,
         mut suspects: Vec<Suspect<'_>>,
@@ -138,7 +146,9 @@ impl Sighting {
 }
 
 impl NodeView {
-    /// Selects the calls that a sighting may be about. A gateway may give the node a further address, so any of the node's counts.
+    /// Builds the flow selector for the connections that could match an observation. It accepts any
+    /// of the node's addresses as the source, because a gateway may translate one of them to the
+    /// observed address.
     pub fn selector(&self, sighting: &Sighting) -> FlowSelector {
         let [from_wall_ms, until_wall_ms] = sighting.near();
         let is_own = |address: &IpAddr| {
@@ -170,7 +180,7 @@ impl NodeView {
         }
     }
 
-    /// The gaps in which a sighting's connection could be missing.
+    /// Returns the gaps in the node's flow records that could hide the observed connection.
     fn gaps(&self, sighting: &Sighting) -> Vec<FlowGap> {
         let hides = |gap: &&FlowGap| match gap.cause.as_str() {
             _ if !sighting.names_a_call() => false,
@@ -181,8 +191,10 @@ impl NodeView {
         self.flows.gaps.iter().filter(hides).cloned().collect()
     }
 
-    /// Lists the holders that the records do not rule out, and the gaps that are to blame.
-    /// `node`: the holding of the sighting's address, or of its block. `selector`: the sighting's place in the query, if it names a call.
+    /// Returns the pods (or the node itself) that the flow records do not rule out, and the gaps in
+    /// the records that prevented ruling out more. `node` records that the node had the observed
+    /// address, or one of its port blocks. `selector` is the observation's index in the flow query,
+    /// if it was part of it.
     pub fn suspects<'a>(
         &'a self,
         sighting: &Sighting,
@@ -190,7 +202,8 @@ impl NodeView {
         selector: Option<usize>,
     ) -> (Vec<Suspect<'a>>, Vec<FlowGap>) {
         let is_block = node.kind == "claim";
-        // A node pings its router from an egress claim's address, to see whether the network accepts it.
+        // Ignore the node's own probes. It pings its router from an egress claim's address, to
+        // check that the network accepts that address.
         let is_probe = |record: &Record| is_block && record.source == sighting.address;
         let is_match = |record: &&Record| {
             Some(record.selector) == selector && sighting.admits(record) && !is_probe(record)
@@ -204,10 +217,12 @@ impl NodeView {
             let mut callers = Vec::from_iter(holders.filter(|one| one.kind == "pod"));
             if callers.is_empty() {
                 if is_block {
-                    // Only pods use a block, so the caller may be any of them.
+                    // Only pods use an egress port block, so this unidentified connection may be
+                    // from any of them.
                     is_complete = false;
                 } else {
-                    // The node also answers for other containers that it masquerades, and for the clients of its node ports.
+                    // The source is not a known pod, so attribute the connection to the node. That
+                    // covers other containers that it masquerades, and clients of its node ports.
                     callers.push(node);
                 }
                 if record.seen_as.is_some()
@@ -226,7 +241,9 @@ impl NodeView {
             .iter()
             .find(|record| record.is_coarse && record.open == 0 && called > 1);
         gaps.extend(coarse.map(|record| gaps::during(gaps::COARSE, &node.node, record)));
-        // A line that matches no record has a wrong time or peer, so it rules nobody out.
+        // Add all pods whose traffic is translated if the records are incomplete or none matches.
+        // An observation without a matching record must have a wrong time or peer, so it rules out
+        // no pod.
         if called == 0 || !is_complete {
             let is_translated = |pod: &Holding| {
                 if is_block {

@@ -1,4 +1,5 @@
-//! Says in sentences what an answer about flows lacks. Pure.
+//! Describes the gaps in the result of a flow query, which are the periods and nodes for which
+//! records may be missing. This module does no I/O.
 
 use super::Record;
 use berth_proto::v1::{FlowGap, FlowQuery};
@@ -7,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use berth_proto::flow_gap::*;
 
-/// More gaps of one cause become one, and a sentence names no more nodes.
+/// If there are more gaps with the same cause than this, they are merged into one. It is also the
+/// maximum number of nodes that a message names.
 const LISTED_MAX: usize = 5;
-/// The most gaps of one answer; an agent sends fewer.
+/// The maximum number of gaps accepted in one node's reply. A correct agent sends fewer.
 const OF_NODE_MAX: usize = 1_000;
 
-/// A gap over all periods of the query.
+/// Returns a gap with this cause that covers all periods of the query.
 pub(super) fn whole(cause: &str, query: &FlowQuery) -> FlowGap {
     let selectors = || query.selectors.iter();
     FlowGap {
@@ -23,7 +25,7 @@ pub(super) fn whole(cause: &str, query: &FlowQuery) -> FlowGap {
     }
 }
 
-/// A gap over the time of one of a node's records.
+/// Returns a gap with this cause that covers the period of one of a node's flow records.
 pub(super) fn during(cause: &str, node: &str, record: &Record) -> FlowGap {
     FlowGap {
         nodes: vec![node.to_owned()],
@@ -34,7 +36,8 @@ pub(super) fn during(cause: &str, node: &str, record: &Record) -> FlowGap {
     }
 }
 
-/// A later release's cause still counts as a gap.
+/// Validates the gaps in an agent's reply. An unknown cause, as from a newer release, is treated as
+/// "not recorded".
 pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
     gaps.truncate(OF_NODE_MAX);
     for gap in &mut gaps {
@@ -45,7 +48,7 @@ pub(super) fn checked(mut gaps: Vec<FlowGap>) -> Vec<FlowGap> {
     gaps
 }
 
-/// Makes the gaps few, and gives each its message.
+/// Merges numerous gaps of the same cause into one, and adds a message for the user to each gap.
 pub fn explained(gaps: impl IntoIterator<Item = FlowGap>) -> Vec<FlowGap> {
     let mut by_cause: BTreeMap<String, Vec<FlowGap>> = BTreeMap::new();
     for gap in gaps {

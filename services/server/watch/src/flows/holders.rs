@@ -1,4 +1,4 @@
-//! Finds the pod or node that had an address at a moment. Pure.
+//! Finds the pod or node that had an address at a given time. This module does no I/O.
 
 use super::{CLOCKS_DIFFER_MS, Record};
 use berth_domain::address::octets;
@@ -6,11 +6,12 @@ use berth_proto::v1::{AddressChange, Holding, is_egress_claim};
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 
-/// The holdings of pods, nodes and egress claims, by their addresses.
+/// Maps each address to its holdings: the periods in which a pod, node or egress claim had it.
 #[derive(Debug, Default)]
 pub struct Holders(HashMap<IpAddr, Vec<Holding>>);
 
-/// How long before or after the period, whose ends are included, the holding was. 0 = they overlap.
+/// Returns the time between a holding (a period in which something had an address) and the given
+/// inclusive period, or 0 if they overlap.
 pub(super) fn distance_ms(holding: &Holding, from_wall_ms: u64, until_wall_ms: u64) -> u64 {
     let last_wall_ms = holding.until_wall_ms.checked_sub(1).unwrap_or(u64::MAX);
     let later_ms = holding.from_wall_ms.saturating_sub(until_wall_ms);
@@ -44,7 +45,8 @@ impl Holders {
         self.0.values().flatten()
     }
 
-    /// The address' holders during a record, and a little around it, since a node's clock may differ from the history's.
+    /// Returns who had the address during a flow record. The period is extended a little, because a
+    /// node's clock may differ from the times in the history.
     pub fn during(
         &self,
         address: IpAddr,
@@ -59,7 +61,8 @@ impl Holders {
         all.filter(move |one| distance_ms(one, first_wall_ms, last_wall_ms) <= CLOCKS_DIFFER_MS)
     }
 
-    /// Whether a coarse record mixes the calls of several holders of the address.
+    /// Returns true if the record is coarse (aggregated over a long time), and more than one pod or
+    /// node had the address during it.
     pub(super) fn are_mixed(&self, address: IpAddr, record: &Record) -> bool {
         let mut names = self
             .during(address, record)
@@ -70,7 +73,8 @@ impl Holders {
                 .is_some_and(|first| names.any(|other| other != first))
     }
 
-    /// The moments at which these sums must be split, because one of their ends got another holder. Empty = each has one name.
+    /// Returns the times at which these aggregated records must be split, because their source or
+    /// destination address passed to another pod or node. Empty if no record spans such a change.
     pub fn changes(&self, records: &[Record]) -> Vec<AddressChange> {
         let mut changes = BTreeSet::new();
         for record in records {

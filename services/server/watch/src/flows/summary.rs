@@ -1,4 +1,5 @@
-//! Names the nodes' records, and counts each call once although the nodes of both its ends have recorded it. Pure.
+//! Combines the nodes' flow records into a list of flows with pod names. Each connection is counted
+//! once, although the nodes at both of its ends have recorded it. This module does no I/O.
 
 use super::holders::{Holders, distance_ms};
 use super::verdicts::{Counts, Stages, Tally};
@@ -9,20 +10,22 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Every node has these addresses on its pods' links, and the kubelet's probes may come from them.
+/// The gateway addresses that every node has on its pods' interfaces. The kubelet's probes may use
+/// them as their source.
 const GATEWAYS: [IpAddr; 2] = [
     IpAddr::V4(Ipv4Addr::new(169, 254, 1, 1)),
     IpAddr::V6(Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1)),
 ];
 
-/// The ends that a question is about.
+/// The filter of a flow query. A flow matches if one of its ends is among these addresses or pods.
 pub enum Wanted {
     All,
     Addresses(Vec<AddressRange>),
     Pods(Holders),
 }
 
-/// One caller and one port of one destination.
+/// The key by which flow records are combined: a source, a destination, and the destination's
+/// protocol and port.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair<'a> {
     source: End<'a>,
@@ -42,22 +45,26 @@ struct End<'a> {
 enum Holder<'a> {
     Outside,
     Known(&'a Holding),
-    /// This node, as its pods' gateway.
+    /// The named node, using the gateway address of its pods.
     Gateway(&'a str),
-    /// Several pods, which a coarse record does not tell apart.
+    /// One of several pods that had the address during a coarse record, which cannot tell them
+    /// apart.
     Mixed,
 }
 
 #[derive(Default)]
 struct Summary<'a> {
     pairs: HashMap<Pair<'a>, Counts<'a>>,
-    /// The gaps of each node that was asked.
+    /// The gaps in the reply of each node that was queried.
     gaps: HashMap<&'a str, &'a [FlowGap]>,
-    /// The ends that any node's coarse record has mixed. All nodes' records must name them alike, or a call would count twice.
+    /// The connection ends for which some node's coarse record covers several pods. Every node's
+    /// records must then treat that end as ambiguous, or the same connection would be counted
+    /// twice.
     mixed: HashSet<([IpAddr; 3], u32)>,
 }
 
-/// Lists the flows, the latest first, and the times whose records are too coarse for names.
+/// Builds the list of flows from the nodes' replies, newest first. Also returns gaps for the
+/// periods whose records are too coarse to identify the pods.
 pub fn flows(
     answers: &[NodeFlows],
     holders: &Holders,
@@ -121,7 +128,8 @@ impl Wanted {
         ends.any(|End { address, holder }| match (self, holder) {
             (Self::All, _) => true,
             (Self::Addresses(ranges), _) => ranges.iter().any(|range| range.contains(address)),
-            // A holding may have ended between two listings, so only its beginning is compared.
+            // Compare only the start of the periods in which the pod had the address. They come
+            // from two history queries, and the period may have ended in between.
             (Self::Pods(pods), Holder::Known(one)) => pods
                 .of(address)
                 .iter()
@@ -168,7 +176,8 @@ impl<'a> Summary<'a> {
         pair
     }
 
-    /// A pod's node knows masqueraded callers only by another node's address. This gives its verdicts to the true callers.
+    /// Attributes the verdicts of a destination's node to the real sources of masqueraded
+    /// connections. That node only sees the address of the source's node.
     fn join_across_nat(&mut self) {
         let mut behind: HashMap<Pair<'a>, Vec<(Pair<'a>, Tally)>> = HashMap::new();
         for (pair, counts) in &self.pairs {
@@ -195,7 +204,8 @@ impl<'a> Summary<'a> {
                     self.pairs.entry(caller).or_default().arrived = share;
                 }
             } else if total_calls(&callers) >= counts.arrived.calls() {
-                // The callers' lines have all these calls as unknown, but a denial must stay in sight.
+                // These connections are already listed under their real sources with the verdict
+                // "unknown". Drop the duplicates, but keep the denials visible.
                 self.pairs
                     .entry(visible)
                     .or_default()
@@ -205,7 +215,8 @@ impl<'a> Summary<'a> {
         }
     }
 
-    /// Divides the verdicts among the callers. None = that would be a guess.
+    /// Divides the destination node's verdicts among the sources behind one masqueraded address.
+    /// Returns `None` if that cannot be done without guessing.
     fn shares(
         &self,
         visible: &Pair<'_>,
@@ -213,7 +224,8 @@ impl<'a> Summary<'a> {
         callers: &[(Pair<'_>, Tally)],
     ) -> Option<Vec<Stages>> {
         let sent = total_calls(callers);
-        // The node that has counted fewer calls may have missed them, at any time of the period.
+        // Give up if the node with the lower count has a gap in its records. It may have missed
+        // connections at any time in the period.
         let poorer = if sent < arrived.calls() {
             visible.source
         } else {
@@ -241,8 +253,10 @@ impl<'a> Summary<'a> {
         )
     }
 
-    /// A node may track the connection of another node's dead pod for days. So a connection that a pod's own node lacks is dropped
-    /// if it is older than the pod. Otherwise it is unknown, since that node may have it as a call of a host port.
+    /// Filters out stale open connections. A node may keep tracking a connection of another node's
+    /// dead pod for days. So if a pod's own node has no record of a connection that is older than
+    /// the pod, this returns `None`. A newer one gets the verdict "unknown", because that node may
+    /// have recorded it under a host port.
     fn unless_stale(
         &self,
         pair: &Pair<'a>,
@@ -268,7 +282,8 @@ impl<'a> Summary<'a> {
         Some(verdict)
     }
 
-    /// Whether the node's answer has a gap that matters. A node that was not asked lacks everything.
+    /// Returns true if the node's reply has a gap for which `matters` is true. Also returns true if
+    /// the node was not queried.
     fn has_gap(&self, node: &str, matters: impl Fn(&FlowGap) -> bool) -> bool {
         self.gaps
             .get(node)
@@ -305,7 +320,7 @@ impl<'a> Pair<'a> {
         [self.source, self.destination]
     }
 
-    /// The pair's flow, without its count and times.
+    /// Builds the `Flow` message for this pair. The caller fills in its counts and times.
     fn flow(&self, verdict: &str, by_workload: bool) -> Flow {
         let [source, destination] = self.ends().map(|end| Some(named(end, by_workload)));
         let seen_as = self.seen_as.filter(|_| !by_workload);

@@ -1,21 +1,25 @@
-//! Gives the calls of one pair their verdicts, from the counts of the nodes on their way. Pure.
+//! Decides whether the connections between one source and destination were allowed or denied, using
+//! the counts of the nodes that they passed. This module does no I/O.
 
 use super::{CLOCKS_DIFFER_MS, Record};
 use berth_proto::v1::FlowStage;
 use std::collections::HashMap;
 
-/// A sum of records. Without calls and open connections, its calls count in a later period.
+/// The sum of several flow records. If it has no new and no open connections, its connections are
+/// counted in a later period.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
     pub calls: u64,
     pub open: u64,
     pub first_wall_ms: u64,
     pub last_wall_ms: u64,
-    /// The times of the first and the last call, which open connections may outlast.
+    /// The times at which the first and the last connection were opened. Connections may stay open
+    /// for longer.
     pub called_wall_ms: Option<[u64; 2]>,
 }
 
-/// One node's records of a pair, by their stages.
+/// One node's flow records for a source and destination, summed up separately for each stage
+/// (passed, sent, denied, audited).
 #[derive(Clone, Copy, Default)]
 pub struct Stages {
     passed: Tally,
@@ -24,12 +28,12 @@ pub struct Stages {
     audited: Tally,
 }
 
-/// All nodes' records of a pair.
+/// The flow records of all nodes for one source and destination.
 #[derive(Default)]
 pub struct Counts<'a> {
-    /// The records of the destination's node.
+    /// The records of the node on which the destination pod runs.
     pub arrived: Stages,
-    /// The records of the other nodes.
+    /// The records of all other nodes, keyed by node name.
     pub on_the_way: HashMap<&'a str, Stages>,
 }
 
@@ -38,7 +42,9 @@ impl Tally {
         self.last_wall_ms == 0
     }
 
-    /// Adds another time of the same pair, in which the same connections may have been open.
+    /// Adds the counts of another period for the same source and destination. The number of open
+    /// connections is the maximum rather than the sum, because the same connections may be open in
+    /// both periods.
     pub fn add(&mut self, other: Self) {
         if self.is_empty() {
             *self = other;
@@ -53,7 +59,8 @@ impl Tally {
         }
     }
 
-    /// The calls beyond a number; empty if there are none.
+    /// Returns the connections in excess of `calls`, or an empty tally if there are no more than
+    /// that.
     fn beyond(self, calls: u64) -> Self {
         match self.calls.saturating_sub(calls) {
             0 => Self::default(),
@@ -102,7 +109,8 @@ impl Stages {
         self.admitted().calls.saturating_add(self.denied.calls)
     }
 
-    /// A pod with rules of its own counts only the denials among its node's calls.
+    /// Returns the connections that this node let through. If it denied any, only those recorded as
+    /// passed count, because the `sent` count may then include denied ones.
     fn admitted(&self) -> Tally {
         if self.denied.is_empty() {
             largest([self.passed, self.sent])
@@ -116,7 +124,9 @@ impl Stages {
         self.sent = Tally::default();
     }
 
-    /// The share of one of the callers behind a node's address. None = the calls of its time had no verdict, or both.
+    /// Returns the part of these counts that belongs to one source behind a masqueraded address,
+    /// given what that source `sent`. Returns `None` if the connections at that time were both
+    /// allowed and denied, or neither.
     pub fn share(&self, sent: Tally) -> Option<Self> {
         let part = |tally: Tally| {
             if tally.is_near(sent) {
@@ -139,7 +149,8 @@ impl Stages {
 }
 
 impl Counts<'_> {
-    /// The calls that were on their way to the destination's node. A node that has denied some overrules the others.
+    /// Returns the connections that the other nodes forwarded towards the destination's node. If
+    /// one of them denied some, its lower count takes precedence.
     pub fn sent(&self) -> Tally {
         let passed = |one: &Stages| largest([one.passed, one.sent]);
         let denying = self
@@ -150,12 +161,15 @@ impl Counts<'_> {
         fewest.unwrap_or_else(|| largest(self.on_the_way.values().map(passed)))
     }
 
-    /// `is_guarded`: the destination is a pod, so its node has the last word. `has_gap`: that node may have missed calls.
+    /// Returns the counts of allowed, unknown, denied and audited connections. `is_guarded` is true
+    /// if the destination is a pod, so that its node makes the final decision. `has_gap` is true if
+    /// that node may have missed connections.
     pub fn verdicts(&self, is_guarded: bool, has_gap: bool) -> [(&'static str, Tally); 4] {
         let sent = self.sent();
         let mut allowed = self.arrived.admitted();
         let mut unknown = Tally::default();
-        // Two nodes may count one call in different periods, so only a gap lets the sender's count add to the destination's.
+        // Only add the sender's surplus if the destination's node has a gap. Otherwise a difference
+        // may just mean that the two nodes counted a connection in different periods.
         if !is_guarded {
             allowed = largest([allowed, sent]);
         } else if self.arrived.is_empty() {
@@ -186,7 +200,8 @@ impl Counts<'_> {
     }
 }
 
-/// Each place sees a call once, so the largest count is the most complete one.
+/// Returns the tally with the most connections. Each observation point counts a connection at most
+/// once, so the largest count is the most complete.
 fn largest(tallies: impl IntoIterator<Item = Tally>) -> Tally {
     let most = tallies
         .into_iter()

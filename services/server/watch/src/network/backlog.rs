@@ -1,4 +1,6 @@
-//! The newest batches, encoded. Pure. A watcher that falls behind them gets a snapshot, so a slow one holds no queue.
+//! Stores the most recent batches of network changes, already encoded. A watcher that falls behind
+//! them gets a snapshot instead, so a slow watcher needs no queue of its own. This module does no
+//! I/O.
 
 use super::changes::{Changes, Head};
 use super::wire::{self, Batch};
@@ -7,23 +9,26 @@ use berth_domain::id::{NodeId, Revision};
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Beyond either limit a snapshot is no more work than the batches.
+/// The maximum number of batches in the backlog. Beyond this or `BYTES_MAX`, sending a snapshot is
+/// no more work than sending the batches.
 pub(crate) const BATCHES_MAX: usize = 4_096;
+/// The maximum total size of the encoded batches in the backlog.
 const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Default)]
 pub struct Backlog {
     head: Head,
-    /// The batches have every change after this revision.
+    /// The oldest revision from which a watcher can resume. The batches contain every change after
+    /// it.
     oldest: Revision,
-    /// Each with its last revision.
+    /// The encoded batches, oldest first, each with the last revision that it covers.
     batches: VecDeque<(Revision, Batch)>,
     bytes: usize,
     nodes: BTreeSet<NodeId>,
 }
 
 impl Backlog {
-    /// An empty one, which begins where this ledger is.
+    /// Creates an empty backlog that starts at the ledger's current revision.
     pub fn new(head: &Head, ledger: &Ledger) -> Self {
         Self {
             head: head.clone(),
@@ -41,7 +46,8 @@ impl Backlog {
         self.nodes.contains(&id)
     }
 
-    /// Advances to `revision`. Returns whether watchers have something to send.
+    /// Adds the changes up to `revision` as a new batch, and drops the oldest batches if over the
+    /// limits. Returns true if there is something to send to the watchers.
     pub fn push(&mut self, revision: Revision, changes: &Changes) -> bool {
         self.head.revision = revision;
         if changes.is_empty() {
@@ -65,12 +71,14 @@ impl Backlog {
         true
     }
 
-    /// Whether it has everything that came after this revision.
+    /// Returns true if a watcher at this origin and revision can resume from the backlog, because
+    /// it contains all later changes.
     pub(crate) fn resumes(&self, origin: &str, revision: Revision) -> bool {
         origin == self.head.origin && (self.oldest..=self.head.revision).contains(&revision)
     }
 
-    /// The messages that bring a node from this revision to the newest. The last one, and no other, is `synced`.
+    /// Returns the messages that bring a node from this revision to the newest one, or `None` if
+    /// the backlog lacks some of them. Only the last message has the `synced` flag.
     pub fn since(&self, origin: &str, revision: Revision) -> Option<Vec<Bytes>> {
         if !self.resumes(origin, revision) {
             return None;

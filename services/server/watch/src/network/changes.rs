@@ -1,4 +1,6 @@
-//! What the ledger's changes mean for nodes. Pure. It keeps no copy of the addresses: each change has its row before and after.
+//! Translates the ledger's changes into the changes that nodes need for routing. It keeps no copy
+//! of the addresses, because each change includes its row before and after. This module does no
+//! I/O.
 
 use super::{settings, strays};
 use berth_domain::Ledger;
@@ -14,48 +16,53 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What every update says about the ledger that it comes from.
+/// Identifies the ledger state that an update comes from. It is sent with every update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
     pub origin: String,
     pub revision: Revision,
-    /// A recovery is open.
+    /// True while a recovery is open, during which the ledger may lack addresses that are in use.
     pub is_partial: bool,
 }
 
-/// Where an address is. The default is on no node.
+/// The node that an address should be routed to. The default value means that it is on no node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Location {
     pub node: u64,
     pub is_static: bool,
-    /// See [`Ledger::handover`].
+    /// A counter that increases when a static address moves, so that routers prefer its newest
+    /// location. See [`Ledger::handover`].
     pub handover: u32,
 }
 
-/// The newest value of everything that changed between two revisions.
+/// The latest value of everything that changed between two revisions.
 ///
-/// What changed and changed back stays in it: a node may resume from a revision in between, which another replica gave it.
-/// It is not `Debug`, because it holds the peers' passwords.
+/// A value that changed and then changed back is still included, because a node may resume from a
+/// revision in between that it got from another replica. This type does not implement `Debug`,
+/// because it contains the BGP peers' passwords.
 #[derive(Default)]
 pub struct Changes {
     pub subnets: Option<v1::PodSubnets>,
-    /// None = removed.
+    /// The nodes that have changed. `None` means that the node was removed.
     pub nodes: BTreeMap<NodeId, Option<Arc<Node>>>,
     pub locations: BTreeMap<IpAddr, Location>,
-    /// Only in a snapshot. See [`Ledger::silent_nodes`].
+    /// The nodes that have not reported since a recovery. Only set in a snapshot. See
+    /// [`Ledger::silent_nodes`].
     pub silent_nodes: Vec<u64>,
 }
 
-/// Changes cannot say what happened: nodes need a snapshot.
+/// The error for a ledger change that cannot be sent as an incremental update, so that all nodes
+/// need a new snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Reload;
 
-/// Follows the ledger group by group.
+/// Follows the ledger's event groups one by one, and collects the changes that matter for routing.
 pub struct Tracker {
     head: Head,
     first_member: Option<MemberId>,
     routed: BTreeMap<VSwitchId, Routed>,
-    /// The addresses that strays use.
+    /// The addresses of stray pods, which are running but could not be added to the ledger after a
+    /// recovery.
     contested: BTreeSet<IpAddr>,
     stray_subnets: BTreeMap<IpNet, BTreeSet<NetworkName>>,
     bgp_peers: BTreeMap<BgpPeerName, Arc<BgpPeer>>,
@@ -70,7 +77,8 @@ struct Routed {
     allocations: BTreeMap<NetworkName, usize>,
 }
 
-/// The addresses that are bound for claims, among those that one group touches.
+/// The addresses that pods have through a claim, before and after one event group. Only the
+/// allocations that the group changes are included.
 #[derive(Default)]
 struct Statics {
     before: BTreeSet<IpAddr>,
@@ -78,7 +86,7 @@ struct Statics {
 }
 
 impl Location {
-    /// Without a hand-over number.
+    /// Creates a location on `node`, with a hand-over counter of 0.
     pub fn new(node: NodeId, is_static: bool) -> Self {
         Self {
             node: node.0,
@@ -95,7 +103,8 @@ impl Changes {
 }
 
 impl Tracker {
-    /// Reads all allocations, so give it a frozen ledger.
+    /// Creates a tracker that starts at this ledger's revision. It reads all allocations, so call
+    /// it with a snapshot rather than on the raft thread.
     pub fn new(ledger: &Ledger) -> Self {
         let mut tracker = Self {
             head: Head {
@@ -135,9 +144,12 @@ impl Tracker {
         &self.head
     }
 
-    /// The contents of a snapshot; `ledger` is the one that this tracker was made from.
+    /// Returns the complete network state for a snapshot. `ledger` must be the one that this
+    /// tracker was created from.
     pub(crate) fn everything(&self, ledger: &Ledger) -> Changes {
-        // Until a node has reported, the ledger has only the backup's word for it, and other nodes know better.
+        // During a recovery, leave out the addresses of nodes that have not reported yet. The
+        // ledger only has the backup's data about them, while the other nodes' routes are more
+        // recent.
         let recovery = ledger.recovery().filter(|_| self.head.is_partial);
         let is_known = |node| recovery.is_none_or(|open| !open.waiting.contains(&NodeId(node)));
         let located = |(address, state)| {
@@ -151,7 +163,9 @@ impl Tracker {
         let nodes = ledger.nodes().filter(|row| !row.zone.is_load_test());
         let nodes = nodes.map(|row| (row.id, Some(Arc::clone(row))));
         let strays = strays::routed(ledger).map(|(address, row)| {
-            // Its agent may not know of the claim, and routers must not fall back to an earlier holder.
+            // Treat a stray pod's address as static if its claim has a hand-over counter. The pod's
+            // agent may not know about the claim, and routers must not fall back to the address's
+            // previous node.
             let is_announced = ledger
                 .claim_with(address)
                 .is_some_and(|claim| claim.handover != 0);
@@ -173,7 +187,8 @@ impl Tracker {
         }
     }
 
-    /// Notes what the next group changes. After `Reload` this tracker is of no more use.
+    /// Records the changes of the next event group. If this returns `Reload`, the tracker must be
+    /// replaced by a new one.
     pub fn follow(&mut self, group: &EventGroup) -> Result<(), Reload> {
         if group.revision <= self.head.revision {
             return Ok(());
@@ -202,7 +217,7 @@ impl Tracker {
         Ok(())
     }
 
-    /// What has changed since the last call.
+    /// Returns the changes that were recorded since the previous call, and clears them.
     pub fn take(&mut self) -> Changes {
         if std::mem::take(&mut self.subnets_changed) {
             self.changes.subnets = Some(self.subnets());
@@ -210,14 +225,16 @@ impl Tracker {
         std::mem::take(&mut self.changes)
     }
 
-    /// During a recovery there are only partial snapshots: an address that one node no longer has may be in use on a node that has
-    /// not reported yet.
+    /// Returns true if this change cannot be sent incrementally. During a recovery, nodes only get
+    /// partial snapshots, because an address that one node no longer has may be in use on a node
+    /// that has not reported yet.
     fn needs_snapshot(&self, change: &Change) -> bool {
         match change {
             Change::Recovery { .. } | Change::OwedReport { .. } | Change::Stray { .. } => true,
             Change::Address { address, .. } => self.contested.contains(address),
             Change::VSwitch { .. } if !self.contested.is_empty() => true,
-            // All its static addresses get or lose their numbers.
+            // Switching BGP on or off adds or removes the hand-over counters of all the vSwitch's
+            // static addresses.
             Change::VSwitch {
                 before: Some(before),
                 after: Some(after),
@@ -226,7 +243,8 @@ impl Tracker {
             Change::Node { .. } | Change::VSwitch { .. } | Change::BgpPeer { .. } => {
                 self.head.is_partial
             }
-            // The origin changes.
+            // A change of the first member's data directory changes the stream's origin, which
+            // identifies the ledger.
             Change::Member { id, before, after } => {
                 let is_first = self.first_member.is_none_or(|first| *id <= first);
                 is_first
@@ -287,7 +305,8 @@ impl Tracker {
         }
     }
 
-    /// Runs after the group's other changes, which do not know the number.
+    /// Records the new hand-over counter of a claim's addresses. Call this after the event group's
+    /// other changes, which record those addresses without a counter.
     fn note_handover(&mut self, before: Option<&Claim>, after: &Claim) {
         if let ClaimState::Bound { node, .. } = after.state
             && before.map_or(0, |row| row.handover) != after.handover
@@ -309,7 +328,8 @@ impl Tracker {
     fn note_allocation(&mut self, before: Option<&Allocation>, after: Option<&Allocation>) {
         after.inspect(|row| self.count(row, 1));
         before.inspect(|row| self.count(row, -1));
-        // A claim on what a pod already has changes no row of an address.
+        // Handle a pod whose current addresses have gained or lost a claim. That changes whether
+        // they are static, but produces no change of their address rows.
         if let (Some(before), Some(after)) = (before, after)
             && before.claim.is_some() != after.claim.is_some()
             && self.routed.contains_key(&after.vswitch)
@@ -398,7 +418,9 @@ impl Statics {
     }
 }
 
-/// Warm and lent addresses count, so that a new pod's first packet is answered, also while no server does.
+/// Returns the node that an address in this state is routed to. Warm (pre-allocated) and lent
+/// addresses are routed too, so that a new pod's first packet gets a reply, even while no server is
+/// reachable.
 fn location(state: Option<&AddressState>, is_static: bool) -> Location {
     match state {
         Some(AddressState::Bound { node, .. }) => Location::new(*node, is_static),
@@ -413,8 +435,9 @@ fn uses_bgp(row: &VSwitch) -> bool {
     row.outside.announce == Announce::Bgp
 }
 
-/// A restore changes the cluster's id. A cluster that is wiped and set up again keeps it, but its members have new stores. A recovery
-/// in place keeps both.
+/// Returns the stream's origin, which identifies this ledger's history. It combines three values,
+/// because a restore changes the cluster ID, a wiped cluster keeps the ID but has new data
+/// directories, and an in-place recovery keeps both and only has its starting revision.
 fn origin(ledger: &Ledger) -> String {
     let store = ledger.members().next().map(|member| member.store);
     let store = u128::from_be_bytes(store.unwrap_or_default());

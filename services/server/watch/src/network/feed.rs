@@ -1,4 +1,5 @@
-//! Follows the applied changes, and decides when a batch goes out.
+//! Follows the changes that this replica applies, and decides when to publish them as a batch for
+//! the nodes.
 
 use super::Shared;
 use super::backlog::Backlog;
@@ -10,20 +11,25 @@ use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// A batch costs one write per watcher, so the pause after it grows with their number.
+/// How much the pause after a batch grows for each watcher, because a batch costs one write per
+/// watcher.
 const PAUSE_PER_WATCHER: Duration = Duration::from_micros(200);
-/// Under load the feed wakes no more often than this.
+/// The minimum pause after a batch, which limits how often the feed runs under load.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// An agent's ADD waits a second for its address to appear in the stream.
+/// The maximum pause after a batch. It must stay well below the one second that an agent's ADD
+/// waits for its address to appear in the stream.
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// Without watchers nobody waits for a batch.
+/// The pause between batches when there are no watchers, so that no node is waiting for them.
 const PAUSE_UNWATCHED: Duration = Duration::from_millis(50);
-/// Each report during a recovery makes a new snapshot for all nodes, but no more often than this.
+/// The minimum time between two snapshots during a recovery, where each node's report causes a new
+/// snapshot for all nodes.
 const PARTIAL_EVERY: Duration = Duration::from_secs(1);
-/// A snapshot for each of 5,000 nodes is gigabytes.
+/// With many watchers, the time between two snapshots during a recovery is this long per watcher.
+/// Sending a snapshot to each of 5,000 nodes takes gigabytes.
 const PARTIAL_PAUSE_PER_WATCHER: Duration = Duration::from_millis(4);
 
-/// Runs until it is aborted, or the replica is gone.
+/// Converts the applied changes into batches in the backlog. Runs until the task is aborted or the
+/// replica stops.
 pub(crate) async fn run(shared: Arc<Shared>, mut applied: Receiver<Applied>) {
     loop {
         let Ok(ledger) = shared.reads.read_stale(|ledger, _| ledger.clone()).await else {
@@ -48,12 +54,13 @@ pub(crate) async fn run(shared: Arc<Shared>, mut applied: Receiver<Applied>) {
             sleep_until(loaded + PARTIAL_EVERY.max(PARTIAL_PAUSE_PER_WATCHER * watchers(&shared)))
                 .await;
         }
-        // The ledger that is read next has all that waits here.
+        // Discard the queued changes, because the ledger that is read next already includes them.
         applied = applied.resubscribe();
     }
 }
 
-/// Waits for an entry, and takes all that wait with it. None if the replica is gone.
+/// Waits for the next applied raft entry, and passes it and all others that are already queued to
+/// the tracker. Returns `None` if the replica has stopped.
 async fn gather(
     tracker: &mut Tracker,
     applied: &mut Receiver<Applied>,
@@ -71,7 +78,8 @@ async fn gather(
     Some(Ok(()))
 }
 
-/// Hands the gathered changes to the watchers. Returns how long the next ones must wait.
+/// Publishes the tracker's changes to the watchers as one batch. Returns how long to pause before
+/// the next batch.
 fn publish(shared: &Shared, tracker: &mut Tracker) -> Duration {
     let (revision, changes) = (tracker.head().revision, tracker.take());
     let is_sent = shared

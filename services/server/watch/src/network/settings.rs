@@ -1,9 +1,10 @@
-//! Outside settings and BGP peers as the API has them.
+//! Converts BGP peers, and a vSwitch's settings for traffic with outside hosts, to API messages.
 
 use berth_domain::row::{BgpPeer, Outside, Password};
 use berth_proto::v1;
 
-/// None if nothing is set.
+/// Converts a vSwitch's masquerading and announcement settings to an API message. Returns `None` if
+/// none of them is set.
 pub fn outside(row: &Outside) -> Option<v1::Outside> {
     row.is_set().then(|| v1::Outside {
         masquerade: row.masquerade,
@@ -14,7 +15,7 @@ pub fn outside(row: &Outside) -> Option<v1::Outside> {
     })
 }
 
-/// Without its password.
+/// Converts a BGP peer to an API message, leaving out its password.
 pub fn bgp_peer(row: &BgpPeer) -> v1::BgpPeer {
     v1::BgpPeer {
         name: row.name.to_string(),

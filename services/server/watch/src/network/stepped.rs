@@ -1,4 +1,5 @@
-//! The stream's pure parts without their threads and timers, for the simulation.
+//! A version of the network stream without threads and timers, which the simulator drives step by
+//! step.
 
 use super::backlog::Backlog;
 use super::changes::Tracker;
@@ -9,24 +10,24 @@ use berth_domain::id::Revision;
 use berth_proto::v1::NetworkUpdate;
 use prost::Message;
 
-/// gRPC's flag and length before each message.
+/// The size of the header that gRPC puts before each message: a compression flag and the length.
 const FRAME_HEADER_BYTES: usize = 5;
 
-/// One leader's feed.
+/// The network stream of one simulated leader.
 pub struct RouteFeed {
     tracker: Tracker,
     backlog: Backlog,
 }
 
 impl RouteFeed {
-    /// Begins where this ledger is.
+    /// Creates a feed that starts at the ledger's current revision.
     pub fn new(ledger: &Ledger) -> Self {
         let tracker = Tracker::new(ledger);
         let backlog = Backlog::new(tracker.head(), ledger);
         Self { tracker, backlog }
     }
 
-    /// `groups` lead up to `ledger`.
+    /// Adds these event groups to the feed. `ledger` must be the state after they were applied.
     pub fn follow(&mut self, groups: &[EventGroup], ledger: &Ledger) {
         if groups
             .iter()
@@ -38,7 +39,8 @@ impl RouteFeed {
         self.backlog.push(ledger.revision(), &self.tracker.take());
     }
 
-    /// What brings a node from this position to `ledger`.
+    /// Returns the updates that bring a node from this origin and revision to the state of
+    /// `ledger`.
     pub fn updates(&self, origin: &str, revision: Revision, ledger: &Ledger) -> Vec<NetworkUpdate> {
         let messages = self.backlog.since(origin, revision).unwrap_or_else(|| {
             let tracker = Tracker::new(ledger);

@@ -1,4 +1,5 @@
-//! Routes for running pods that a restored ledger has not adopted. Pure.
+//! Computes routes for stray pods, which are running but could not be added to a restored ledger.
+//! This module does no I/O.
 
 use berth_domain::Ledger;
 use berth_domain::address::NetworkKind;
@@ -9,11 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// No vSwitch is larger, so no report can draw more into the overlay.
+/// The shortest IPv4 prefix accepted for a subnet that a node reports. No vSwitch is larger, and
+/// the limit keeps a false report from routing a larger range into the overlay.
 const PREFIX_V4_MIN: u8 = 8;
+/// The shortest IPv6 prefix accepted for a subnet that a node reports, for the same reason as
+/// `PREFIX_V4_MIN`.
 const PREFIX_V6_MIN: u8 = 48;
 
-/// The addresses that nodes route to strays.
+/// Returns the addresses of stray pods that other nodes must route, each with its stray. Addresses
+/// in a VPC are left out.
 pub(crate) fn routed(ledger: &Ledger) -> impl Iterator<Item = (IpAddr, &Arc<Stray>)> {
     ledger.stray_holders().filter(
         |(address, stray)| match ledger.vswitch_containing(*address) {
@@ -23,7 +28,8 @@ pub(crate) fn routed(ledger: &Ledger) -> impl Iterator<Item = (IpAddr, &Arc<Stra
     )
 }
 
-/// Their subnets, each with its CNI networks. No two overlap.
+/// Returns the subnets that contain the routed stray pods, each with the CNI networks that use it.
+/// No two of them overlap.
 pub(crate) fn subnets(ledger: &Ledger) -> BTreeMap<IpNet, BTreeSet<NetworkName>> {
     let known = ledger.vswitches().flat_map(|row| row.subnets());
     let mut known: Vec<IpNet> = known.map(|subnet| subnet.cidr).collect();
@@ -42,7 +48,9 @@ pub(crate) fn subnets(ledger: &Ledger) -> BTreeMap<IpNet, BTreeSet<NetworkName>>
     subnets
 }
 
-/// As much of the reported subnet as overlaps no known one: a vSwitch may have grown after the backup.
+/// Returns the subnet to route for a stray address that lies in no known subnet. This is the
+/// largest part of the subnet that its agent reported which overlaps no known one, because a
+/// vSwitch may have been enlarged after the backup.
 fn lost_subnet(address: IpAddr, stray: &Stray, known: &[IpNet]) -> IpNet {
     let host = IpNet::from(address);
     let mut reported = stray.bind().into_iter().flat_map(|bind| &bind.subnets);

@@ -1,4 +1,4 @@
-//! Encodes changes as gRPC messages, once for all watchers.
+//! Encodes network changes as gRPC messages, once for all watchers.
 
 use super::changes::{Changes, Head, Location};
 use berth_client::http2::encode;
@@ -8,25 +8,30 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// A message stays below 1 MB, even with the longest names or each address on another node. A receiver keeps a buffer as large as
-/// the largest message.
+/// The maximum number of nodes in one message. Together with `ADDRESSES_MAX` it keeps a message
+/// below 1 MB in the worst case. That matters because each receiver keeps a buffer as large as the
+/// largest message.
 const NODES_MAX: usize = 500;
+/// The maximum number of addresses in one message. The message stays below 1 MB even if each
+/// address is on a different node.
 const ADDRESSES_MAX: usize = 16_384;
 
-/// The form of a snapshot's IPv4 addresses.
+/// How the IPv4 addresses in a snapshot are encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// Four bytes each, which every release reads.
+    /// Four bytes per address. Every release can read this.
     Plain,
-    /// Distances between addresses, which take about half the bytes.
+    /// The differences between consecutive addresses, which take about half as many bytes.
     Deltas,
 }
 
-/// The changes up to one revision.
+/// The encoded messages for the changes up to one revision.
 pub struct Batch {
-    /// None is `synced`, for a watcher that gets further batches at once. Never empty.
+    /// The batch's messages, of which there is at least one. None has the `synced` flag, so they
+    /// suit a watcher that gets further batches right after them.
     pub messages: Vec<Bytes>,
-    /// The last of them again, as `synced`.
+    /// A copy of the last message with the `synced` flag set, which is sent in its place when this
+    /// is the newest batch.
     pub synced: Bytes,
 }
 
@@ -46,7 +51,9 @@ impl Batch {
     }
 }
 
-/// None is `synced`: a shared snapshot is seconds old, and what came since must follow before the node removes anything.
+/// Encodes a snapshot of the whole network. None of its messages has the `synced` flag, because a
+/// shared snapshot may be seconds old, and the node must get the later changes before it removes
+/// any route.
 pub(crate) fn snapshot(head: &Head, everything: &Changes, encoding: Encoding) -> Vec<Bytes> {
     let mut updates = updates(head, everything);
     updates[0].begins_snapshot = true;
@@ -58,7 +65,7 @@ pub(crate) fn snapshot(head: &Head, everything: &Changes, encoding: Encoding) ->
     updates.iter().map(encode).collect()
 }
 
-/// An update without changes.
+/// Encodes an update that has no changes, and only tells the node that it is up to date.
 pub(crate) fn synced(head: &Head) -> Bytes {
     encode(&v1::NetworkUpdate {
         synced: true,
@@ -66,7 +73,8 @@ pub(crate) fn synced(head: &Head) -> Bytes {
     })
 }
 
-/// As the API has it.
+/// Converts a node's endpoint (the addresses and port at which other nodes reach it) to an API
+/// message.
 pub fn endpoint(endpoint: &NodeEndpoint) -> v1::NodeEndpoint {
     v1::NodeEndpoint {
         addresses: endpoint.addresses.iter().map(ToString::to_string).collect(),
@@ -86,7 +94,8 @@ fn empty(head: &Head) -> v1::NetworkUpdate {
     }
 }
 
-/// At least one. Nodes come before their addresses, and are removed after them.
+/// Splits the changes into one or more update messages. A node is sent before its addresses, and
+/// its removal after them.
 fn updates(head: &Head, changes: &Changes) -> Vec<v1::NetworkUpdate> {
     let nodes: Vec<_> = changes
         .nodes
