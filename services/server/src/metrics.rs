@@ -1,6 +1,8 @@
-//! The metrics apart from those of calls ([`berthd_api::grpc::Calls`]): address states, raft's numbers and broken rules.
+//! The server's metrics, such as address counts by state, raft's progress and violated invariants.
+//! The metrics of gRPC calls are in [`berthd_api::grpc::Calls`].
 //!
-//! Counters grow where things happen; gauges are read from this replica's state at the moment of the scrape.
+//! Counters are incremented where the events happen. Gauges are read from this replica's state at
+//! each scrape.
 
 mod backups;
 mod gauges;

@@ -1,7 +1,9 @@
-//! Brings everything up in order, keeps it up until a signal or a fault, takes it down in order.
+//! Starts the server's parts in order, runs until a signal or a fault, and then shuts them down in
+//! order.
 //!
-//! Up: listeners bound → directory taken → replica running → replicas served → clients served.
-//! Down: leadership handed over → clients answered → replicas left → threads ended.
+//! At startup, it binds the listeners, opens the data directory, starts the replica, and then
+//! serves the other replicas and the clients. At shutdown, it transfers the leadership, finishes
+//! the clients' requests, disconnects from the other replicas, and stops the threads.
 
 mod backups;
 mod bootstrap;
@@ -39,47 +41,49 @@ use tokio::task::LocalSet;
 use tokio::time::sleep;
 use tracing::info;
 
-/// A server in standby starts again after this time, unless it was removed. The cause may have passed, such as a full disk.
+/// How long a server whose replica has failed stays in standby before it exits to be restarted. The
+/// cause, such as a full disk, may have gone by then. A server that was removed from the cluster
+/// stays in standby.
 const RESTART_AFTER: Duration = Duration::from_secs(300);
 
-/// Why the server did not come up, or had to stop.
+/// The reason why the server could not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// An option.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] config::Error),
-    /// The hosts file.
+    /// The hosts file could not be read.
     #[error(transparent)]
     Hosts(berth_client::Error),
-    /// Log lines or traces.
+    /// Logging or tracing could not be set up.
     #[error(transparent)]
     Telemetry(#[from] telemetry::Error),
-    /// A thread or a signal handler could not be had from the system.
+    /// The operating system could not provide a resource, such as a thread or a signal handler.
     #[error("cannot create a {what}")]
     System {
-        /// What was wanted.
+        /// The kind of resource that could not be created.
         what: &'static str,
         #[source]
         source: io::Error,
     },
-    /// An address cannot be listened on.
+    /// A listener could not be bound to its address.
     #[error("option {key}: cannot listen on {address}")]
     Listen {
-        /// The option.
+        /// The name of the option that sets the address.
         key: &'static str,
         address: SocketAddr,
         #[source]
         source: io::Error,
     },
-    /// The data directory.
+    /// The data directory could not be opened or created.
     #[error(transparent)]
     Store(#[from] berth_store::Error),
     #[error(transparent)]
     Log(#[from] berth_raft::log_store::Error),
-    /// The cluster did not take this replica in.
+    /// The server could not join the cluster.
     #[error("cannot join the cluster")]
     Join(#[from] berthd_api::peer::join::Error),
-    /// The cluster does not have this replica any more.
+    /// The cluster rejected this replica, for example because it is no longer a member.
     #[error(transparent)]
     Refused(#[from] berthd_api::peer::Refused),
     #[error("cannot set up the cloud API client")]
@@ -88,19 +92,20 @@ pub enum Error {
         "cannot read the region from the instance metadata ({0}); set --region, or the Helm value server.config.region"
     )]
     Region(String),
-    /// The place for backups.
+    /// The storage for backups could not be opened.
     #[error("option backup_to")]
     Backups(#[from] berthd_recovery::archive::Error),
-    /// The replica did not start.
+    /// The replica or its actors could not be started.
     #[error("cannot start the server")]
     Engine(#[from] berthd_leader::engine::Error),
-    /// A listener broke.
+    /// A listener could not serve requests.
     #[error("cannot serve requests")]
     BoundListener(#[from] listeners::Error),
-    /// The replica stopped by itself.
+    /// The replica stopped on its own, because of a fatal error or its removal from the cluster.
     #[error("the server stopped: {0}")]
     Stopped(String),
-    /// Another volume of the node has the cluster that replaced this one.
+    /// A rebuild has replaced this data directory's cluster, and another volume on this node holds
+    /// the new cluster.
     #[error(
         "a rebuild has replaced this cluster with the one in the node's folder {0}; to use these data all the same, rename that folder"
     )]
@@ -108,16 +113,19 @@ pub enum Error {
 }
 
 impl Error {
-    /// The engine passes its faults on as text.
+    /// Returns true if the replica stopped because it was removed from the cluster. The message is
+    /// compared, because the engine reports its faults as text.
     fn is_removal(&self) -> bool {
         matches!(self, Self::Stopped(text) if *text == berth_raft::driver::event::Stopped::Removed.to_string())
     }
 }
 
-/// Runs until a signal or a fault. Everything but the replica's and the queries' own threads shares this one.
+/// Runs the server until a signal or a fault. The listeners and all actors run on the calling
+/// thread; raft, the history and long queries have their own threads.
 pub fn run(flags: &Flags) -> Result<(), Error> {
     let config = flags.load()?;
-    // First of all: what sled's own threads only log must stop this replica.
+    // Install this logger before anything else. It turns errors that sled's background threads only
+    // log into fatal errors for the replica.
     berth_store::background::install()?;
     let _telemetry = telemetry::init(telemetry_options(&config))?;
     raise_open_files();
@@ -125,13 +133,15 @@ pub fn run(flags: &Flags) -> Result<(), Error> {
         .enable_all()
         .build()
         .map_err(|source| system("runtime", source))?;
-    // What is still spawned when this ends is dropped inside the runtime, as its timers need it.
+    // Stay inside the runtime until the `LocalSet` is dropped, because the timers of its remaining
+    // tasks need the runtime when they are dropped.
     let _inside = runtime.enter();
     let local = LocalSet::new();
     local.block_on(&runtime, serve(&config))
 }
 
-/// Every node keeps a connection, and the usual soft limit is 1,024.
+/// Raises the limit on open files to its maximum. Every node keeps a connection open, and the usual
+/// soft limit is only 1,024.
 fn raise_open_files() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -158,7 +168,7 @@ fn system(what: &'static str, source: io::Error) -> Error {
     Error::System { what, source }
 }
 
-/// The three listeners, bound.
+/// The server's three listeners (for clients, replicas and metrics), bound to their addresses.
 pub(crate) struct Bound {
     client: Listener,
     peer: Listener,
@@ -183,7 +193,8 @@ async fn serve(config: &Config) -> Result<(), Error> {
         certificates: client_certificates,
         disk: &disk,
     };
-    // A replica that joins may wait here for minutes.
+    // Opening the data directory may take minutes if the server has to join a cluster. A server
+    // that the operator manages answers in standby mode meanwhile.
     let begun = tokio::select! {
         begun = begin(config, &advertised, &dialer, &disk) => begun?,
         ended = standby.serve(&bound), if config.is_managed() => return ended,
@@ -208,7 +219,8 @@ async fn serve(config: &Config) -> Result<(), Error> {
     }
 }
 
-/// Takes the ports over from the standby, and serves until a signal, an order to rebuild or a fault.
+/// Starts the replica on the ports that the standby mode was using. Serves until a signal, a fault,
+/// or the operator's order to rebuild the cluster.
 async fn run_replica(
     config: &Config,
     bound: Bound,
@@ -245,7 +257,7 @@ async fn run_replica(
         if !running.until_known(signals).await? {
             return Ok(());
         }
-        // Tools wait for this line and read its fields.
+        // Tools wait for this log line and parse its fields, so keep it stable.
         info!(%client, %peer, %metrics, %member, cluster, tls, "ready");
         tokio::select! {
             () = signals.first() => Ok(()),
@@ -263,7 +275,8 @@ async fn run_replica(
     ended
 }
 
-/// Certificates follow their files. One that was tried out in a terminal ends with it.
+/// Starts a task that reloads the certificates when their files change, or on SIGHUP. A `--dev`
+/// server without certificates does not catch SIGHUP, so that it exits when its terminal is closed.
 fn keep_new(all: [&Option<Certificates>; 2], config: &Config) -> Result<(), Error> {
     let all: Vec<Certificates> = all.into_iter().flatten().cloned().collect();
     if all.is_empty() && matches!(config.start, config::Start::Dev) {

@@ -1,13 +1,15 @@
-//! Numbers as other programs write them into a TOML file: `30000.0` is 30000.
+//! Accepts integers that other programs have written as floats in the TOML file, so that `30000.0`
+//! is read as 30000.
 
 use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// The text with such numbers whole. Everything stays at its place, so that errors name the right line and column.
+/// Rewrites the floats in a TOML text that have no fractional part as integers. Each is padded to
+/// its original width, so that errors still name the right line and column.
 pub(super) fn whole_numbers(mut text: String) -> String {
     let mut found = Vec::new();
-    // What is no TOML is refused by whoever reads it next.
+    // Leave invalid TOML unchanged. The caller's parser reports the error.
     if let Ok(table) = DeTable::parse(&text) {
         in_table(table.get_ref(), &mut found);
     }
@@ -29,7 +31,8 @@ fn in_value(value: &Spanned<DeValue<'_>>, found: &mut Vec<(Range<usize>, String)
             let parts = float.as_str().split_once('.');
             let is_zero = |rest: &str| rest.bytes().all(|digit| digit == b'0');
             if let Some((whole, _)) = parts.filter(|(_, rest)| is_zero(rest)) {
-                // `_` between digits is gone by now, so what stood there is longer.
+                // Pad to the width of the original text. It may be longer than the parsed number,
+                // from which any `_` separators have been removed.
                 let width = value.span().len();
                 found.push((value.span(), format!("{whole:width$}")));
             }

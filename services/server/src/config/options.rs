@@ -1,4 +1,5 @@
-//! Every option once: its key in the file, its variable, its flag and its help text.
+//! Defines each option of `berthd` in one place: its key in the configuration file, its environment
+//! variable, its flag and its help text.
 
 use super::number::whole_numbers;
 use super::{Error, MemberOption};
@@ -8,19 +9,28 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// Elections begin after half a second to a second without a leader: the next one serves well within 1.5 s.
+/// The default duration of a raft tick. Elections then start after 0.5 to 1 s without a leader, so
+/// a new leader serves well within 1.5 s.
 pub(super) const TICK_MS: u64 = 50;
-/// About 50 MB of log at full batches; a restart replays it in a second or two.
+/// The default number of raft log entries between snapshots. That is about 50 MB of log with full
+/// batches, which a restart replays in a second or two.
 pub(super) const SNAPSHOT_EVERY_ENTRIES: u64 = 20_000;
-/// A follower that was away for less is caught up from the log instead of by a snapshot.
+/// The default number of log entries kept before a snapshot. A follower that is less far behind
+/// catches up from the log, and needs no snapshot.
 pub(super) const SNAPSHOT_KEEP_ENTRIES: u64 = 5_000;
-/// Long enough to see that an upgrade went well, or to go back by one restart.
+/// The default delay before the cluster version is raised after an upgrade. It is long enough to
+/// see whether the upgrade worked, and to roll back with one restart.
 pub(super) const CLUSTER_VERSION_HOLD_OFF_S: u64 = 60;
+/// The default size of the reserve file, which is deleted so that the server can start on a full
+/// disk. It is enough for the database to open and write.
 pub(super) const BALLAST_MIB: u64 = 64;
+/// The default amount of free disk space below which the leader refuses new work. It covers several
+/// seconds of full load, and one more snapshot.
 pub(super) const DISK_LOW_MIB: u64 = 256;
 pub(super) const LOG_FILTER: &str = "info";
 
-/// What was said, by whichever way. Unknown keys are refused by name.
+/// The options as given in the configuration file, the environment or the flags, before validation.
+/// An unknown key in the file is an error.
 #[derive(Args, Clone, Debug, Default, Serialize, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields, default)]
 pub struct Options {
@@ -36,26 +46,31 @@ pub struct Options {
     /// Address to listen on for the other servers (gRPC) [default: 127.0.0.1:7401]
     #[arg(long, env = "BERTH_LISTEN_PEER")]
     pub listen_peer: Option<SocketAddr>,
-    /// Address to listen on for /metrics and the console: HTTP on loopback, otherwise HTTPS with client certificates
-    /// [default: 127.0.0.1:7402]
+    /// Address to listen on for /metrics and the console: HTTP on loopback, otherwise HTTPS with
+    /// client certificates [default: 127.0.0.1:7402]
     #[arg(long, env = "BERTH_LISTEN_METRICS")]
     pub listen_metrics: Option<SocketAddr>,
-    /// URL at which clients reach this server, such as "http://10.0.0.5:7400" [default: derived from --listen-client]
+    /// URL at which clients reach this server, such as "http://10.0.0.5:7400" [default: derived
+    /// from --listen-client]
     #[arg(long, env = "BERTH_ADVERTISE_CLIENT")]
     pub advertise_client: Option<String>,
-    /// URL at which the other servers reach this one, such as "http://10.0.0.5:7401" [default: derived from --listen-peer]
+    /// URL at which the other servers reach this one, such as "http://10.0.0.5:7401" [default:
+    /// derived from --listen-peer]
     #[arg(long, env = "BERTH_ADVERTISE_PEER")]
     pub advertise_peer: Option<String>,
-    /// File in /etc/hosts format with the other servers' current addresses; reread for each connection
+    /// File in /etc/hosts format with the other servers' current addresses; reread for each
+    /// connection
     #[arg(long, env = "BERTH_HOSTS_FILE")]
     pub hosts_file: Option<PathBuf>,
-    /// Allow listening without TLS on non-loopback addresses; anyone who can reach the port gets full access
+    /// Allow listening without TLS on non-loopback addresses; anyone who can reach the port gets
+    /// full access
     #[arg(long, env = "BERTH_INSECURE_LISTEN", num_args = 0..=1, default_missing_value = "true")]
     pub insecure_listen: Option<bool>,
     /// The cluster's id, which must be the same on all servers [default: a hash of the member list]
     #[arg(long, env = "BERTH_CLUSTER_ID")]
     pub cluster_id: Option<String>,
-    /// A server of a new cluster; repeat for each: name=berth-1,client=http://…:7400,peer=http://…:7401[,id=1]
+    /// A server of a new cluster; repeat for each:
+    /// name=berth-1,client=http://…:7400,peer=http://…:7401[,id=1]
     #[arg(
         long = "member",
         env = "BERTH_MEMBERS",
@@ -64,7 +79,8 @@ pub struct Options {
     )]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberOption>,
-    /// Promote learners automatically only if the cluster then has this many voters; 3 avoids two, which survive no failure [default: 1]
+    /// Promote learners automatically only if the cluster then has this many voters; 3 avoids two,
+    /// which survive no failure [default: 1]
     #[arg(long, env = "BERTH_MIN_VOTERS")]
     pub min_voters: Option<u64>,
     /// CA certificate for verifying clients (PEM); if set, every client must present a certificate
@@ -79,7 +95,8 @@ pub struct Options {
     /// CA certificate for verifying the other servers (PEM); should differ from the client CA
     #[arg(long, env = "BERTH_TLS_PEER_CA")]
     pub tls_peer_ca: Option<PathBuf>,
-    /// Certificate that this server presents to the other servers, as both TLS server and client (PEM)
+    /// Certificate that this server presents to the other servers, as both TLS server and client
+    /// (PEM)
     #[arg(long, env = "BERTH_TLS_PEER_CERT")]
     pub tls_peer_cert: Option<PathBuf>,
     /// Private key for --tls-peer-cert (PEM)
@@ -88,46 +105,54 @@ pub struct Options {
     /// Number of raft log entries between snapshots [default: 20000]
     #[arg(long, env = "BERTH_SNAPSHOT_EVERY_ENTRIES")]
     pub snapshot_every_entries: Option<u64>,
-    /// Number of raft log entries to keep after a snapshot, so that slow followers can catch up [default: 5000]
+    /// Number of raft log entries to keep after a snapshot, so that slow followers can catch up
+    /// [default: 5000]
     #[arg(long, env = "BERTH_SNAPSHOT_KEEP_ENTRIES")]
     pub snapshot_keep_entries: Option<u64>,
-    /// Length of a raft tick in ms; heartbeats are sent every 2 ticks, and elections start after 10 to 20 [default: 50]
+    /// Length of a raft tick in ms; heartbeats are sent every 2 ticks, and elections start after 10
+    /// to 20 [default: 50]
     #[arg(long, env = "BERTH_TICK_MS")]
     pub tick_ms: Option<u64>,
-    /// Do not raise the cluster version above this automatically, so that a rollback stays possible [default: no limit]
+    /// Do not raise the cluster version above this automatically, so that a rollback stays possible
+    /// [default: no limit]
     #[arg(long, env = "BERTH_HOLD_CLUSTER_VERSION")]
     pub hold_cluster_version: Option<u32>,
-    /// Seconds to wait before raising the cluster version, once all servers support the next one [default: 60]
+    /// Seconds to wait before raising the cluster version, once all servers support the next one
+    /// [default: 60]
     #[arg(long, env = "BERTH_CLUSTER_VERSION_HOLD_OFF_S")]
     pub cluster_version_hold_off_s: Option<u64>,
     /// Begin that wait only when the agents of all ready nodes are upgraded too [default: false]
     #[arg(long, env = "BERTH_CLUSTER_VERSION_WAITS_FOR_AGENTS", num_args = 0..=1, default_missing_value = "true")]
     pub cluster_version_waits_for_agents: Option<bool>,
-    /// Seconds until an agent's session expires if it is not renewed; with fencing "lease", the node's static addresses are
-    /// blocked after three quarters of this time [default: 60]
+    /// Seconds until an agent's session expires if it is not renewed; with fencing "lease", the
+    /// node's static addresses are blocked after three quarters of this time [default: 60]
     #[arg(long, env = "BERTH_SESSION_TTL_S")]
     pub session_ttl_s: Option<u64>,
-    /// Seconds without contact from berth-operator after which its reports count as out of date; pods that may need a static
-    /// address then wait [default: 120]
+    /// Seconds without contact from berth-operator after which its reports count as out of date;
+    /// pods that may need a static address then wait [default: 120]
     #[arg(long, env = "BERTH_FACTS_STALE_AFTER_S")]
     pub facts_stale_after_s: Option<u64>,
-    /// Tell agents the pods' names in their flows, which their --flows-export needs [default: true]
+    /// Allow agents to look up the pod names in their flows, which their --flows-export needs
+    /// [default: true]
     #[arg(long, env = "BERTH_ALLOW_FLOWS_EXPORT", num_args = 0..=1, default_missing_value = "true")]
     pub allow_flows_export: Option<bool>,
-    /// Disk space in MiB to reserve, so that the server can still start when the disk is full [default: 64]
+    /// Disk space in MiB to reserve, so that the server can still start when the disk is full
+    /// [default: 64]
     #[arg(long, env = "BERTH_BALLAST_MIB")]
     pub ballast_mib: Option<u64>,
-    /// Free disk space in MiB below which the leader refuses new addresses and configuration changes [default: 256]
+    /// Free disk space in MiB below which the leader refuses new addresses and configuration
+    /// changes [default: 256]
     #[arg(long, env = "BERTH_DISK_LOW_MIB")]
     pub disk_low_mib: Option<u64>,
     /// Days to keep the history; 0 = forever [default: 365]
     #[arg(long, env = "BERTH_HISTORY_DAYS")]
     pub history_days: Option<u64>,
-    /// Approximate size limit of the history in MiB; the oldest entries are deleted first; 0 = no limit [default: 4096]
+    /// Approximate size limit of the history in MiB; the oldest entries are deleted first; 0 = no
+    /// limit [default: 4096]
     #[arg(long, env = "BERTH_HISTORY_MIB")]
     pub history_mib: Option<u64>,
-    /// Where to store scheduled backups: a directory, or s3://BUCKET/PREFIX with credentials and endpoint in the AWS_*
-    /// variables [default: no backups]
+    /// Where to store scheduled backups: a directory, or s3://BUCKET/PREFIX with credentials and
+    /// endpoint in the AWS_* variables [default: no backups]
     #[arg(long, env = "BERTH_BACKUP_TO")]
     pub backup_to: Option<String>,
     /// Seconds between two backups [default: 21600]
@@ -139,25 +164,30 @@ pub struct Options {
     /// Cloud provider in which to create ENIs for the nodes in pools [default: none]
     #[arg(long, env = "BERTH_CLOUD")]
     pub cloud: Option<CloudName>,
-    /// The cloud's region, such as "cn-hangzhou"; credentials and endpoints are read from the environment, as for
-    /// `berthctl cloud preflight` [default: this machine's, from the instance metadata]
+    /// The cloud's region, such as "cn-hangzhou"; credentials and endpoints are read from the
+    /// environment, as for `berthctl cloud preflight` [default: this machine's, from the instance
+    /// metadata]
     #[arg(long, env = "BERTH_REGION")]
     pub region: Option<String>,
-    /// Calls a minute to the cloud's API, by action, and a percentage of the defaults for the other actions, such as
-    /// "percent=50,AssignPrivateIpAddresses=800" [default: percent=100]
+    /// Calls a minute to the cloud's API, by action, and a percentage of the defaults for the other
+    /// actions, such as "percent=50,AssignPrivateIpAddresses=800" [default: percent=100]
     #[arg(long, env = "BERTH_CLOUD_RATES")]
     pub cloud_rates: Option<String>,
-    /// The pool that Kubernetes nodes without the label berth.io/pool join; they wait until it exists [default: none]
+    /// The pool that Kubernetes nodes without the label berth.io/pool join; they wait until it
+    /// exists [default: none]
     #[arg(long, env = "BERTH_DEFAULT_POOL")]
     pub default_pool: Option<String>,
-    /// Let Kubernetes nodes join a pool even if their instance type supports too few pods; see `berthctl capacity` [default: false]
+    /// Let Kubernetes nodes join a pool even if their instance type supports too few pods; see
+    /// `berthctl capacity` [default: false]
     #[arg(long, env = "BERTH_ALLOW_FEW_PODS", num_args = 0..=1, default_missing_value = "true")]
     pub allow_few_pods: Option<bool>,
-    /// Seconds after which an unused ENI that this ledger created is deleted if Berth has no record of it; at least 600, or 0 = never. ENIs from
-    /// before a restore are never deleted this way [default: 600]
+    /// Seconds after which an unused ENI that this ledger created is deleted if Berth has no record
+    /// of it; at least 600, or 0 = never. ENIs from before a restore are never deleted this way
+    /// [default: 600]
     #[arg(long, env = "BERTH_ORPHAN_AFTER_S")]
     pub orphan_after_s: Option<u64>,
-    /// OTLP/gRPC collector to send traces to, such as "http://127.0.0.1:4317" [default: from the OTEL_* variables, else none]
+    /// OTLP/gRPC collector to send traces to, such as "http://127.0.0.1:4317" [default: from the
+    /// OTEL_* variables, else none]
     #[arg(long, env = "BERTH_OTLP_ENDPOINT")]
     pub otlp_endpoint: Option<String>,
     /// Log format [default: human]
@@ -168,7 +198,7 @@ pub struct Options {
     pub log_filter: Option<String>,
 }
 
-/// Which cloud.
+/// The supported cloud providers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum CloudName {
@@ -176,7 +206,7 @@ pub enum CloudName {
     Alibaba,
 }
 
-/// How log lines look.
+/// The supported formats for log output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
@@ -190,7 +220,8 @@ pub enum LogFormat {
 // === impl Options ===
 
 impl Options {
-    /// What the file says; a key that there is not is refused by name and line.
+    /// Reads the options from a TOML file. An unknown key is an error that names the key and its
+    /// line.
     pub fn from_file(path: &Path) -> Result<Self, Error> {
         let text = text_file(path).map_err(|source| Error::Read {
             path: path.into(),
@@ -208,21 +239,23 @@ impl Options {
         })
     }
 
-    /// These options, with `below`'s where these say nothing.
+    /// Merges two sets of options. A value in `self` takes precedence, and `below` supplies the
+    /// options that `self` does not set.
     pub fn over(self, below: Self) -> Self {
         let mut merged = table(&below);
         merged.extend(table(&self));
-        // Both halves came from this type, so their union is of it.
+        // The conversion cannot fail, because both tables were serialized from this type.
         merged.try_into().unwrap_or(self)
     }
 
-    /// As a file would say it.
+    /// Formats the options as a TOML configuration file.
     pub fn to_toml(&self) -> String {
         table(self).to_string()
     }
 }
 
 fn table(options: &Options) -> toml::Table {
-    // Every field is a string, a number, a truth value or a list of tables of such.
+    // The conversion cannot fail, because every field is a string, a number, a boolean or a list of
+    // tables of those.
     toml::Table::try_from(options).unwrap_or_default()
 }

@@ -1,4 +1,5 @@
-//! The replica's identity, and whether it creates a cluster, joins one or restarts.
+//! Determines the server's name and data directory, and whether it creates a cluster, joins one or
+//! restarts.
 
 use super::{Error, Flags, Options, listeners, refuse};
 use berth_domain::id::{Endpoint, MemberId, NodeName};
@@ -7,39 +8,45 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 
-/// How the directory is taken.
+/// How the server starts: by creating a cluster, joining one, or restarting from its data
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// One replica: begins an empty directory, goes on with a known one.
+    /// Runs a single server for testing. Creates a cluster if the data directory is empty, and
+    /// otherwise restarts from it.
     Dev,
-    /// Begins a new cluster in an empty directory; refused on a known one.
+    /// Creates a new cluster in an empty data directory. Fails if the directory already has a raft
+    /// log.
     Bootstrap {
-        /// The cluster's identity, the same on all members.
+        /// The new cluster's id, which must be the same on all members.
         cluster_id: String,
-        /// All members, this one included.
+        /// All initial members, including this server.
         members: Vec<Member>,
-        /// This one's number.
+        /// This server's member id.
         id: MemberId,
     },
-    /// Goes on with a known directory; refused on an empty or damaged one.
+    /// Restarts from the existing data directory. Fails if the directory is empty or damaged.
     Recover {
-        /// Those that are listed: where the others are, until the ledger says it.
+        /// The members listed in the configuration. Their endpoints are used until the ledger
+        /// provides the current ones.
         members: Vec<Member>,
-        /// Whose directory it must be, if that was said.
+        /// The cluster that the data directory must belong to, if a cluster id is configured.
         cluster_id: Option<String>,
     },
-    /// Joins a running cluster as a new member, as learner first.
+    /// Joins a running cluster as a new member, which starts as a learner.
     Join {
-        /// Peer endpoints to ask, in this order.
+        /// The peer endpoints of existing members, which are tried in this order.
         endpoints: Vec<Endpoint>,
-        /// Sets the directory aside first and takes its member's place.
+        /// If true, first moves the old data directory aside, and replaces the member that it
+        /// belonged to.
         set_aside: bool,
-        /// Wants no vote until an administrator gives it one.
+        /// If true, the new member stays a learner until an administrator promotes it.
         stays_learner: bool,
     },
 }
 
-/// What an empty directory is a sign of. Only somebody who remembers the cluster can say it, never the directory.
+/// What an empty data directory means: a new cluster, or a lost disk. The directory itself cannot
+/// show which, so this must be given explicitly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ClusterState {
     /// The cluster does not exist yet, and this server is one of its first members
@@ -48,20 +55,22 @@ pub enum ClusterState {
     Existing,
 }
 
-/// A replica of a static list.
+/// One member from the static list of members in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its number.
+    /// The member's id in raft.
     pub id: MemberId,
     pub name: NodeName,
-    /// Where clients reach it.
+    /// The endpoint at which clients reach this member.
     pub client: Endpoint,
-    /// Where replicas reach it.
+    /// The endpoint at which other replicas reach this member.
     pub peer: Endpoint,
 }
 
-/// More voters make each write slower and no cluster safer.
+/// The most members that the configuration may list. More voters would slow every write, without
+/// making the cluster noticeably safer.
 const MEMBERS_MAX: usize = 7;
+/// The maximum length of a configured cluster id.
 const CLUSTER_ID_BYTES_MAX: usize = 63;
 const DEV_NAME: &str = "dev";
 const DEV_DATA_DIRECTORY: &str = "berth-data";
@@ -126,14 +135,16 @@ pub(super) fn start(options: &Options, flags: &Flags) -> Result<Start, Error> {
     }
 }
 
-/// How an empty directory is taken by a server that nobody attends to; none = as any other.
+/// Returns the start mode for an empty data directory, as selected by `--initial-cluster-state` for
+/// unattended servers. Returns `None` if the normal start mode applies.
 pub(super) fn if_empty(options: &Options, flags: &Flags) -> Result<Option<Start>, Error> {
     let is_said = flags.dev || flags.bootstrap || flags.join.is_some() || flags.rejoin;
     let state = flags.initial_cluster_state.filter(|_| !is_said);
     match (state, members(options)?) {
         (None, _) => Ok(None),
         (Some(ClusterState::New), members) => bootstrap(options, flags, members).map(Some),
-        // Alone it has nobody to get its data from, and must not begin anew: it is refused.
+        // A sole member has no other server to rejoin, and must not create a new cluster. Fall back
+        // to the normal restart, which refuses an empty directory.
         (Some(ClusterState::Existing), members) if members.len() < 2 => Ok(None),
         (Some(ClusterState::Existing), members) => {
             rejoin(&name(options, flags)?, members, false).map(Some)
@@ -225,7 +236,8 @@ fn scheme(text: &str) -> &'static str {
     }
 }
 
-/// What the administrator says, else a digest of the list, so that replicas begun apart agree.
+/// Returns the configured cluster id. If there is none, returns a hash of the member list, so that
+/// members that are started independently compute the same id.
 fn cluster_id(options: &Options, members: &[Member]) -> Result<String, Error> {
     if let Some(said) = &options.cluster_id {
         let plain = said

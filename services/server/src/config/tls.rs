@@ -1,15 +1,16 @@
-//! Certificates from files.
+//! The options that name the TLS certificate and key files.
 
 use super::{Error, Options, refuse};
 use berth_client::Certificates;
 use std::path::PathBuf;
 
-/// Where one listener's certificates are.
+/// The paths of the TLS files for one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Signed whoever connects; who shows no certificate of it is turned away.
+    /// The CA certificate for verifying callers. A caller without a certificate signed by this CA
+    /// is rejected.
     pub ca: PathBuf,
-    /// Shown.
+    /// The certificate that this server presents.
     pub certificate: PathBuf,
     pub key: PathBuf,
     keys: [&'static str; 3],
@@ -21,7 +22,8 @@ const PEER_KEYS: [&str; 3] = ["tls_peer_ca", "tls_peer_cert", "tls_peer_key"];
 // === impl TlsFiles ===
 
 impl TlsFiles {
-    /// Reads all three; an error names the option. They are read again when they change.
+    /// Loads the CA certificate, the certificate and the key. An error names the option at fault.
+    /// The files are reloaded when they change.
     pub fn read(&self) -> Result<Certificates, Error> {
         let files = berth_client::TlsFiles {
             authority: self.ca.clone(),

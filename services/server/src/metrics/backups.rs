@@ -1,18 +1,20 @@
-//! The age of this server's newest scheduled backup.
+//! The metrics for the age of this server's newest scheduled backup.
 
 use berth_telemetry::{Gauge, Registry, Unit};
 use berthd_leader::wall_clock::now_wall_ms;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What the schedule tells the metrics; clones share it.
+/// The time of the newest backup, which the backup scheduler shares with the metrics. Clones share
+/// the same value.
 #[derive(Clone, Debug)]
 pub struct LastBackup {
     saved_s: Arc<AtomicU64>,
     interval_s: u64,
 }
 
-/// Only a server with a schedule has these series.
+/// The gauges for scheduled backups. They are only registered on a server that has a backup
+/// schedule.
 #[derive(Clone)]
 pub(super) struct BackupGauges {
     age: Gauge,
@@ -20,7 +22,8 @@ pub(super) struct BackupGauges {
 }
 
 impl LastBackup {
-    /// Until there is a backup, the age counts from now: a server that never makes one raises the alert too.
+    /// Starts with the current time as the time of the last backup, so that a server that never
+    /// completes one also triggers the alert.
     pub fn new(interval_s: u64) -> Self {
         Self {
             saved_s: Arc::new(AtomicU64::new(now_wall_ms() / 1_000)),
@@ -28,7 +31,7 @@ impl LastBackup {
         }
     }
 
-    /// In seconds since 1970.
+    /// Records the time of the newest backup, in seconds since 1970.
     pub fn set(&self, saved_s: u64) {
         self.saved_s.store(saved_s, Ordering::Relaxed);
     }

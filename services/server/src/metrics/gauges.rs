@@ -1,4 +1,5 @@
-//! This replica's state at the moment of a scrape: address states, raft's numbers, broken rules that are cheap to see.
+//! The gauges that are read from this replica at each scrape: address counts by state, raft's
+//! progress, and the invariants that are cheap to check.
 
 use super::Health;
 use berth_conventions::reason::{Reason, Severity};
@@ -12,7 +13,8 @@ use berthd_leader::Backend;
 use berthd_replica::failure::Failure;
 use std::sync::Arc;
 
-/// One set per process; clones share it.
+/// The gauges for the state of the ledger and of raft. There is one set per process, which clones
+/// share.
 #[derive(Clone)]
 pub struct Gauges {
     addresses: GaugeFamily,
@@ -36,11 +38,11 @@ pub struct Gauges {
     health: Health,
 }
 
-/// The values of one frozen ledger.
+/// The values for the gauges, all read from the same frozen copy of the ledger.
 struct Seen {
     vswitches: Vec<(String, &'static str, FamilyCounts)>,
     rows: Sizes,
-    /// Allocations on nodes whose session has ended.
+    /// The number of allocations on nodes whose agent's session has expired.
     silent: usize,
     with_network_problems: usize,
     revision: u64,
@@ -125,7 +127,7 @@ impl Gauges {
         }
     }
 
-    /// Reads everything anew from this replica, leader or not.
+    /// Updates all gauges from this replica's local state, whether or not it is the leader.
     pub async fn refresh(&self, backend: &Backend) -> Result<(), Failure> {
         let (health, state) =
             tokio::join!(self.health.refresh(backend), self.refresh_state(backend));
@@ -171,13 +173,13 @@ impl Gauges {
         Ok(())
     }
 
-    /// Whether the gauges could not be read anew.
+    /// Sets the gauge that shows whether the other gauges could not be updated for this scrape.
     pub fn stale(&self, stale: bool) {
         self.stale.set(f64::from(u8::from(stale)));
     }
 
     fn show_addresses(&self, seen: &Seen) {
-        // A vSwitch that was deleted must not go on being shown.
+        // Clear the old series first, so that a deleted vSwitch disappears from the metrics.
         self.addresses.clear();
         self.sizes.clear();
         let mut broken = 0;

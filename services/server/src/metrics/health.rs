@@ -1,4 +1,4 @@
-//! The gauges behind the alert rules in `deploy/monitoring`.
+//! The gauges that the alert rules in `deploy/monitoring` use.
 
 use super::backups::{BackupGauges, LastBackup};
 use berth_conventions::reason::Reason;
@@ -17,11 +17,13 @@ use berthd_replica::failure::Failure;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A scrape has two seconds. If the forecasts take longer, it shows those that the scrape before has started.
+/// How long a scrape waits for fresh forecasts of when subnets will be full. A whole scrape has
+/// only two seconds. If the forecasts take longer, it uses those that the previous scrape started.
 const FORECAST_PATIENCE: Duration = Duration::from_millis(200);
 const DAY_SECONDS: f64 = 86_400.0;
 
-/// One set per process; clones share it.
+/// The gauges that alert rules use, such as subnet usage and open problems. There is one set per
+/// process, which clones share.
 #[derive(Clone)]
 pub struct Health {
     used: GaugeFamily,
@@ -134,7 +136,7 @@ impl Health {
         }
     }
 
-    /// Reads everything anew.
+    /// Updates all of these gauges from the server's current state.
     pub async fn refresh(&self, backend: &Backend) -> Result<(), Failure> {
         self.time.set(now_wall_ms() as f64 / 1e3);
         self.backups.iter().for_each(BackupGauges::refresh);
@@ -167,7 +169,8 @@ impl Health {
             ];
             self.quota.with(&labels).set(limit.ratio());
         }
-        // During a recovery nothing counts as free. Of a subnet's ranges, the fullest is set last.
+        // There are no usage figures during a recovery, because no address counts as free then.
+        // Sort ascending, so that the fullest range of a subnet sets its gauge last.
         let mut fills = fills.unwrap_or_default();
         fills.sort_by(|one, other| one.percent().total_cmp(&other.percent()));
         for fill in fills {
@@ -194,7 +197,8 @@ impl Health {
         let forecasts = forecasts.unwrap_or_default();
         self.show_forecasts(forecasts.clone());
         let mut others = warnings::list(backend, &self.certificates, forecasts).await?;
-        // A follower refuses, and has nothing to show.
+        // On a follower, the request for the leader's findings fails. There are then none to
+        // report.
         let found = found.unwrap_or_default();
         others.extend(found.of_holders);
         self.count_findings(&found.of_objects, &others);
@@ -202,7 +206,8 @@ impl Health {
         Ok(())
     }
 
-    /// Names have their own series, because one more label would break queries that join the members' other series.
+    /// Publishes each member's name in a separate series. Adding a name label to the members' other
+    /// series would break queries that join them.
     fn show_names(&self, names: &[(u64, String)]) {
         self.names.clear();
         for (id, name) in names {
@@ -212,7 +217,7 @@ impl Health {
 
     fn show_forecasts(&self, mut forecasts: Vec<Forecast>) {
         self.full_in.clear();
-        // Of a subnet's ranges, the first to run out is set last.
+        // Sort so that the range of a subnet that will be full first sets its gauge last.
         forecasts
             .sort_by_key(|one| Reverse(one.full_in_days.map(|days| (days * DAY_SECONDS) as u64)));
         for one in forecasts {

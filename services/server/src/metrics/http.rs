@@ -1,4 +1,5 @@
-//! The listener for Prometheus, `GET /metrics`, and for probes: `/healthz` answers while the process serves, `/readyz` while it is ready.
+//! The HTTP endpoints for Prometheus and for probes. `/metrics` serves the metrics, `/healthz`
+//! succeeds while the process is serving, and `/readyz` succeeds while the server is ready.
 
 use super::Gauges;
 use axum::Router;
@@ -10,9 +11,11 @@ use berth_telemetry::{CONTENT_TYPE, Registry};
 use berthd_leader::Backend;
 use std::time::{Duration, Instant};
 
-/// A scrape that finds the replica's thread busy for longer gets what is known without it.
+/// How long a scrape or a readiness probe waits for the raft thread. After that, a scrape returns
+/// the previous values, and a probe fails.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Two learners of a sole voter are promoted within this time, unless one of them is lost.
+/// How long it normally takes for two learners of a sole voter to be promoted. A learner that has
+/// waited longer assumes that the other one is lost, and counts as ready for `/readyz?settled`.
 const PROMOTED_WITHIN: Duration = Duration::from_secs(60);
 
 pub fn router(
@@ -36,8 +39,11 @@ pub fn router(
         .route("/readyz", get(ready))
 }
 
-/// `/readyz?voter` is for a disruption budget: a learner adds nothing to the majority, so no other member may go yet.
-/// `/readyz?settled` also accepts a learner of a sole voter, which may wait for a third server for ever.
+/// Answers `/readyz`, which requires that the server can reach a leader.
+///
+/// `/readyz?voter` also requires a vote. It is meant for a disruption budget: a learner adds
+/// nothing to the quorum, so no other member may be evicted yet. `/readyz?settled` also accepts the
+/// learner of a sole voter, which may wait forever for a third server.
 async fn readiness(
     backend: &Backend,
     reaches_a_leader: bool,
@@ -69,7 +75,8 @@ async fn readiness(
     (StatusCode::OK, "ok\n")
 }
 
-/// While the voters change, only a member of both sets counts in both majorities.
+/// Returns true if this member is a voter. During a change of voters, it must be in both the old
+/// and the new set, because only then does it count towards both majorities.
 fn has_vote(status: &Status) -> bool {
     let me = &status.member;
     let outgoing = &status.membership.voters_outgoing;

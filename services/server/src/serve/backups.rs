@@ -1,6 +1,8 @@
-//! Scheduled backups. Each server backs up its own replica, so that no node's loss takes all backups along.
+//! Scheduled backups. Each server backs up its own replica, so that losing one node does not lose
+//! all backups.
 //!
-//! A backup gets its name only after it was read again and verified. The work has a thread of its own, at a low priority.
+//! A backup gets its final name only after it has been read back and verified. The work runs on its
+//! own low-priority thread.
 
 mod room;
 mod rotation;
@@ -19,24 +21,29 @@ use std::fs;
 use std::time::Duration;
 use tracing::{debug, info, warn};
 
-/// The wall clock decides when a backup is due, and may jump.
+/// How often the scheduler checks whether a backup is due. It polls instead of sleeping for the
+/// whole interval, because that depends on the wall clock, which may jump.
 const LOOK_EVERY_S: u64 = 10;
+/// How long to wait before retrying a failed backup, unless the backup interval is shorter.
 const RETRY_AFTER_S: u64 = 300;
+/// The amount added to the backup thread's nice value, to lower its priority.
 const NICE: i32 = 10;
 
 struct Scheduler {
     schedule: BackupSchedule,
     rotation: Rotation,
     reads: Reads,
-    /// A name of this server's, to tell its backups from others.
+    /// A backup name with this server's cluster id and server name, used to recognize its own
+    /// backups.
     own: Name,
     last: LastBackup,
-    /// The time of the newest backup, once it is known.
+    /// The time of this server's newest backup, in seconds since 1970. `None` until one has been
+    /// found or made.
     newest_s: Option<u64>,
     stale: StaleBackups,
 }
 
-/// Starts the thread, if backups are configured. It ends with the process.
+/// Starts the backup thread if backups are configured. The thread runs until the process exits.
 pub(super) fn start(
     config: &Config,
     cluster: &str,
@@ -92,7 +99,8 @@ impl Scheduler {
                     warn!(reason, %to, "the scheduled backup failed; trying again");
                     pause_s = RETRY_AFTER_S;
                 }
-                // One missed backup may be a passing outage of the bucket.
+                // Report the backups as stale only after two intervals. A single missed backup may
+                // be due to a brief outage of the bucket.
                 let is_stale = failure.is_some()
                     && is_due(self.newest_s, now_s(), interval_s.saturating_mul(2));
                 self.stale
@@ -102,7 +110,7 @@ impl Scheduler {
         }
     }
 
-    /// Makes a backup, unless the archive has a fresh one from before a restart.
+    /// Makes a backup, unless the storage already has a recent one from before a restart.
     async fn attempt(&mut self) -> Result<(), Error> {
         let archive = &self.rotation.archive;
         if let Some(folder) = archive.folder() {
@@ -132,7 +140,8 @@ impl Scheduler {
         Ok(())
     }
 
-    /// Whether a server that has left this cluster would have deleted the backup by now.
+    /// Returns true if the backup was made by a server that has left this cluster, and is so old
+    /// that this server would have deleted it by now.
     fn is_abandoned(&self, name: &Name, ledger: &Ledger) -> bool {
         let kept_s = self.schedule.interval_s.saturating_mul(self.schedule.keep);
         let mut members = ledger.members();
@@ -147,7 +156,9 @@ impl Scheduler {
         saved_s.inspect(|saved_s| self.last.set(*saved_s));
     }
 
-    /// None while the state is not worth a backup: possibly outdated, still empty, or waiting for the nodes' reports.
+    /// Returns a frozen copy of the state to back up. Returns `None` if a backup is not worthwhile
+    /// now, because no leader is reachable and the state may be outdated, there are no vSwitches
+    /// yet, or a recovery is in progress.
     async fn source(&self) -> Result<Option<Source>, Failure> {
         if !super::health::reaches_a_leader(&self.reads.role()) {
             return Ok(None);

@@ -1,4 +1,5 @@
-//! Opens the data directory: creates a cluster, joins one, or restarts. The server serves nothing before that.
+//! Opens the data directory at startup, and creates a cluster, joins one or restarts. The replica
+//! cannot start before this is done.
 
 use super::disk::LocalDisk;
 use super::{Error, first_server, rebuild, standby};
@@ -19,38 +20,44 @@ use std::time::Duration;
 use tracing::{info, warn};
 use uuid::Uuid;
 
-/// A directory that is ours, and what to do with it.
+/// An opened data directory, with everything that is needed to start the replica on it.
 pub struct Begun {
-    /// Locked.
+    /// The data directory, locked by this process.
     pub directory: Directory,
-    /// Bootstrap, join or recover.
+    /// Whether raft creates a new cluster, joins one, or restarts from its log.
     pub start: RaftStart,
-    /// Who is a member as far as is known before the ledger says it.
+    /// The members' addresses as far as they are known at startup. They are used until the ledger
+    /// provides the current ones.
     pub members: Vec<Address>,
-    /// Who was one when this replica was here last.
+    /// The list of members that a leader last sent to this replica, as saved in the data directory
+    /// before the restart.
     pub told: LeaderList,
-    /// Where those listen for clients.
+    /// The members' endpoints for clients, as far as they are known at startup.
     pub client_endpoints: BTreeMap<MemberId, Endpoint>,
-    /// Who this replica is.
+    /// This replica's cluster, member and store ids.
     pub local_member: LocalMember,
 }
 
-/// What this replica tells others of where it listens.
+/// The endpoints that this server advertises to clients and to other replicas.
 #[derive(Clone, Debug)]
 pub struct Advertised {
     pub client: Endpoint,
-    /// To replicas.
+    /// The endpoint advertised to other replicas.
     pub peer: Endpoint,
 }
 
-/// `--dev` has one member, and this is its number.
+/// The member id of the single server that `--dev` runs.
 const DEV_MEMBER: u64 = 1;
-/// How the names of its clusters begin: another cluster's replica alone would wait for the others for ever.
+/// The prefix of the ids of clusters created with `--dev`. That mode refuses other clusters'
+/// directories, because their replica would wait forever for the other members.
 const DEV_CLUSTER: &str = "dev-";
+/// How long a server that the operator manages waits before it tries again to open a data directory
+/// that it could not use.
 const REOPEN_EVERY: Duration = Duration::from_secs(10);
 const MIB: u64 = 1024 * 1024;
 
-/// Takes the directory as the configuration says. An order to rebuild comes first, also while the server waits to join.
+/// Opens the data directory in the configured start mode. An order from the operator to rebuild the
+/// cluster takes priority, and also interrupts a server that is waiting to join.
 pub async fn begin(
     config: &Config,
     advertised: &Advertised,
@@ -110,7 +117,8 @@ async fn open(
             cluster_id,
         } => {
             let directory = Directory::open(path, options)?;
-            // The operator gives a member's data to another server when the StatefulSet must shrink.
+            // Skip the check of the member id if the operator manages this server. The operator
+            // gives a member's data to another server when the StatefulSet must shrink.
             let other =
                 others_id(&directory, members, &config.name).filter(|_| !config.is_managed());
             directory.expect(cluster_id.as_deref(), other)?;
@@ -136,7 +144,8 @@ async fn open(
     }
 }
 
-/// A directory whose log is empty is one whose first start was cut short: that is done again.
+/// Returns true if the data directory has a raft log with content. An empty log means that the
+/// first start was interrupted, and must be repeated.
 fn has_begun(path: &Path, options: Options) -> Result<bool, Error> {
     match Directory::inspect(path)? {
         Found::Store(_) => Ok(!Directory::open(path, options)?.log()?.load()?.is_empty()),
@@ -183,8 +192,9 @@ fn dev(path: &Path, options: Options) -> Result<Begun, Error> {
     ))
 }
 
-/// If the directory is one that the list gives to a replica of another name: our own id by the list, which it is not.
-/// A replica that has rejoined has an id of its own, which is in no list.
+/// Returns this server's id from the member list if the directory belongs to a differently named
+/// member of that list. The caller then refuses the directory. Returns `None` otherwise, which
+/// includes a server that has rejoined, whose id is not in the list.
 fn others_id(directory: &Directory, members: &[Member], name: &NodeName) -> Option<u64> {
     let id = MemberId(directory.identity().member_id);
     let owner = members.iter().find(|member| member.id == id)?;
@@ -192,8 +202,9 @@ fn others_id(directory: &Directory, members: &[Member], name: &NodeName) -> Opti
     (owner.name != own.name).then_some(own.id.0)
 }
 
-/// A directory of another cluster than those of the list, which say so: it would serve this cluster's clients with what
-/// another one knows. Who is away does not count, nor does one that is not ours any more among others that are.
+/// Fails if the other listed members answer, and none of them belongs to the directory's cluster.
+/// This server would otherwise serve their clients with another cluster's data. Members that do not
+/// answer are ignored, and one member of our cluster is enough to pass.
 async fn check_cluster(
     directory: &Directory,
     path: &Path,
@@ -217,8 +228,9 @@ async fn check_cluster(
     }
 }
 
-/// A start that was cut short between the directory's making and the log's is gone on with;
-/// a log that has begun refuses to begin again.
+/// Prepares the data directory for a new cluster. An existing directory is reused, in case an
+/// earlier start was interrupted before it wrote the raft log. If the log has content, raft later
+/// refuses to bootstrap again.
 fn bootstrap(
     path: &Path,
     options: Options,
@@ -263,7 +275,8 @@ fn begun(directory: Directory, start: RaftStart, others: Others) -> Begun {
     }
 }
 
-/// Who is a member, as far as the list or the cluster has said it.
+/// The members' endpoints for replicas and for clients, from the configuration or from the
+/// cluster's answer to a join.
 #[derive(Default)]
 struct Others {
     members: Vec<Address>,
@@ -283,7 +296,7 @@ fn listed(members: &[Member]) -> Others {
     }
 }
 
-/// What joining needs.
+/// The settings that are needed to join a running cluster.
 struct Joining<'a> {
     config: &'a Config,
     advertised: &'a Advertised,
@@ -295,8 +308,9 @@ struct Joining<'a> {
 // === impl Joining ===
 
 impl Joining<'_> {
-    /// The directory is made before the cluster is asked to take the member in, so that a crash in between
-    /// only repeats the question, with the same id and the same store.
+    /// Joins the cluster as a learner. The data directory is created before the cluster is asked to
+    /// add the member. After a crash in between, the request is simply repeated with the same
+    /// member id and store id.
     async fn join(&self, options: Options, set_aside: bool) -> Result<Begun, Error> {
         let path = &self.config.data_directory;
         let replaces = if set_aside { self.set_aside(path)? } else { 0 };
@@ -316,7 +330,7 @@ impl Joining<'_> {
             )?,
         };
         directory.expect(Some(&cluster.cluster_id), None)?;
-        // A log that was begun by an earlier try is gone on with.
+        // If an earlier attempt has already written a raft log, continue from that log.
         let has_begun = !directory.log()?.load()?.is_empty();
         let request = JoinRequest {
             has_begun,
@@ -344,7 +358,8 @@ impl Joining<'_> {
         }
     }
 
-    /// Moves what is there out of the way; whose it was, if that can be read.
+    /// Moves the old data directory aside, if there is one. Returns the id of the member that it
+    /// belonged to, or 0 if that is unknown.
     fn set_aside(&self, path: &Path) -> Result<u64, Error> {
         let replaces = match Directory::inspect(path) {
             Ok(Found::Absent) => return Ok(0),
@@ -360,7 +375,9 @@ impl Joining<'_> {
         Ok(replaces)
     }
 
-    /// Whose place is taken: the old directory's member, else the one that has this replica's name.
+    /// Returns the id of the member that this server replaces: the old directory's member if it is
+    /// still in the cluster, or else the member with this server's name. Returns 0 if there is
+    /// none.
     fn replaced(&self, by_directory: u64, members: &[PeerMember]) -> u64 {
         if members.iter().any(|member| member.id == by_directory) {
             return by_directory;
@@ -411,10 +428,11 @@ fn told(members: &[PeerMember]) -> Others {
     }
 }
 
-/// Random, so that no id is ever used twice, also not those of members that are gone.
+/// Returns a new non-zero member id. It is random, so that it also differs from the ids of members
+/// that were removed.
 fn fresh_id(members: &[PeerMember]) -> u64 {
     loop {
-        // A version 4 uuid's low half has two fixed bits; the high half's fixed ones are masked by the shift.
+        // Use the UUID's high half, and shift out its version bits, which are not random.
         let id = Uuid::new_v4().as_u64_pair().0 >> 16;
         if id != 0 && members.iter().all(|member| member.id != id) {
             return id;

@@ -1,4 +1,4 @@
-//! Sets up the cloud's client, and finds the region if no option names it.
+//! Sets up the cloud API client, and determines the region if it is not configured.
 
 use super::Error;
 use crate::config::{CloudName, Config};
@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 const REGION_FILE: &str = "region";
 
-/// Keys and endpoints come from the environment. `note` is any note of the data directory.
+/// Creates the cloud client for the configured provider. Credentials and endpoints come from the
+/// environment. `note` only identifies the data directory, in which the region is cached.
 pub(super) async fn provision(config: &Config, note: &Note) -> Result<Provision, Error> {
     let cloud: Arc<dyn Cloud> = match &config.cloud {
         Some((CloudName::Alibaba, region)) => {
@@ -29,7 +30,9 @@ pub(super) async fn provision(config: &Config, note: &Note) -> Result<Provision,
     })
 }
 
-/// Only the first start needs the metadata service: a ledger's vSwitches never leave their region.
+/// Returns this machine's region from the instance metadata service, and caches it in the data
+/// directory. Only the first start needs that service, because a ledger's vSwitches never change
+/// their region.
 async fn own_region(note: &Note) -> Result<RegionId, Error> {
     if let Some(region) = note.read().and_then(RegionId::new) {
         return Ok(region);

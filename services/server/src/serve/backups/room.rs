@@ -1,24 +1,29 @@
-//! How much of its disk a backup must leave free.
+//! Decides how much disk space a backup must leave free.
 
 use std::path::Path;
 
-/// A kubelet evicts pods when less than these shares are free: of the images' disk, and of its own.
+/// The percentages of free disk space below which a kubelet evicts pods by default: for the disk
+/// with the images, and for its own disk.
 const EVICTION_PERCENTS: [u64; 2] = [15, 10];
-/// A large backup leaves this share, so that the pods still have room to write.
+/// The percentage of the disk that a large backup must leave free, so that pods still have room to
+/// write.
 const RESERVE_PERCENT: u64 = 20;
+/// The size from which a backup counts as large, and must leave `RESERVE_PERCENT` of the disk free.
 const LARGE_BYTES: u64 = 64 << 20;
 
-/// A disk at the start of an attempt.
+/// The size and free space of the disk on which a backup is written, measured before writing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Room {
     pub size_bytes: u64,
     pub free_bytes: u64,
-    /// The disk may be the data's, and the server refuses pods when that is low.
+    /// The least space that any backup must leave free. The disk may also hold the data directory,
+    /// and the server refuses new pods when that disk is low.
     pub reserve_min_bytes: u64,
 }
 
 impl Room {
-    /// Where the file system does not say, the room is unlimited, and the write itself fails in time.
+    /// Measures the disk that holds `folder`. If the file system reports no size, the space is
+    /// treated as unlimited, and a full disk simply makes the write fail.
     pub fn of(folder: &Path, reserve_min_bytes: u64) -> Self {
         let disk = rustix::fs::statvfs(folder).ok();
         let disk = disk.filter(|disk| disk.f_blocks > 0);
@@ -33,13 +38,15 @@ impl Room {
         }
     }
 
-    /// What a backup of this size must leave. A small one only crosses no threshold, so a full disk does not stop it.
+    /// Returns how much space a backup of this size must leave free. A small backup only has to
+    /// stay above the next eviction threshold and the minimum, so that a fairly full disk does not
+    /// prevent it.
     pub fn reserve_bytes(&self, backup_bytes: u64) -> u64 {
         let share = |percent| self.size_bytes / 100 * percent;
         if backup_bytes >= LARGE_BYTES {
             return share(RESERVE_PERCENT).max(self.reserve_min_bytes);
         }
-        // The margin is for the rounding of blocks.
+        // Add a margin of 64 KiB, because file sizes are rounded up to whole blocks.
         let thresholds = EVICTION_PERCENTS.map(|percent| share(percent) + (64 << 10));
         let ahead = thresholds
             .into_iter()

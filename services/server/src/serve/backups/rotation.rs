@@ -1,6 +1,9 @@
-//! Adds a backup to a server's older ones, within their number and the disk's room.
+//! Adds a new backup, and deletes or trims this server's older ones to stay within the configured
+//! number and the free disk space.
 //!
-//! Only the two newest keep their history, so one damaged file never spoils all. The last sound one is never changed or deleted.
+//! Only the two newest backups keep their history; keeping two ensures that one damaged file does
+//! not lose it. The newest intact backup is never changed or deleted until a new one has been
+//! stored.
 
 use super::room::Room;
 use berth_client::chain;
@@ -15,7 +18,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
-/// A backup that is not compressed is up to so many times as large as the stored history.
+/// An uncompressed backup can be up to this many times as large as the stored history.
 const PLAIN_FACTOR: u64 = 3;
 
 #[derive(Debug, thiserror::Error)]
@@ -33,28 +36,31 @@ pub(super) enum Error {
     NoRoom(u64),
 }
 
-/// One server's backups.
+/// Manages one server's set of scheduled backups.
 pub(super) struct Rotation {
     pub archive: Archive,
     pub keep: u64,
-    /// Where a backup is written and verified.
+    /// The path of the temporary file in which a backup is written and verified.
     pub partial: PathBuf,
     pub reserve_min_bytes: u64,
 }
 
-/// The earlier backups during an attempt.
+/// This server's existing backups, classified before a new one is written.
 struct Older {
-    /// The newest one that is whole and has a history.
+    /// The newest intact backup, preferably one with a history. It is kept until the new backup has
+    /// been stored.
     sound: Option<Name>,
-    /// All others, the first to be deleted first.
+    /// All other backups, in the order in which they may be deleted.
     spare: Vec<Name>,
 }
 
 impl Rotation {
-    /// `own`: the server's backups so far, oldest first.
+    /// Writes a new backup under `name`, and trims or deletes older ones. `own` lists this server's
+    /// existing backups, oldest first.
     pub async fn add(&self, own: Vec<Name>, source: Source, name: &Name) -> Result<(), Error> {
         let mut older = self.sort(own, name.saved_s);
-        // A lowered backup_keep makes room even on a full disk.
+        // Delete surplus backups before writing, so that lowering `backup_keep` frees space even on
+        // a full disk.
         self.prune(&mut older.spare, self.keep - 1).await;
         if source.is_compact {
             for name in &older.spare {
@@ -64,10 +70,12 @@ impl Rotation {
             }
         }
         let saved = self.save(source, name, &mut older).await;
-        // After a success in a folder it is gone already.
+        // Remove the temporary file. Ignore errors, because a successful backup to a folder has
+        // already renamed it.
         drop(fs::remove_file(&self.partial));
         saved?;
-        // One of the same second and revision has just been replaced.
+        // The previous backup may now be deleted too. Skip it if it has the new backup's name (same
+        // second and revision), because it has just been overwritten.
         older
             .spare
             .extend(older.sound.filter(|sound| sound != name));
@@ -75,9 +83,11 @@ impl Rotation {
         Ok(())
     }
 
-    /// A bucket keeps its objects whole by itself.
+    /// Finds the newest intact backup, and orders the others for deletion. Only files in a folder
+    /// are verified, because an S3 bucket protects its objects itself.
     fn sort(&self, mut own: Vec<Name>, now_s: u64) -> Older {
-        // A clock that was wrong must not keep an old backup for the newest.
+        // Treat backups dated in the future as the oldest. Otherwise one made with a wrong clock
+        // would keep counting as the newest.
         own.sort_by_key(|name| (name.saved_s <= now_s, name.saved_s));
         let mut damaged = Vec::new();
         let mut without_history = Vec::new();
@@ -107,7 +117,7 @@ impl Rotation {
         Some(self.archive.folder()?.join(name.to_string()))
     }
 
-    /// What it takes of the disk on which backups are written.
+    /// Returns the local disk space that a backup takes, which is 0 if it is stored in S3.
     fn size_bytes(&self, name: &Name) -> u64 {
         let file = self.path(name).and_then(|path| fs::metadata(path).ok());
         file.map_or(0, |file| file.len())
@@ -129,7 +139,8 @@ impl Rotation {
         let revision = Revision(name.revision);
         let part = self.archive.ledger_part(name).await?;
         let chain = history.chain_at(revision).await?;
-        // An earlier installation under the same names has another history, which only its own backups have.
+        // Trim only backups of our own history. An earlier installation with the same names had a
+        // different history, which exists only in its backups.
         let is_ours =
             |its: &[u8]| revision < history.floor() || chain.is_some_and(|ours| ours.0 == its);
         let Some(bytes) = part.without_history(is_ours)? else {
@@ -149,7 +160,8 @@ impl Rotation {
     async fn save(&self, source: Source, name: &Name, older: &mut Older) -> Result<(), Error> {
         let factor = if source.is_compact { 1 } else { PLAIN_FACTOR };
         let last_bytes = older.sound.as_ref().map_or(0, |last| self.size_bytes(last));
-        // The history may have shrunk since the last backup.
+        // Estimate the size from the last backup, but cap it by the history's current size, because
+        // the history may have shrunk since.
         let expected_bytes = last_bytes.min(source.history.store.size_bytes() * factor);
         let failed = || archive::Error::disk("write", &self.partial);
         let mut file = self.create_partial()?;
@@ -177,7 +189,8 @@ impl Rotation {
         Ok(self.archive.put(&self.partial, name).await?)
     }
 
-    /// Deletes the oldest backups until so much is free, but none in vain. Returns whether it is.
+    /// Deletes older backups until `needed_bytes` are free, and returns true if that succeeds.
+    /// Deletes nothing if even deleting all of them would not be enough.
     async fn make_room(&self, needed_bytes: u64, spare: &mut Vec<Name>) -> Result<bool, Error> {
         while let missing_bytes @ 1.. = needed_bytes.saturating_sub(self.room().free_bytes) {
             if spare.iter().map(|name| self.size_bytes(name)).sum::<u64>() < missing_bytes {
@@ -190,7 +203,8 @@ impl Rotation {
         Ok(true)
     }
 
-    /// Deletes all but the last `keep`. A bucket that forbids deletion must not stop the backups.
+    /// Deletes all but the last `keep` backups in `names`. Failures are only logged, because a
+    /// bucket that forbids deletion must not stop new backups.
     pub async fn prune(&self, names: &mut Vec<Name>, keep: u64) {
         let surplus = (names.len() as u64).saturating_sub(keep);
         for name in names.drain(..surplus as usize) {
