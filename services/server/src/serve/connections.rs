@@ -1,4 +1,5 @@
-//! The HTTP/2 connections of a gRPC listener: their limits, their callers, and their shutdown.
+//! Serves the HTTP/2 connections of a gRPC listener. It applies their limits, identifies the
+//! callers, and closes the connections gracefully.
 
 use berth_client::PeerCertificate;
 use berth_client::http2::Socket;
@@ -20,39 +21,44 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
 
-/// The nodes' streams.
+/// The gRPC methods for the long-lived streams that nodes' agents open.
 const WATCHES: [&str; 4] = [WATCH, WATCH_POLICIES, WATCH_SERVICES, WATCH_FLOWS];
 
-/// What the other side may send ahead, on one stream and on all together.
+/// The HTTP/2 flow-control window: how much data a client may send ahead, both on one stream and on
+/// the whole connection.
 const WINDOW_BYTES: u32 = 1 << 20;
 
-/// A usual raft entry fits one frame; the sender makes a system call for each.
+/// The largest HTTP/2 frame accepted. A typical raft entry fits into one frame, which matters
+/// because the sender makes a system call per frame.
 const FRAME_BYTES: u32 = 128 << 10;
 
-/// What the two ports differ in.
+/// The connection limits that differ between the client port and the peer port.
 #[derive(Clone, Copy)]
 pub struct Limits {
     pub streams: u32,
     pub keepalive_interval: Duration,
     pub keepalive_timeout: Duration,
-    /// Then the other side is asked to connect again.
+    /// The maximum age of a connection. After that, the server closes it gracefully, so that the
+    /// client reconnects.
     pub age: Duration,
 }
 
-/// What serves the calls of one connection.
+/// The state for serving the calls on one connection.
 struct Server {
     entry: Arc<Entry>,
     limits: Limits,
     closing: watch::Receiver<()>,
-    /// Or why the certificate names nobody.
+    /// The authenticated caller, or the reason why its certificate names no valid identity.
     caller: Result<Caller, String>,
     certificate: Option<Arc<PeerCertificate>>,
     slot: Slot,
-    /// Until the first call.
+    /// Moves the connection to another runtime. It is taken at the first call, which decides
+    /// whether the connection moves.
     move_to: Option<oneshot::Sender<Handle>>,
 }
 
-/// Serves until `shutdown` is done and what was under way is answered.
+/// Accepts and serves connections until `shutdown` completes and the calls in progress have been
+/// answered.
 pub async fn serve(
     (listener, acceptor): (Listener, Option<Acceptor>),
     limits: Limits,
@@ -64,8 +70,9 @@ pub async fn serve(
     listener.serve(acceptor, shutdown, handle).await;
 }
 
-/// A connection whose first call is a node's watch moves to the watchers' thread, and takes its framing, encryption and writes
-/// along.
+/// Serves one connection until it closes or its certificate becomes invalid. If its first call is a
+/// node's watch stream, the connection moves to the watchers' thread, which then also does its
+/// framing, encryption and writes.
 async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Limits) {
     let (credential, socket) = (connection.credential, connection.socket);
     let certificate = credential.as_ref().map(|own| Arc::clone(&own.certificate));
@@ -83,7 +90,8 @@ async fn serve_connection(connection: Connection, entry: Arc<Entry>, limits: Lim
         move_to: Some(move_to),
     };
     let mut run = Box::pin(async move {
-        // The certificate comes first, so that a flood of calls cannot outrun its revocation.
+        // Check the certificate first on every poll, so that a flood of calls cannot delay the
+        // effect of its revocation.
         tokio::select! {
             biased;
             () = Credential::until_invalid(credential.as_ref()) => {}
@@ -117,7 +125,8 @@ impl Server {
         let mut gone = pin!(gone);
         let (open, is_open) = watch::channel(());
         let mut open = Some(open);
-        // A flag, because resetting the timer for every call would cost more.
+        // Track activity with a flag, because resetting the idle timer on every call would cost
+        // more.
         let (mut idle, mut was_used) = (pin!(sleep(IDLE_TIMEOUT)), false);
         loop {
             let call = tokio::select! {
@@ -134,7 +143,8 @@ impl Server {
                     if std::mem::take(&mut was_used) || connection.has_streams() {
                         continue;
                     }
-                    // First it is asked to go, so that a call that is on its way is still served.
+                    // Close an idle connection gracefully first, so that a call that is already on
+                    // its way is still served. Drop it if it is still idle at the next timeout.
                     connection.graceful_shutdown();
                     match open.take() {
                         Some(_) => continue,
@@ -142,7 +152,8 @@ impl Server {
                     }
                 }
             };
-            // The next handshake tells the caller that its certificate has expired.
+            // Close the connection if its certificate has expired. The caller then learns the
+            // reason from its next TLS handshake.
             let is_valid = || {
                 !self
                     .certificate

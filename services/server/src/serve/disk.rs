@@ -1,4 +1,5 @@
-//! What this server's data directory and its node's other volumes hold. The server answers that with or without a replica.
+//! Describes the content of this server's data directory, and of the other server volumes on its
+//! node. The server answers that query whether or not its replica is running.
 
 use crate::config::Config;
 use berth_inventory::{Disk, Folder, State, Summary, folder};
@@ -13,12 +14,14 @@ use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-/// One for each process; clones share it.
+/// The current description of this server's data directory. There is one per process, which clones
+/// share.
 #[derive(Clone)]
 pub struct LocalDisk {
     pub data_directory: PathBuf,
     pub volumes_directory: Option<PathBuf>,
-    /// The answer without the other volumes, which are listed afresh.
+    /// The description of this server's own directory. It omits the node's other volumes, which are
+    /// listed anew for each query.
     pub known: watch::Sender<Disk>,
 }
 
@@ -61,7 +64,8 @@ impl LocalDisk {
         Ok(disk)
     }
 
-    /// The name of a volume of this node whose cluster has replaced that of the data directory.
+    /// Returns the name of another volume on this node whose cluster has replaced the data
+    /// directory's cluster, if there is one.
     pub fn successor(&self) -> Option<String> {
         let own = folder::read_summary(&self.data_directory)?;
         let mut others = self.read().ok()?.others.into_iter();
@@ -69,7 +73,8 @@ impl LocalDisk {
         successor.map(|folder| folder.name)
     }
 
-    /// Writes the summaries that earlier releases did not.
+    /// Writes a summary file into each volume on this node that lacks one, as those from earlier
+    /// releases do.
     pub fn summarize_volumes(&self) {
         let Some(volumes) = &self.volumes_directory else {
             return;
@@ -82,7 +87,8 @@ impl LocalDisk {
         }
     }
 
-    /// Notes in the summary that its member is no more, because the replica stops before it can be asked.
+    /// Records in the directory's summary that its member was removed from the cluster. This must
+    /// be done here, because the replica stops before the summary can be refreshed from it.
     pub fn mark_removed(&self) {
         let Some(mut summary) = self.known.borrow().own.summary.clone() else {
             return;
@@ -104,7 +110,8 @@ impl LocalDisk {
     }
 }
 
-/// A container mounts its volume under another path, so only the inode tells which it is.
+/// Returns the name of the entry in `volumes` that is the directory `own`. It compares inodes,
+/// because the container mounts its own volume under a different path.
 fn name_among(volumes: &Path, own: &Path) -> Option<String> {
     let inode = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let own = inode(own)?;
@@ -113,7 +120,8 @@ fn name_among(volumes: &Path, own: &Path) -> Option<String> {
     entry.file_name().into_string().ok()
 }
 
-/// Reads the data in another process, because a damaged database would stop this one.
+/// Writes the summary file of the data directory at `path`. The data is read in a child process,
+/// because a damaged database could crash this one.
 fn summarize(path: &Path) -> io::Result<()> {
     let output = Command::new(env::current_exe()?)
         .env_clear()

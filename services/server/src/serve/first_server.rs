@@ -1,4 +1,5 @@
-//! Lets one server create a cluster alone, when it is unknown how many of the listed members can run.
+//! Lets one server create a cluster on its own, for the others to join. The operator uses this when
+//! it is unknown how many of the listed members can run.
 
 use crate::config::{ClusterState, Config, Start};
 use berthd_api::peer::{Dialer, REMIND_EVERY, join};
@@ -8,9 +9,11 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::info;
 
+/// How often the bootstrap file is read while the server waits for the operator's decision.
 const READ_EVERY: Duration = Duration::from_millis(100);
 
-/// The start of an empty directory, once `--bootstrap-file` has said whether this server is the first.
+/// Returns the start mode for an empty data directory. With `--bootstrap-file`, first waits until
+/// that file states whether this server creates the cluster or joins it.
 pub(super) async fn resolve(start: &Start, config: &Config, dialer: &Dialer) -> Start {
     let Some(file) = &config.bootstrap_file else {
         return start.clone();
@@ -27,7 +30,8 @@ pub(super) async fn resolve(start: &Start, config: &Config, dialer: &Dialer) -> 
         members.iter().cloned().partition(|member| member.id == *id);
     let endpoints = Vec::from_iter(others.into_iter().map(|member| member.peer));
     if wait_for_state(file).await == ClusterState::New {
-        // A peer that runs outweighs the file, whose writer may have lost its record.
+        // If another listed member is running, join it even though the file says "new". The
+        // operator may have lost its record of the existing cluster.
         let running = join::clusters(endpoints.clone(), dialer, config.name.as_str()).await;
         if running.is_empty() {
             info!("creating a new cluster, with this server as its only voter");

@@ -1,10 +1,12 @@
-//! gRPC health (grpc.health.v1).
+//! The standard gRPC health service (`grpc.health.v1`). It reports these service names:
 //!
-//! * `""`: the process serves; true from the first moment on and until it stops.
-//! * `berth.v1.Allocator`: an ADD sent to this replica reaches a leader: it serves itself, or knows who does
-//!   and answers with the hint that clients follow. Not serving during an election, or without a quorum.
-//! * `berth.v1.Admin`, `berth.v1.Facts`: the same.
-//! * `berth.leader`: this replica leads and serves; for balancers that should send to the leader only.
+//! * `""`: serving from the start of the process until it shuts down.
+//! * `berth.v1.Allocator`: serving if a call to this replica can reach a leader. The replica either
+//!   is the leader, or can redirect the client to it. Not serving during an election, or without a
+//!   quorum.
+//! * `berth.v1.Admin` and `berth.v1.Facts`: the same.
+//! * `berth.leader`: serving if this replica is the leader and is ready. It is for load balancers
+//!   that should send only to the leader.
 
 use berth_raft::status::Role;
 use std::future::Future;
@@ -12,11 +14,13 @@ use tokio::sync::watch;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 
-/// Reaches a leader.
+/// The services that are reported as healthy whenever this replica is the leader, or can redirect
+/// to one.
 const FORWARDING: [&str; 3] = ["berth.v1.Allocator", "berth.v1.Admin", "berth.v1.Facts"];
 const LEADING: &str = "berth.leader";
 
-/// Follows the role until there is none any more, then says that nothing is served.
+/// Updates the health statuses whenever the replica's role changes. When the replica stops or the
+/// server shuts down, reports all services as not serving.
 pub async fn follow(
     reporter: HealthReporter,
     mut role: watch::Receiver<Role>,
@@ -39,7 +43,8 @@ pub async fn follow(
     say(&reporter, &[LEADING, ""], false).await;
 }
 
-/// Whether an ADD sent to this replica reaches a leader.
+/// Returns true if a request to this replica can reach a leader: the replica is a ready leader
+/// itself, or knows who the leader is.
 pub fn reaches_a_leader(role: &Role) -> bool {
     match role.leads() {
         true => role.ready,

@@ -1,4 +1,5 @@
-//! The three listeners: clients, replicas, /metrics. Each with its own limits.
+//! Serves the three listeners, for clients, for other replicas and for `/metrics`. Each has its own
+//! limits.
 
 use super::connections::{self, Limits};
 use super::reflection;
@@ -36,30 +37,30 @@ use std::time::Duration;
 use tonic::service::Routes;
 use tonic_health::pb::health_server::{Health, HealthServer};
 
-/// Why a door could not be opened, or fell shut.
+/// The reason why a listener could not be served.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// TLS rejects the certificate or its key.
+    /// The TLS library rejected the server's certificate or its key.
     #[error("cannot use the server's TLS certificate and key: {0}")]
     Certificates(Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// A listener that is about to be served.
+/// A bound listener, with the settings that are needed to serve gRPC on it.
 pub struct BoundListener {
-    /// Bound.
+    /// The socket, already bound to its address.
     pub listener: Listener,
-    /// None = clear text.
+    /// The TLS certificates. With `None`, the listener serves plain text.
     pub certificates: Option<Certificates>,
-    /// Whom it refuses although the authority has signed.
+    /// The revoked certificates, which are refused even though the CA has signed them.
     pub revocations: Arc<Revocations>,
-    /// Where its calls are counted.
+    /// The metrics in which this listener's calls are counted.
     pub calls: Calls,
 }
 
 // === impl BoundListener ===
 
 impl BoundListener {
-    /// Serves clients until `shutdown` is done and what was under way is answered.
+    /// Serves clients until `shutdown` completes and the calls in progress have been answered.
     pub async fn clients(
         self,
         backend: Backend,
@@ -89,7 +90,7 @@ impl BoundListener {
         Ok(())
     }
 
-    /// Serves clients without a replica, until it is dropped.
+    /// Serves `routes` to clients while no replica is running, until the future is dropped.
     pub async fn standby(self, routes: Routes) -> Result<(), Error> {
         let limits = self.client_limits();
         self.routed(limits, Caller::local(), routes, std::future::pending())
@@ -108,7 +109,7 @@ impl BoundListener {
         }
     }
 
-    /// Serves replicas until `shutdown` is done.
+    /// Serves the other replicas until `shutdown` completes.
     pub async fn peers(
         self,
         local_member: LocalMember,
@@ -152,7 +153,8 @@ impl BoundListener {
     }
 }
 
-/// What clients call, over gRPC or HTTP.
+/// Builds the routes of all services that clients call, whether over gRPC or through the console's
+/// HTTP gateway.
 pub fn services(
     backend: &Backend,
     admin: AdminService,
@@ -187,7 +189,8 @@ pub fn services(
         .add_service(usage.max_decoding_message_size(IMPORT_BYTES_MAX))
 }
 
-/// Serves /metrics and the console until `shutdown` is done: with certificates to whoever has one.
+/// Serves `/metrics` and the console until `shutdown` completes. If certificates are given, uses
+/// TLS and requires a client certificate.
 pub async fn scrapes(
     (listener, certificates): (Listener, Option<Certificates>),
     revocations: Arc<Revocations>,

@@ -1,4 +1,5 @@
-//! Follows the operator's order to rebuild the cluster, which arrives in the bootstrap file.
+//! Carries out the operator's order to rebuild the cluster. The order arrives in the bootstrap
+//! file.
 
 use crate::config::Config;
 use berth_conventions::rebuild::Order;
@@ -8,7 +9,9 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
+/// How often the bootstrap file is checked for an order to rebuild.
 const READ_EVERY: Duration = Duration::from_secs(1);
+/// How long to wait before retrying a failed rebuild.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 
 fn ordered(config: &Config) -> Option<Rebuild> {
@@ -24,7 +27,7 @@ fn ordered(config: &Config) -> Option<Rebuild> {
     })
 }
 
-/// Returns when there is an order that this server has not followed yet.
+/// Waits until the bootstrap file has an order to rebuild that this server has not carried out yet.
 pub(super) async fn wait_for_order(config: &Config) {
     while ordered(config).is_none_or(|rebuild| rebuild.is_done()) {
         sleep(READ_EVERY).await;
@@ -32,15 +35,18 @@ pub(super) async fn wait_for_order(config: &Config) {
     info!("the operator has ordered a rebuild of the cluster, for which this server starts again");
 }
 
-/// Whether the server's directory was made by the present order. Other servers may still run the old cluster then.
+/// Returns true if the data directory was created by the current order to rebuild. Other servers
+/// may then still be running the old cluster.
 pub(super) fn is_just_rebuilt(config: &Config) -> bool {
     ordered(config).is_some_and(|rebuild| rebuild.is_done())
 }
 
-/// Returns when the order is followed or withdrawn, and at once without one.
+/// Carries out a pending order to rebuild, and retries until it succeeds or is withdrawn. Returns
+/// at once if there is no such order.
 pub(super) async fn follow_order(config: &Config) {
     while let Some(rebuild) = ordered(config).filter(|rebuild| !rebuild.is_done()) {
-        // A signal must not wait for this thread, as it would for a blocking task.
+        // Use a plain thread instead of `spawn_blocking`, because the runtime would wait for a
+        // blocking task when a signal shuts the server down.
         let (send, outcome) = oneshot::channel();
         std::thread::spawn(move || send.send(rebuild.run().map_err(|error| error.to_string())));
         match outcome.await.unwrap_or_else(|error| Err(error.to_string())) {

@@ -1,4 +1,5 @@
-//! gRPC reflection. Few servers are ever asked, so the descriptors are decoded at the first call, not at the start.
+//! The gRPC reflection service. It is rarely used, so its descriptors are decoded at the first call
+//! instead of at startup.
 
 use berth_proto::DESCRIPTORS;
 use futures::future::{Either, Ready, ready};
@@ -13,7 +14,7 @@ use tonic::server::NamedService;
 use tonic::service::Routes;
 use tonic_reflection::server::{Builder, Error};
 
-/// Adds both versions of the reflection service.
+/// Adds both versions of the reflection service (v1 and v1alpha) to the routes.
 pub fn add_to(routes: Routes) -> Routes {
     routes
         .add_service(Lazy::new(|| builder().build_v1()))
@@ -26,7 +27,7 @@ fn builder() -> Builder<'static> {
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
 }
 
-/// A generated gRPC server that is built at its first call.
+/// Wraps a generated gRPC server, and builds it at its first call.
 #[derive(Clone)]
 struct Lazy<S>(Arc<LazyLock<Result<S, Error>>>);
 
@@ -49,7 +50,7 @@ where
     type Future = Either<S::Future, Ready<Result<Response<Body>, Infallible>>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // Generated servers are always ready.
+        // Generated gRPC servers are always ready, so there is no need to build the inner one here.
         Poll::Ready(Ok(()))
     }
 

@@ -1,4 +1,4 @@
-//! Gives the ledger's revocations to the listeners.
+//! Lets the listeners reject certificates that are revoked in the ledger.
 
 use berth_client::PeerCertificate;
 use berth_listener::Denylist;
@@ -8,11 +8,13 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-/// As far as this replica has applied the log.
+/// The revoked certificates, according to the log entries that this replica has applied.
 #[derive(Debug)]
 pub struct Revocations(pub watch::Receiver<Revoked>);
 
-/// The test for one certificate. None if it names nobody; then it may call nothing anyway.
+/// Returns a function that checks whether the peer's certificate is in a set of revocations.
+/// Returns `None` if the certificate names no valid identity, in which case it cannot make any
+/// calls anyway.
 fn is_in(peer: &PeerCertificate) -> Option<impl Fn(&Revoked) -> bool + use<>> {
     let caller = Caller::from_peer(peer).ok()?;
     let (name, certificate) = (caller.identity(), caller.certificate?);

@@ -1,4 +1,5 @@
-//! A running replica: its parts, and their shutdown. A fault in any part ends the replica.
+//! Starts, runs and shuts down the parts of a running replica. A fault in any part stops the whole
+//! replica.
 
 use super::bootstrap::{Advertised, Begun};
 use super::disk::LocalDisk;
@@ -37,11 +38,13 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-/// A leader that cannot hand over in this time stops without it: the others elect one in a second.
+/// How long a leader that is shutting down tries to transfer its leadership. After that, it stops
+/// anyway, and the others elect a leader within about a second.
 const HAND_OVER: Duration = Duration::from_secs(4);
-/// What is under way at the doors is answered in this time, or cut off.
+/// How long requests in progress may take to finish at shutdown before they are cancelled.
 const DRAIN: Duration = Duration::from_secs(5);
 
+/// A running replica, with its listeners and background tasks.
 pub(super) struct Running {
     engine: Engine,
     queries: Queries,
@@ -60,9 +63,11 @@ pub(super) struct Running {
     dialer: Dialer,
     faults: (mpsc::UnboundedSender<Error>, mpsc::UnboundedReceiver<Error>),
     closing: watch::Sender<bool>,
-    /// What is asked there is answered before the end.
+    /// The tasks that serve the client and metrics listeners. At shutdown, they are given time to
+    /// finish their requests.
     doors: Vec<JoinHandle<()>>,
-    /// Of the other replicas. Their streams last as long as they do: nobody waits for the end of one.
+    /// The task that serves the other replicas. It is aborted at shutdown instead of awaited,
+    /// because their streams never end on their own.
     peers: Option<JoinHandle<()>>,
     helpers: Vec<JoinHandle<()>>,
 }
@@ -70,7 +75,8 @@ pub(super) struct Running {
 // === impl Running ===
 
 impl Running {
-    /// The replica starts; nobody is served yet.
+    /// Starts the replica and its background tasks. The listeners are not served until `open` is
+    /// called.
     pub fn start(
         config: &Config,
         begun: Begun,
@@ -148,7 +154,8 @@ impl Running {
         Ok(running)
     }
 
-    /// What goes on beside the doors: links follow the membership, learners get votes, the leader is told of us.
+    /// Starts the background tasks. Among other things, they keep the connections to other replicas
+    /// in step with the membership, promote learners, and announce this server to the leader.
     fn help(&mut self, config: &Config, advertised: Advertised) {
         let follow = self.follow_members();
         self.helpers.push(tokio::spawn(follow));
@@ -185,7 +192,9 @@ impl Running {
         self.announce(config, advertised);
     }
 
-    /// Tells the leader of us, now and whenever we and another disagree on the members; a cluster that will not have us ends the process.
+    /// Starts a task that announces this server and its endpoints to the leader. It repeats that
+    /// whenever this server and another disagree about the members. If the cluster rejects this
+    /// server, the replica stops.
     fn announce(&mut self, config: &Config, advertised: Advertised) {
         let announcement = Announcement {
             local_member: self.local_member.clone(),
@@ -212,7 +221,8 @@ impl Running {
         }));
     }
 
-    /// Registry, links and raft's known stores follow what the ledger says of the members.
+    /// Returns a task that follows the ledger's list of members. It updates the member registry,
+    /// the connections to other replicas, and the store ids that raft accepts.
     fn follow_members(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut members = self.engine.members();
         let (registry, links) = (Arc::clone(&self.registry), self.links.clone());
@@ -222,7 +232,8 @@ impl Running {
         async move {
             loop {
                 let registered = members.borrow_and_update().clone();
-                // Before the first registration there is nothing to know, and the list holds.
+                // Until the first member is registered in the ledger, keep using the members from
+                // the configuration.
                 if !registered.rows.is_empty() {
                     registry.update(&registered);
                     handle.set_known_stores(registry.stores());
@@ -244,7 +255,8 @@ impl Running {
         }
     }
 
-    /// Keeps the disk's description current, and the node's volumes few.
+    /// Starts the tasks that keep the data directory's summary current, and delete this node's
+    /// retired volumes.
     pub fn look_after(&mut self, disk: &LocalDisk, config: &Config) {
         let reads = self.engine.backend().reads;
         let summary = upkeep::keep_summary(disk.clone(), reads.clone(), config.is_managed());
@@ -253,7 +265,7 @@ impl Running {
             .extend([tokio::spawn(summary), tokio::spawn(prune)]);
     }
 
-    /// Serves all three ports.
+    /// Starts serving the client, peer and metrics ports.
     pub fn open(
         &mut self,
         bound: Bound,
@@ -354,7 +366,8 @@ impl Running {
         self.doors = vec![clients, scrapes];
     }
 
-    /// A door whose fall ends the process.
+    /// Spawns the task that serves a listener. If it fails, the error is reported as a fault, which
+    /// stops the replica.
     fn serve<E: Into<Error>>(
         &self,
         door: impl Future<Output = Result<(), E>> + Send + 'static,
@@ -372,13 +385,14 @@ impl Running {
     fn closed(&self) -> impl Future<Output = ()> + Send + 'static {
         let mut closing = self.closing.subscribe();
         async move {
-            // A sender that is gone closes as well.
+            // Ignore the error, because a dropped sender also means that the server is shutting
+            // down.
             drop(closing.wait_for(|closing| *closing).await);
         }
     }
 
-    /// Until a leader serves, here or elsewhere, and this replica knows where it is and is known to it;
-    /// false if we are told to stop before.
+    /// Waits until the server is ready: a leader is serving, and both this replica and the leader
+    /// are registered in the ledger. Returns false if a shutdown signal arrives first.
     pub async fn until_known(&mut self, signals: &mut Signals) -> Result<bool, Error> {
         let known = known(
             self.engine.role(),
@@ -394,12 +408,13 @@ impl Running {
         }
     }
 
-    /// Until something breaks that cannot be mended.
+    /// Waits for an unrecoverable fault in the replica or a listener, and returns it.
     pub async fn broken(&mut self) -> Error {
         fault(&mut self.engine, &mut self.faults.1).await
     }
 
-    /// Hands the leadership over, answers what is under way, stops the replica's threads.
+    /// Shuts down: transfers the leadership, lets the requests in progress finish, and stops the
+    /// replica's threads.
     pub async fn down(self) {
         let leads = self.engine.role().borrow().leads();
         if leads {
@@ -435,7 +450,8 @@ impl Running {
     }
 }
 
-/// For the next start. Nothing depends on it, so a disk that has no room for it is said and not feared.
+/// Saves the members' addresses in the data directory for the next start. A failure is only logged,
+/// because correctness does not depend on this file.
 fn remember(note: &Note, text: String) {
     if note.read().as_ref() == Some(&text) {
         return;
@@ -445,7 +461,8 @@ fn remember(note: &Note, text: String) {
     }
 }
 
-/// What other replicas meet: who becomes a member, and the replica itself.
+/// Builds the two components that serve other replicas: the one that manages joins and membership
+/// changes, and the interface to the local replica.
 fn doors_of(
     engine: &Engine,
     registry: &Arc<Registry>,
@@ -475,7 +492,8 @@ fn doors_of(
     (membership, Arc::new(replica))
 }
 
-/// Pending for ever if the replica ends before: then a fault says so.
+/// Waits until a leader is reachable, and both it and this replica are registered in the ledger.
+/// Never returns if the replica stops first; that is reported as a fault instead.
 async fn known(
     mut role: watch::Receiver<Role>,
     mut members: watch::Receiver<Registered>,
@@ -499,7 +517,8 @@ async fn known(
     }
 }
 
-/// Without a leader, the announcement says what the start waits for.
+/// Logs periodically that the replica is still catching up with the leader. It logs nothing while
+/// there is no leader, because the task that announces this server reports that.
 async fn report_catching_up(role: watch::Receiver<Role>) -> std::convert::Infallible {
     loop {
         tokio::time::sleep(REMIND_EVERY).await;
@@ -513,7 +532,7 @@ async fn report_catching_up(role: watch::Receiver<Role>) -> std::convert::Infall
     }
 }
 
-/// The first of what the replica and the doors say.
+/// Waits for the first fault of the replica, a listener or a background task, and returns it.
 async fn fault(engine: &mut Engine, faults: &mut mpsc::UnboundedReceiver<Error>) -> Error {
     tokio::select! {
         stopped = engine.stopped() => Error::Stopped(stopped.to_string()),

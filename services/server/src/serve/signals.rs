@@ -1,17 +1,19 @@
-//! When to stop: SIGTERM or SIGINT; a second one means at once. And SIGHUP, which asks to look at the certificate files.
+//! Signal handling. SIGTERM or SIGINT starts a graceful shutdown, and a second one stops the server
+//! immediately. SIGHUP reloads the certificate files.
 
 use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_stream::Stream;
 use tracing::{info, warn};
 
-/// Both signals, caught from now on.
+/// The handlers for SIGTERM and SIGINT.
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-/// Each SIGHUP from now on; until then it ends the process.
+/// Installs a handler for SIGHUP, and returns a stream with one item per signal. Until this is
+/// called, SIGHUP terminates the process.
 pub fn hangups() -> io::Result<impl Stream<Item = ()>> {
     let mut hangup = signal(SignalKind::hangup())?;
     Ok(futures::stream::poll_fn(move |context| {
@@ -22,7 +24,7 @@ pub fn hangups() -> io::Result<impl Stream<Item = ()>> {
 // === impl Signals ===
 
 impl Signals {
-    /// Catches them; must be called inside the runtime.
+    /// Installs the handlers for SIGTERM and SIGINT. Must be called inside the Tokio runtime.
     pub fn catch() -> io::Result<Self> {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
@@ -30,7 +32,7 @@ impl Signals {
         })
     }
 
-    /// Until the first one.
+    /// Waits for the first SIGTERM or SIGINT, which starts a graceful shutdown.
     pub async fn first(&mut self) {
         let name = self.next().await;
         info!(
@@ -39,7 +41,7 @@ impl Signals {
         );
     }
 
-    /// Until one more.
+    /// Waits for a second SIGTERM or SIGINT, which stops the server immediately.
     pub async fn second(&mut self) {
         let name = self.next().await;
         warn!(

@@ -1,4 +1,5 @@
-//! Keeps a server without a usable cluster up, so that the operator can ask what its disk holds. A crash would tell nothing.
+//! Standby mode keeps a server running when it has no usable cluster, so that the operator can
+//! query what its disk holds. If the server crashed instead, the operator would learn nothing.
 
 use super::disk::LocalDisk;
 use super::listeners::{self, BoundListener};
@@ -20,13 +21,14 @@ use tokio::sync::watch;
 use tonic::service::Routes;
 use tracing::warn;
 
-/// Serves the ports while no replica does.
+/// Serves the client and metrics ports while no replica is running.
 pub struct Standby<'a> {
     pub certificates: Option<Certificates>,
     pub disk: &'a LocalDisk,
 }
 
-/// What an error says about the data directory. None = nothing, and the process ends.
+/// Returns the state of the data directory that an error indicates. Returns `None` if the error is
+/// not about the data, in which case the process exits.
 pub fn state_after(error: &Error) -> Option<State> {
     use berth_store::Error::{Absent, Stranger};
     match error {
@@ -40,13 +42,15 @@ pub fn state_after(error: &Error) -> Option<State> {
 }
 
 impl Standby<'_> {
-    /// Answers from the moment at which the directory's state is known, until it is dropped.
+    /// Waits until the state of the data directory is known, and then serves in standby mode until
+    /// the future is dropped.
     pub async fn serve(&self, bound: &Bound) -> Result<(), Error> {
         let mut known = self.disk.known.subscribe();
         drop(known.wait_for(|disk| disk.state != State::Starting).await);
         warn!("{}", describe(self.disk));
         let bound = bound.try_clone()?;
-        // The revocations are in the ledger, and no call reveals more than a cluster's id and revision.
+        // No revocations can be checked, because they are in the ledger. That is acceptable, since
+        // no call in standby reveals more than a cluster's id and revision.
         let revocations = Arc::new(Revocations(watch::channel(Default::default()).1));
         let disk = self.disk.clone();
         let refuse = async move || {

@@ -1,4 +1,5 @@
-//! Keeps a running replica's summary current, and deletes its node's retired volumes once nothing can need them.
+//! Keeps the summary of a running replica's data directory current. Also deletes the node's retired
+//! volumes (the data of former members) once they can no longer be needed.
 
 use super::disk::LocalDisk;
 use berth_domain::id::MemberId;
@@ -12,14 +13,19 @@ use std::{fs, io};
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
+/// How often the summary of the data directory is refreshed from the replica's state.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// A mere change of the revision is written this seldom, because each write syncs the log's disk.
+/// The shortest interval between writes of the summary file if only the revision has advanced.
+/// Writes are kept rare, because each one syncs the disk that also holds the raft log.
 const SAVE_EVERY: Duration = Duration::from_secs(10);
+/// How often the server checks for retired volumes that can be deleted.
 const PRUNE_EVERY: Duration = Duration::from_secs(5);
-/// A volume gets this name first, so that a crash never leaves half of one.
+/// The name to which a volume is renamed before it is deleted, so that a crash never leaves a
+/// partly deleted volume under its real name.
 const TRASH: &str = "deleting";
 
-/// `is_stored`: the summary is also written to the data directory.
+/// Keeps refreshing the summary of the data directory from the replica's state. If `is_stored` is
+/// true, also writes the summary to that directory.
 pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
     let mut saved = folder::read_summary(&disk.data_directory).unwrap_or_default();
     let mut saved_at = Instant::now();
@@ -33,7 +39,8 @@ pub async fn keep_summary(disk: LocalDisk, reads: Reads, is_stored: bool) {
         let Ok(mut summary) = read.await else {
             continue;
         };
-        // A restarted replica applies the end of its log again only once it has a leader.
+        // Do not replace the saved summary with an older one. A restarted replica only reapplies
+        // the end of its log once it has a leader, so it can be behind at first.
         let is_behind = summary.member_id == saved.member_id && summary.index < saved.index;
         if summary.revision == 0 || is_behind {
             continue;
@@ -95,7 +102,8 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
     }
     for name in expendable(own, &disk.others, history_through) {
         let path = volumes.join(name);
-        // A rebuild sets another cluster's data aside in its own volume.
+        // Keep a volume in which a rebuild has set this cluster's data aside. That volume's own
+        // data then belongs to another cluster.
         if !path
             .join(format!("set-aside-for-{}/identity", own.cluster_id))
             .exists()
@@ -108,7 +116,9 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
     Ok(())
 }
 
-/// The retired volumes of this very cluster, except the newest, whose whole history a majority has and exceeds.
+/// Returns the names of the retired volumes that can safely be deleted: those of former members of
+/// this same cluster, whose whole history a majority of the voters has and has moved past. The
+/// newest retired volume is always kept.
 fn expendable<'a>(
     own: &Summary,
     others: &'a [Folder],
