@@ -1,4 +1,5 @@
-//! One run: prepare, load round by round, compare, report.
+//! Runs one load test: it prepares the cluster, applies the load in rounds, checks the addresses,
+//! and builds the report.
 
 mod rounds;
 
@@ -23,45 +24,52 @@ use crate::target::{BerthAdd, EtcdCreate};
 use crate::{Cluster, Error, audit};
 use rounds::{Timed, rounds};
 
-/// After a signal. Whoever sent SIGTERM often kills the process ten seconds later.
+/// How long the final comparison with the servers may still take after a signal. It is short
+/// because the sender of SIGTERM often kills the process ten seconds later.
 const AUDIT_WITHIN: Duration = Duration::from_secs(4);
 
-/// What to run, against whom.
+/// The scenario to run, and the system to run it against.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub scenario: Scenario,
-    /// Against whom.
+    /// The system under test.
     pub system: System,
-    /// Whose CPU time and memory are reported; the load tester's own always is.
+    /// The processes whose CPU time and memory are reported. The load tester itself and any local
+    /// servers are always included.
     pub watched: Vec<Watched>,
 }
 
-/// Against whom.
+/// The system under test, with its connection settings.
 #[derive(Clone, Debug)]
 pub enum System {
-    /// berthd's client endpoints.
+    /// Berth's servers, reached at their client endpoints.
     Berth(Cluster),
-    /// etcd's client endpoints. Only for the `allocate` kind of scenario: a transaction instead of each ADD.
+    /// An etcd cluster, reached at its client endpoints. It supports only `allocate` scenarios,
+    /// with one transaction in place of each ADD.
     Etcd(Cluster),
 }
 
-/// Runs it on this thread, until its end or a signal. `publish` gets the report before the clean-up, which may be slow or fail.
+/// Runs the plan on this thread until it ends or a signal arrives. `publish` is called with the
+/// report before the clean-up, because that may be slow or fail.
 pub fn run<T>(plan: &Plan, publish: impl FnOnce(&Report) -> Result<T, Error>) -> Result<T, Error> {
     let report = run_once(plan, None, |round| note(&format!("  {}", round.line())));
     plan.cluster()
         .finish(report.and_then(|report| publish(&report)))
 }
 
-/// As [`run`], with more or fewer pods, to find the highest churn that meets the thresholds.
+/// Runs the plan repeatedly with more or fewer pods, to find the highest churn that meets the
+/// thresholds. `publish` is called as in [`run`].
 pub fn search<T>(
     plan: &Plan,
     trials_max: u32,
     publish: impl FnOnce(&Report) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    // The user is asked once, so the first estimate must cover a load that doubles in every trial.
+    // Count the remaining trials for the estimate of calls. The user confirms only the first
+    // trial's plan, so its estimate must cover a load that doubles in every trial.
     let mut trials_left = trials_max;
     let report = crate::search::search(&plan.scenario, trials_max, |scenario| {
-        // Each trial removes the one before, so that the last one's removal comes after the report.
+        // Clean up the previous trial only now, so that the last trial's clean-up happens after the
+        // report is written.
         plan.cluster().finish(Ok(()))?;
         let multiple = 2_u64.saturating_pow(trials_left) - 1;
         trials_left = trials_left.saturating_sub(1);
@@ -78,7 +86,8 @@ pub fn search<T>(
         .finish(report.and_then(|report| publish(&report)))
 }
 
-/// In a search, `search_multiple` bounds the calls of the remaining trials, as a multiple of this one's.
+/// Runs the scenario once, without cleaning up. In a search, `search_multiple` is an upper bound
+/// for the calls of all remaining trials, as a multiple of this trial's.
 fn run_once(
     plan: &Plan,
     search_multiple: Option<u64>,
@@ -191,7 +200,8 @@ async fn churned(
 ) -> Result<Report, Error> {
     let story = &mut story.clone();
     let is_as_released = search_multiple.is_none() && story.has_only_short_forms();
-    // A command that older releases could run may fill a subnet exactly; only the forecast limits it.
+    // Make a full subnet fail the run, except for a command that older releases could also run.
+    // Such a command may fill a subnet exactly, so only the forecast limits it.
     let is_local = !cluster.servers().is_empty();
     if is_local || search_multiple.is_some() || !story.has_old_format() {
         story.thresholds.forbid_full_subnets();
@@ -237,7 +247,8 @@ async fn churned(
     Ok(audited(report, cluster, &driver.prepared, &driver.book.take()).await)
 }
 
-/// A client for each given endpoint, and one that follows the leader to any other.
+/// Returns the clients for detecting elections: one for each given endpoint, and one that follows
+/// the leader to any other server.
 fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error> {
     let client = cluster.client()?;
     let given = prepared
@@ -248,7 +259,8 @@ fn servers(cluster: &Cluster, prepared: &Prepared) -> Result<Vec<Client>, Error>
     Ok(given.chain([prepared.client.clone()]).collect())
 }
 
-/// Names the servers, and adds the comparison of the book with their list.
+/// Completes the report with the servers' details, and with the comparison of the tester's `book`
+/// against the servers' list of allocations.
 async fn audited(
     mut report: Report,
     cluster: &Cluster,
@@ -273,7 +285,9 @@ async fn audited(
     {
         Ok(Ok(mut listed)) => {
             if report.interrupted {
-                // Cancelled calls may still move an address between two pages of the list.
+                // Ignore the addresses of allocations with an unknown outcome. Cancelled calls may
+                // still move an address between two pages of the list, which would look like a
+                // duplicate.
                 for line in listed
                     .iter_mut()
                     .filter(|line| book.is_doubtful(&line.container_id))
@@ -299,7 +313,7 @@ async fn audited(
     ));
     (report.version, report.replicas) = (prepared.version.clone(), prepared.members);
     if let Some(tester) = &mut report.tester {
-        // The comparison needs more memory than the load did.
+        // Read the peak memory again, because the comparison needs more memory than the load did.
         tester.resident_peak_bytes = Watched::ourselves().peak_bytes().unwrap_or(0);
     }
     report

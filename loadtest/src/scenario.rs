@@ -1,4 +1,5 @@
-//! What is done to the system: a TOML file, one of those built in, or an exported history.
+//! Defines and loads scenarios, which describe the load to apply. A scenario comes from a TOML
+//! file, from the built-in set, or from an exported history.
 
 mod churn;
 pub mod replay;
@@ -17,12 +18,14 @@ use crate::{Error, text_file};
 pub use churn::{Churn, Deployment, Drain, Jobs, RollingUpdate, Rollout, Stage, StatefulSet};
 pub use units::{Amount, whole_seconds};
 
-/// Beyond this, a subnet counts as full.
+/// The percentage of addresses in use above which a subnet counts as full.
 pub(crate) const FULL_PERCENT: f64 = 99.0;
 
+/// The largest scenario file that is accepted. A larger file is probably an exported history, which
+/// needs `--replay`.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The name and text of each built-in scenario.
+/// The name and TOML text of each built-in scenario.
 pub const BUILT_IN: [(&str, &str); 9] = [
     ("mixed", include_str!("../scenarios/mixed.toml")),
     (
@@ -44,69 +47,77 @@ pub const BUILT_IN: [(&str, &str); 9] = [
     ("allocate", include_str!("../scenarios/allocate.toml")),
 ];
 
-/// Says why a scenario cannot run.
+/// A function that validates a scenario. Its error explains why the scenario cannot run.
 pub type Check = fn(&Scenario) -> Result<(), String>;
 
-/// What a run does.
+/// The load that a run applies.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Scenario {
-    /// ADD after ADD, as fast as it goes or at a rate.
+    /// Sends only ADDs, either as fast as possible or at a fixed rate.
     Allocate(Allocate),
-    /// Pods come, stay and go.
+    /// Simulates workloads whose pods start, run for a while, and stop.
     Churn(Churn),
 }
 
-/// See [`Scenario::Allocate`].
+/// The settings of a scenario that sends only ADDs.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Allocate {
-    /// Repeats the arrivals.
+    /// The random seed, which makes the arrival times reproducible.
     pub seed: u64,
-    /// ADDs are spread over so many nodes.
+    /// The number of simulated nodes over which the ADDs are spread.
     pub nodes: u32,
-    /// Warm addresses that each node keeps.
+    /// The number of warm (pre-allocated) addresses that each node keeps.
     #[serde(default)]
     pub warm_target: u32,
-    /// Whether each pod is reported before its ADD, as an operator would; else the cluster has no source of facts.
+    /// If true, each pod is reported to the servers before its ADD, as an operator would do.
+    /// Otherwise the servers get no Kubernetes state at all.
     #[serde(default)]
     pub pod_facts: bool,
-    /// Each with so many addresses that the run cannot use them up; nodes are spread over them.
+    /// The subnets, over which the nodes are spread. Each should be large enough that the run
+    /// cannot exhaust it.
     pub cidrs: Vec<String>,
-    /// Closed loop: one round each, so many requests always under way.
+    /// The closed-loop rounds. Each entry is one round, with that many requests always in flight.
     #[serde(default)]
     pub in_flight: Vec<u32>,
-    /// Open loop: one round each, so many arrivals per second, whatever the answers do.
+    /// The open-loop rounds. Each entry is one round, with that many arrivals per second regardless
+    /// of the answers.
     #[serde(default)]
     pub open_loop_per_second: Vec<u32>,
-    /// Before each round is measured.
+    /// How long each round runs before it is measured.
     pub warm_up_seconds: u32,
-    /// Of each round, measured.
+    /// How long each round is measured.
     pub seconds: u32,
     #[serde(default)]
     pub thresholds: Thresholds,
 }
 
-/// A run fails if it exceeds one of these.
+/// The limits of a scenario. A run fails if it exceeds any of them.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Thresholds {
-    /// Applies to ADDs, DELs and changes of nodes separately.
+    /// The highest allowed share of failed requests. It applies separately to ADDs, DELs and node
+    /// changes.
     pub failed_percent: f64,
     pub add_p50_ms: Option<f64>,
     pub add_p99_ms: Option<f64>,
     pub del_p99_ms: Option<f64>,
-    /// From the DEL of a static pod until its successor has the address.
+    /// The limit for the p99 of the time from a static pod's DEL until its replacement has the
+    /// address.
     pub hand_over_p99_ms: Option<f64>,
-    /// Of the fullest subnet at its fullest: bound, held and cooling addresses.
+    /// The limit for the share of addresses in use in the fullest subnet at its fullest moment.
+    /// That includes addresses kept for static pods, and released ones in their cooling period.
     pub subnet_used_percent: Option<f64>,
-    /// The used share of a subnet if the scenario went on. The limit may exceed 100.
+    /// The limit for the estimated peak use of a subnet if the scenario kept running. It may be
+    /// more than 100.
     pub forecast_used_percent: Option<f64>,
-    /// Of the pods that were to start during the churn: those that had not begun at its end.
+    /// The limit for the share of planned pods that had not been started when the churn ended.
     pub skipped_percent: Option<f64>,
 }
 
-/// The text of a built-in scenario; without a name, the first line of each.
+/// Returns the TOML text of the named built-in scenario. Without a name, it lists all of them with
+/// their first lines.
 pub fn describe(name: Option<&str>) -> String {
     let part = |(known, text): (&str, &str)| match name {
         Some(name) => known.eq_ignore_ascii_case(name).then(|| text.to_owned()),
@@ -121,7 +132,7 @@ pub fn describe(name: Option<&str>) -> String {
 // === impl Scenario ===
 
 impl Scenario {
-    /// Loads a built-in scenario or a file.
+    /// Loads and validates the built-in scenario or TOML file with this name.
     pub fn load(name: &str) -> Result<Self, Error> {
         Self::load_with(name, Self::check)
     }
@@ -172,7 +183,8 @@ impl Scenario {
         Ok(scenario)
     }
 
-    /// Reads `kind` itself, because the errors of a tagged enum do not name the key.
+    /// Converts a TOML table into a scenario. It dispatches on `kind` by hand, because serde's
+    /// errors for a tagged enum do not name the offending key.
     fn from_table(mut table: Table) -> Result<Self, String> {
         units::convert(&mut table)?;
         let kind = table.remove("kind");
@@ -197,7 +209,7 @@ impl Scenario {
         }
     }
 
-    /// Real pods need no `cidrs`.
+    /// Validates the scenario for a run with real pods, which does not need `cidrs`.
     pub fn check_for_real_pods(&self) -> Result<(), String> {
         let Self::Churn(churn) = self else {
             return self.check();
@@ -210,7 +222,7 @@ impl Scenario {
         churn.check()
     }
 
-    /// Says why the scenario cannot run.
+    /// Validates the scenario. The error explains why it cannot run.
     pub fn check(&self) -> Result<(), String> {
         let (nodes, cidrs, seconds) = match self {
             Self::Allocate(allocate) => (allocate.nodes, &allocate.cidrs, allocate.seconds),
@@ -273,14 +285,17 @@ impl Allocate {
 // === impl Thresholds ===
 
 impl Thresholds {
-    /// An ADD waits for a cooling address, so a subnet can run out without any failure. Unless failures are tolerated, that fails too.
+    /// Adds a default threshold that fails the run if a subnet becomes full, unless the scenario
+    /// tolerates failures. A subnet can run out without any failed ADD, because an ADD waits for a
+    /// released address to finish its cooling period.
     pub(crate) fn forbid_full_subnets(&mut self) {
         if self.failed_percent == 0.0 {
             self.subnet_used_percent.get_or_insert(FULL_PERCENT);
         }
     }
 
-    /// Failed pods take no address, so a subnet may be too small by the share of tolerated failures.
+    /// Returns the limit for a subnet's estimated peak use. Without an explicit threshold, it is
+    /// 100% plus an allowance for the tolerated failures, because failed pods take no address.
     pub(crate) fn forecast_limit_percent(&self) -> f64 {
         let tolerated = (10_000.0 / (100.0 - self.failed_percent).max(1e-4)).ceil();
         self.forecast_used_percent

@@ -1,4 +1,4 @@
-//! Finds the highest churn that meets a scenario's thresholds.
+//! Searches for the highest pod churn that meets a scenario's thresholds.
 
 use berth_conventions::output::note;
 
@@ -6,14 +6,19 @@ use crate::report::{ADD, Report, Trial};
 use crate::scenario::{Churn, Scenario};
 use crate::{Error, churn};
 
-/// The search ends when a factor that fails is this close to one that passes.
+/// The search ends once the lowest failing load is at most this many times the highest passing one.
 const PRECISION: f64 = 1.1;
-/// If the scenario has none. Without it, servers that fall behind would pass until ADDs time out.
+/// The ADD latency threshold to use if the scenario sets none. Without one, servers that fall
+/// behind would keep passing until ADDs time out.
 const ADD_P99_MS: f64 = 5_000.0;
 
-/// Multiplies the scenario's pods, on the same nodes and subnets: doubles or halves until the result changes, then bisects.
-/// `run` must give each trial empty subnets. Returns the report of the best trial, or of the last if none passed or one was incorrect.
-/// An interrupted trial proves nothing, so it is reported only if it is the first or incorrect.
+/// Runs the scenario with its pods multiplied by different factors, on the same nodes and subnets.
+/// It doubles or halves the factor until the result changes, and then bisects. `run` must give each
+/// trial empty subnets.
+///
+/// Returns the report of the best trial, or of the last one if none passed or it assigned addresses
+/// incorrectly. An interrupted trial proves nothing, so it is reported only if it is the first or
+/// was incorrect.
 pub(crate) fn search(
     scenario: &Scenario,
     trials_max: u32,
@@ -43,7 +48,8 @@ pub(crate) fn search(
             Err(error) => return Err(error),
         };
         note(&trial.line());
-        // Less load cannot mend a threshold that had nothing to measure.
+        // Stop if the trial failed only because a threshold had nothing to measure. A lower load
+        // cannot fix that.
         let is_futile = !trial.passed && trial.limit.is_none();
         trials.push(trial);
         match next_factor(&trials) {
@@ -70,7 +76,8 @@ pub(crate) fn search(
     Ok(report)
 }
 
-/// Halves the load until its forecast fits, so that no trial is spent far above the limit.
+/// Returns the factor for the first trial. It halves the load until the forecast meets the
+/// thresholds, so that no trial is wasted far above the limit.
 fn first_factor(base: &Churn) -> Result<f64, Error> {
     for halvings in 0..20 {
         let factor = 0.5_f64.powi(halvings);
@@ -106,7 +113,8 @@ fn try_factor(
         .map(|round| round.counts(ADD))
         .map(|(done, failed)| done + failed)
         .sum();
-    // A short trial draws too few single pods to show their rate.
+    // Count the individually arriving pods by their mean rate instead of their actual number. A
+    // short trial draws too few of them to show the rate.
     let others = adds.saturating_sub(churn::initial_pods(&scaled) + churn::drawn_arrivals(&scaled));
     let seconds = f64::from(base.seconds);
     let trial = Trial {

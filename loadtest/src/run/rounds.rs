@@ -1,4 +1,4 @@
-//! The rounds of an `allocate` scenario.
+//! Runs the closed-loop and open-loop rounds of an `allocate` scenario.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ pub(super) async fn rounds<T: Target>(
     watched: &[Watched],
     said: impl Fn(&Round),
 ) -> Result<Vec<Round>, Error> {
-    // A wrong --watch should show before the load.
+    // Read the watched processes once now, so that a wrong `--watch` fails before the load starts.
     Sample::take(watched)?;
     let request = target.request;
     let length = Length {
@@ -59,7 +59,8 @@ pub(super) async fn rounds<T: Target>(
 
 type Taken = Rc<RefCell<Option<Result<Sample, Error>>>>;
 
-/// A sample that is taken when the measured part begins.
+/// Returns a slot for a CPU time sample, and a callback that fills it. The callback is meant to run
+/// when the warm-up ends.
 fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
     let taken = Taken::default();
     let (for_load, watched) = (Rc::clone(&taken), watched.to_vec());
@@ -67,7 +68,8 @@ fn sampling(watched: &[Watched]) -> (Taken, impl FnOnce() + use<>) {
     (taken, take)
 }
 
-/// None if a signal came before anything was measured.
+/// Builds a round's results from its measurements. Returns `None` if a signal arrived before the
+/// measured part began.
 fn of_load(
     mode: &str,
     request: &str,
@@ -80,7 +82,8 @@ fn of_load(
     if sample.is_none() && is_interrupted() {
         return None;
     }
-    // A server that died under the load is a result, and must not cost the report.
+    // If a watched process has died, only print a warning. A server that crashes under load is a
+    // result, and the report must still be written.
     let cost = sample.map_or(Ok(Vec::new()), |sample| sample?.costs(watched, seconds));
     let cost = cost.inspect_err(|error| note(&format!("warning: {error}")));
     let latency = measured.recorder.latency();
@@ -100,7 +103,7 @@ fn of_load(
     })
 }
 
-/// Records a target's requests in the timeline, including those of the warm-up.
+/// Wraps a target to record its requests in the run's timeline, including those of the warm-up.
 #[derive(Clone)]
 pub(super) struct Timed<T> {
     target: T,

@@ -1,4 +1,4 @@
-//! A cluster and its workloads, as a scenario describes them.
+//! Defines churn scenarios, which describe a cluster and its workloads.
 
 mod arrivals;
 mod check;
@@ -10,53 +10,56 @@ use super::{Amount, Thresholds};
 use crate::scenario::replay::Replay;
 pub use arrivals::Stage;
 
-/// The servers use this if `cooling_ms` is 0.
+/// The cooling period before an address is reused that the servers apply if `cooling_ms` is 0.
 const DEFAULT_COOLING_MS: u64 = 30_000;
 
-/// Pods come, stay and go.
+/// A scenario in which the pods of simulated workloads start, run for a while, and stop.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Churn {
-    /// The same seed gives the same plan.
+    /// The random seed. The same seed always gives the same sequence of steps.
     pub seed: u64,
     pub nodes: u32,
-    /// Including the primary ENI, which carries no pods. 0 = no limit.
+    /// The number of ENIs per node, including the primary ENI, which carries no pods. 0 means that
+    /// the number of pods per node is unlimited.
     pub enis_per_node: u32,
     pub addresses_per_eni: u32,
-    /// Warm addresses that each node keeps.
+    /// The number of warm (pre-allocated) addresses that each node keeps.
     pub warm_target: u32,
-    /// One vSwitch each, in a zone of its own; nodes are spread over them.
+    /// The subnets, over which the nodes are spread. Each becomes a vSwitch in its own zone.
     pub cidrs: Vec<String>,
-    /// Of each vSwitch; 0 = the servers' default.
+    /// The cooling period before a released address is reused. 0 selects the servers' default.
     pub cooling_ms: u64,
-    /// The churn's length, counted from when the initial pods run.
+    /// The length of the churn, counted from when the initial pods are running.
     pub seconds: u32,
-    /// Whether the run begins with the single pods and Jobs that would run by now. The default is true only in a search.
+    /// Whether the run starts with the individually arriving pods and Jobs that would already be
+    /// running in a steady state. The default is true only in a search.
     pub standing_pods: Option<bool>,
-    /// Single pods arrive as a Poisson process.
+    /// The rate at which individual pods (single pods) arrive, as a Poisson process.
     pub arrivals_per_second: f64,
-    /// The stages change that rate over time.
+    /// Stages that change `arrivals_per_second` over time.
     pub stages: Vec<Stage>,
-    /// How long such a pod stays: exponential, with this mean.
+    /// The mean lifetime of an individually arriving pod. Lifetimes are exponentially distributed.
     pub stay_seconds_mean: f64,
-    /// A pod keeps its address for this long after its stay, or after its deletion.
+    /// How long a pod keeps its address after its lifetime ends or it is deleted.
     pub termination_seconds: f64,
-    /// With `reschedules_per_second`, a short form of one StatefulSet.
+    /// The number of pods with static addresses. Together with `reschedules_per_second`, this is a
+    /// short form for one StatefulSet.
     pub statics: Option<u32>,
     pub reschedules_per_second: f64,
-    /// A short form of one Deployment.
+    /// A short form for one Deployment that is rolled out once.
     pub rolling_update: Option<RollingUpdate>,
     pub deployment: Vec<Deployment>,
     pub jobs: Vec<Jobs>,
     pub stateful_set: Vec<StatefulSet>,
     pub drain: Vec<Drain>,
-    /// Drains after which the nodes are removed, and new ones join.
+    /// Drains after which the nodes are removed and replaced by new ones.
     pub node_replacement: Vec<Drain>,
     pub thresholds: Thresholds,
     pub replay: Option<Replay>,
 }
 
-/// A Deployment that is rolled out once.
+/// The short form of a Deployment with a single rolling update.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct RollingUpdate {
@@ -65,7 +68,7 @@ pub struct RollingUpdate {
     pub at_seconds: u32,
 }
 
-/// Pods that run from the start.
+/// A Deployment, whose pods run from the start of the scenario.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Deployment {
@@ -73,18 +76,19 @@ pub struct Deployment {
     pub rolling_update: Option<Rollout>,
 }
 
-/// New pods start first, then the old ones go, `surge` at a time.
+/// The schedule of a Deployment's rolling updates. They replace `surge` pods at a time, starting
+/// the new pods before stopping the old ones.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Rollout {
     pub at_seconds: u32,
     pub every_seconds: Option<u32>,
     pub surge: Amount,
-    /// How long the old pod runs beside the new one.
+    /// How long a new pod takes to become ready. The old pod keeps running during this time.
     pub ready_seconds: f64,
 }
 
-/// Pods that start at the same moment.
+/// A burst of Job pods that all start at the same moment, and may repeat.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Jobs {
@@ -95,7 +99,7 @@ pub struct Jobs {
     pub every_seconds: Option<u32>,
 }
 
-/// Pods with static addresses. Each stays in its zone.
+/// A StatefulSet, whose pods have static addresses. A pod that moves stays in its zone.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct StatefulSet {
@@ -104,12 +108,13 @@ pub struct StatefulSet {
     pub moves_per_second: f64,
 }
 
-/// The pods of some nodes move to the others. Each drain takes the next nodes.
+/// A drain, which moves the pods of some nodes to the other nodes. Each repetition drains the next
+/// nodes.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Drain {
     pub nodes: Amount,
-    /// How long an emptied node takes no pods.
+    /// How long a drained node stays cordoned after its last pod has gone.
     pub down_seconds: f64,
     #[serde(default)]
     pub at_seconds: u32,
@@ -119,7 +124,7 @@ pub struct Drain {
 // === impl Churn ===
 
 impl Churn {
-    /// Including the short form.
+    /// Returns all Deployments, including the one from the short form `rolling_update`.
     pub(crate) fn deployments(&self) -> Vec<Deployment> {
         let short = self.rolling_update.iter().map(|update| Deployment {
             replicas: update.pods,
@@ -132,7 +137,7 @@ impl Churn {
         short.chain(self.deployment.clone()).collect()
     }
 
-    /// Including the short form.
+    /// Returns all StatefulSets, including the one from the short form `statics`.
     pub(crate) fn stateful_sets(&self) -> Vec<StatefulSet> {
         let short = self
             .statics
@@ -144,13 +149,16 @@ impl Churn {
         short.into_iter().chain(self.stateful_set.clone()).collect()
     }
 
-    /// Releases up to 0.3.0 knew no other workloads. Such scenarios are counted and kept as they were then.
+    /// Returns true if the scenario uses only the workloads that releases up to 0.3.0 supported.
+    /// For such scenarios, the report's counts and the objects left on the cluster stay as in those
+    /// releases.
     pub(crate) fn has_only_short_forms(&self) -> bool {
         let tables = self.deployment.len() + self.jobs.len() + self.stateful_set.len();
         tables + self.drains().count() == 0 && self.replay.is_none()
     }
 
-    /// Releases up to 0.3.0 required `statics`, even if it was 0.
+    /// Returns true if the scenario looks like one written for a release up to 0.3.0. Those
+    /// releases required the key `statics`, even if it was 0.
     pub(crate) fn has_old_format(&self) -> bool {
         self.statics.is_some() && self.has_only_short_forms()
     }
@@ -159,7 +167,8 @@ impl Churn {
         self.drain.iter().chain(&self.node_replacement)
     }
 
-    /// The seconds at which something happens.
+    /// Returns the seconds at which a scheduled action occurs during the run: at `at_seconds`, and
+    /// then every `every_seconds`.
     pub(crate) fn times(
         &self,
         at_seconds: u32,
@@ -188,7 +197,7 @@ impl Churn {
         }
     }
 
-    /// For each node, the index of its CIDR.
+    /// Returns, for each node, the index of its subnet in `cidrs`.
     pub(crate) fn zones(&self) -> Vec<usize> {
         let recorded = self
             .replay
@@ -202,7 +211,7 @@ impl Churn {
             .collect()
     }
 
-    /// Estimates the ADDs of a run.
+    /// Estimates the total number of ADDs in a run.
     pub fn pod_starts(&self) -> u64 {
         let repeated =
             |count: u32, at, every| f64::from(count) * self.times(at, every).len() as f64;
@@ -236,11 +245,12 @@ impl Churn {
         (lasting + others).ceil() as u64
     }
 
-    /// Multiplies the nodes and the pods. The subnets stay as they are.
+    /// Multiplies the numbers of nodes and pods by `factor`. The subnets keep their size.
     pub fn scale(&mut self, factor: f64) {
         self.scale_pods(factor);
         multiply(&mut self.nodes, factor);
-        // An absent `nodes` is left for the check to refuse.
+        // Keep at least one node per subnet, but leave a missing `nodes` at 0 so that validation
+        // rejects it.
         if self.nodes > 0 {
             self.nodes = self.nodes.max(self.cidrs.len() as u32);
         }
@@ -249,7 +259,7 @@ impl Churn {
         }
     }
 
-    /// Multiplies all counts and rates of pods.
+    /// Multiplies all pod counts and rates by `factor`.
     pub(crate) fn scale_pods(&mut self, factor: f64) {
         self.arrivals_per_second *= factor;
         for stage in &mut self.stages {
@@ -281,7 +291,8 @@ impl Churn {
         }
     }
 
-    /// The key, `at_seconds` and `every_seconds` of all that is scheduled.
+    /// Returns the scenario key, `at_seconds` and `every_seconds` of each scheduled update, Job
+    /// burst and drain.
     pub(crate) fn schedules(&self) -> Vec<(&'static str, u32, Option<u32>)> {
         let updates = self
             .deployments()
@@ -308,7 +319,8 @@ impl Churn {
         all
     }
 
-    /// Names the keys that have no effect. They are not refused, because a scenario may be shortened on purpose.
+    /// Returns warnings about keys that have no effect. They are not errors, because a user may
+    /// shorten a scenario on purpose.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let seconds = self.seconds;
         let late = self
@@ -333,7 +345,8 @@ impl Churn {
         warnings
     }
 
-    /// Says why the run may use other numbers of addresses than its author expects.
+    /// Returns warnings about why the run may use a different number of addresses than the
+    /// scenario's author expects.
     pub(crate) fn address_warnings(&self) -> Vec<String> {
         if let Some(replay) = &self.replay {
             return replay.warnings(self);
@@ -349,14 +362,16 @@ impl Churn {
     }
 }
 
-/// A percentage grows with its whole.
+/// Multiplies an absolute amount by `factor`. A percentage is left unchanged, because it already
+/// scales with the total.
 fn multiply_count(amount: &mut Amount, factor: f64) {
     if let Amount::Count(count) = amount {
         multiply(count, factor);
     }
 }
 
-/// Never rounds a workload away.
+/// Multiplies a count by `factor`. A nonzero count stays at least 1, so that scaling down never
+/// removes a workload.
 fn multiply(count: &mut u32, factor: f64) {
     if *count > 0 {
         *count = ((f64::from(*count) * factor).round() as u32).max(1);

@@ -1,4 +1,4 @@
-//! Turns the output of `berthctl history` into a scenario.
+//! Converts the output of `berthctl history` into a scenario that replays its pods.
 
 mod export;
 mod limits;
@@ -16,20 +16,22 @@ use crate::{Error, text_file};
 pub(crate) use trace::Stay;
 use trace::Trace;
 
-/// The recorded pods of a scenario. They are stretched or compressed to its `seconds`.
+/// The recorded pods that a scenario replays. Their times are stretched or compressed to fit the
+/// scenario's `seconds`.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Replay {
-    /// The file.
+    /// The path of the exported history file.
     pub history: String,
     pub recorded_seconds: u32,
-    /// How often each pod is played.
+    /// The number of copies of each recorded pod to run. It may be fractional.
     pub copies: f64,
     #[serde(skip)]
     pub(crate) trace: Arc<Trace>,
 }
 
-/// The scenario that repeats the history. Its `cidrs` are empty if the history does not show them all.
+/// Loads an exported history as a scenario that replays it. The scenario's `cidrs` are empty if the
+/// history does not show all the subnets that its pods used.
 pub fn load(path: &Path) -> Result<Churn, Error> {
     let history = path.display().to_string();
     let file = text_file::open(path).map_err(|source| Error::File {
@@ -63,7 +65,8 @@ pub fn load(path: &Path) -> Result<Churn, Error> {
     })
 }
 
-/// The cooling period to give the servers. In a faster replay it is shorter, so that as many addresses cool as in real time.
+/// Returns the cooling period to configure for the subnets. A faster replay shortens it, so that
+/// the same number of addresses is cooling as in real time.
 pub(crate) fn cooling_ms(churn: &Churn) -> u64 {
     churn.replay.as_ref().map_or(churn.cooling_ms, |replay| {
         (churn.effective_cooling_ms() as f64 / replay.speed(churn)).ceil() as u64
@@ -75,7 +78,7 @@ impl Replay {
         f64::from(self.recorded_seconds) / f64::from(churn.seconds)
     }
 
-    /// How the replay differs from what happened.
+    /// Returns warnings about how the replay differs from the recorded history.
     pub(crate) fn warnings(&self, churn: &Churn) -> Vec<String> {
         let mut warnings = vec![format!(
             "the history has {} pods in {} s; its subnets' exclusions and reservations are not replayed",

@@ -1,11 +1,12 @@
-//! Changes a scenario's keys from the command line.
+//! Applies `--set` overrides from the command line to a scenario.
 
 use toml::{Table, Value};
 
 use super::{Scenario, require};
 
 impl Scenario {
-    /// Applies "KEY=VALUE". Nested keys have dots, lists count from 0, and an empty value removes the key.
+    /// Applies one "KEY=VALUE" override. Nested keys are separated by dots, list indexes start at
+    /// 0, and an empty value removes the key.
     pub fn set(&mut self, setting: &str) -> Result<(), String> {
         let (key, text) = setting
             .split_once('=')
@@ -30,7 +31,8 @@ impl Scenario {
     }
 }
 
-/// A comma separates subnets, and also the two families of one subnet.
+/// Rejects an unquoted `cidrs` value that mixes IPv4 and IPv6. It would be ambiguous, because a
+/// comma separates both subnets and the two families of one dual-stack subnet.
 fn check_families(text: &str) -> Result<(), String> {
     let mut cidrs = text.split(',');
     let is_mixed =
@@ -84,7 +86,7 @@ fn put(table: &mut Table, path: &[&str], text: &str) -> Result<(), String> {
     }
 }
 
-/// Strings need no quotes.
+/// Parses `text` as a TOML value. Invalid TOML is treated as a string, so strings need no quotes.
 fn value(text: &str) -> Value {
     let text = text.trim();
     text.parse()

@@ -1,11 +1,13 @@
-//! Values as people write them: "5m", "25%" and "600/m". A key's name says its unit.
+//! Parses scenario values that have units, such as "5m", "25%" and "600/m". The name of each key
+//! determines its unit.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use toml::{Table, Value};
 
-/// A number of pods or nodes. A percentage stays one, so that it follows `--scale` and `--set`.
+/// A number of pods or nodes, given as a count or as a percentage. A percentage is resolved only
+/// when used, so that it follows changes made by `--scale` and `--set`.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "Value", into = "Value")]
 pub enum Amount {
@@ -13,7 +15,7 @@ pub enum Amount {
     Percent(f64),
 }
 
-/// For a flag: "300" or "5m".
+/// Parses a flag's value, such as "300" or "5m", into whole seconds.
 pub fn whole_seconds(text: &str) -> Result<u32, String> {
     let seconds = number(text).or_else(|| Some(milliseconds(text)? / 1_000.0));
     seconds
@@ -22,14 +24,16 @@ pub fn whole_seconds(text: &str) -> Result<u32, String> {
         .ok_or_else(|| "write whole seconds, such as 90, 90s, 5m or 1h30m".to_owned())
 }
 
-/// Replaces every value that has a unit by the bare number in its key's unit.
+/// Replaces every value in `table` that has a unit with a plain number in the unit that its key
+/// names.
 pub(super) fn convert(table: &mut Table) -> Result<(), String> {
     table
         .iter_mut()
         .try_for_each(|(key, value)| convert_value(key, value))
 }
 
-/// serde's messages name Rust's types.
+/// Rewrites a serde error message for users, by replacing the Rust type names in it with plain
+/// descriptions.
 pub(super) fn in_plain_words(message: &str) -> String {
     let mut message = message.trim().replace('\n', " ");
     if let Some((before, after)) = message.split_once("expected struct ") {
@@ -78,7 +82,8 @@ fn convert_value(key: &str, value: &mut Value) -> Result<(), String> {
     Ok(())
 }
 
-/// None if the text is to stay text.
+/// Converts `text` into a number in the unit that `key` names. Returns `None` if the key has no
+/// unit and the text is not a number.
 fn in_unit_of(key: &str, text: &str) -> Result<Option<f64>, String> {
     let (converted, examples) = if key.contains("seconds") {
         (
@@ -108,7 +113,7 @@ fn number(text: &str) -> Option<f64> {
 }
 
 fn milliseconds(text: &str) -> Option<f64> {
-    // To humantime, "5M" would be five months.
+    // Convert to lower case first, because humantime would read "5M" as five months.
     let duration = humantime::parse_duration(&text.trim().to_lowercase()).ok()?;
     Some(duration.as_nanos() as f64 / 1e6)
 }
@@ -125,7 +130,8 @@ fn per_second(text: &str) -> Option<f64> {
 }
 
 impl Amount {
-    /// Rounds up, as Kubernetes does with `maxSurge`.
+    /// Returns the amount as a count out of `all`. A percentage is rounded up, as Kubernetes does
+    /// for `maxSurge`.
     pub(crate) fn of(self, all: u32) -> u32 {
         match self {
             Self::Count(count) => count,

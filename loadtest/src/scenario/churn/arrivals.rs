@@ -1,20 +1,22 @@
-//! The arrival rate of single pods over time, and the mean numbers of pods that follow from it.
+//! Computes the arrival rate of individually arriving pods (single pods) over time, and the
+//! expected numbers of pods that follow from it.
 
 use serde::{Deserialize, Serialize};
 
 use super::Churn;
 
-/// The arrival rate changes linearly from its previous value, as in k6's `ramping-arrival-rate`.
+/// A period in which the arrival rate changes linearly from its previous value, as in k6's
+/// `ramping-arrival-rate`.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stage {
-    /// The stage's length; 0 changes the rate at once.
+    /// The length of the stage. With 0, the rate changes immediately.
     pub seconds: u32,
-    /// The rate at the stage's end.
+    /// The arrival rate at the end of the stage.
     pub arrivals_per_second: f64,
 }
 
-/// A stage with its place in time.
+/// A stage of the arrival rate, with its start time, initial rate and slope.
 struct Ramp {
     start_seconds: f64,
     seconds: f64,
@@ -35,12 +37,13 @@ impl Churn {
         rates.fold(self.arrivals_per_second, f64::max)
     }
 
-    /// The mean number of arrivals up to this time.
+    /// Returns the expected number of pod arrivals from the start of the run until `until_seconds`.
     pub(crate) fn mean_arrivals(&self, until_seconds: f64) -> f64 {
         self.ramps(until_seconds).map(|ramp| ramp.arrivals()).sum()
     }
 
-    /// The inverse of [`Self::mean_arrivals`]. Returns None if the run ends first.
+    /// Returns the time at which the expected number of arrivals reaches `count`, which is the
+    /// inverse of [`Self::mean_arrivals`]. Returns `None` if the run ends first.
     pub(crate) fn seconds_until_arrival(&self, mut count: f64) -> Option<f64> {
         for ramp in self.ramps(self.seconds.into()) {
             if count < ramp.arrivals() {
@@ -56,7 +59,8 @@ impl Churn {
         None
     }
 
-    /// The mean number of single pods that run at this time, or ended at most `linger_seconds` before it.
+    /// Returns the expected number of individually arriving pods that are running at `at_seconds`,
+    /// or that ended at most `linger_seconds` earlier.
     pub(crate) fn mean_single_pods(&self, at_seconds: f64, linger_seconds: f64) -> f64 {
         let stay = self.stay_seconds_mean;
         if stay == 0.0 {
@@ -65,7 +69,7 @@ impl Churn {
         let since = at_seconds - linger_seconds;
         let mut pods = self.earlier_arrival_rate() * (stay - since.min(0.0));
         for ramp in self.ramps(since) {
-            // This step solves d(pods)/dt = rate - pods / stay.
+            // Advance over this ramp with the exact solution of d(pods)/dt = rate - pods / stay.
             let ended = -(-ramp.seconds / stay).exp_m1();
             pods += (ramp.start_rate * stay - pods) * ended
                 + ramp.slope * stay * (ramp.seconds - stay * ended);
@@ -73,7 +77,8 @@ impl Churn {
         (pods + self.mean_arrivals(at_seconds) - self.mean_arrivals(since)).max(0.0)
     }
 
-    /// The stages up to this time. The last rate continues after them.
+    /// Returns the stages of the arrival rate up to `until_seconds`. After the last stage, its
+    /// final rate continues.
     fn ramps(&self, until_seconds: f64) -> impl Iterator<Item = Ramp> {
         let mut start_seconds = 0.0;
         let mut start_rate = self.arrivals_per_second;

@@ -1,14 +1,17 @@
-//! Says why a churn scenario cannot run.
+//! Validates churn scenarios, and explains why an invalid one cannot run.
 
 use super::Churn;
 use crate::scenario::require;
 
-/// Each running pod takes memory; those that have ended take none.
+/// The most pods that a scenario may run at the same time. Each running pod uses memory in the load
+/// tester, while pods that have ended use none.
 const PODS_AT_ONCE_MAX: u64 = 50_000_000;
-/// The plan holds all standing pods before the first one starts.
+/// The most steady-state pods that a run may start with. The plan holds all of them in memory
+/// before the first one starts.
 const STANDING_PODS_MAX: f64 = 2e6;
+/// The most nodes that a scenario may simulate.
 const NODES_MAX: u32 = 1_000_000;
-/// Of rates and times; larger ones would overflow a `Duration`.
+/// The largest allowed rate or time in a scenario. Larger values would overflow a `Duration`.
 const NUMBER_MAX: f64 = 1e12;
 
 impl Churn {
@@ -64,7 +67,8 @@ impl Churn {
         )
     }
 
-    /// A high estimate: all that start within the longest stay.
+    /// Returns an upper estimate of the pods that run at the same time, by counting all pods that
+    /// start within the longest pod lifetime.
     fn pods_at_once(&self) -> u64 {
         let mut window = self.clone();
         window.seconds = self.longest_life_seconds().max(1.0).ceil() as u32;

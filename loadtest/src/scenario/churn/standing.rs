@@ -1,9 +1,11 @@
-//! The pods that would run at the start, if the churn had always gone on.
+//! Computes the standing pods: those that would already be running at the start of a run if the
+//! churn had always been going on.
 
 use super::{Churn, Jobs};
 
 impl Churn {
-    /// The rate at which single pods arrived before the run.
+    /// Returns the rate at which individual pods are assumed to have arrived before the run. It is
+    /// 0 unless `standing_pods` is set.
     pub(super) fn earlier_arrival_rate(&self) -> f64 {
         if self.standing_pods == Some(true) {
             self.arrivals_per_second
@@ -12,13 +14,16 @@ impl Churn {
         }
     }
 
-    /// Little's law gives their number: the rate times the mean life.
+    /// Returns the number of individually arriving pods that are already running at the start. By
+    /// Little's law, it is the arrival rate times the mean lifetime.
     pub(crate) fn standing_single_pods(&self) -> u32 {
         let life_seconds = self.stay_seconds_mean + self.termination_seconds;
         (self.earlier_arrival_rate() * life_seconds).round() as u32
     }
 
-    /// The seconds that each earlier burst has left. Jobs that begin after more than one period had no earlier bursts.
+    /// Returns the remaining lifetime, in seconds, of each earlier burst of `jobs` that is still
+    /// running at the start. Jobs whose first burst comes after more than one period have no
+    /// earlier bursts.
     pub(crate) fn standing_bursts(
         &self,
         jobs: &Jobs,

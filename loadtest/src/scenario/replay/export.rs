@@ -1,4 +1,5 @@
-//! Reads the output formats of `berthctl history` as a stream, and keeps the rows that a replay needs.
+//! Parses all output formats of `berthctl history` as a stream, and keeps only the rows that a
+//! replay needs.
 
 use std::io::{BufRead, BufReader, Cursor, Read};
 
@@ -8,18 +9,19 @@ use serde::{Deserialize, Deserializer};
 use super::limits::check_rows;
 use crate::text_file::ShortLines;
 
-/// The first columns of CSV and of the wide table.
+/// The first columns of the CSV format and of the wide table format.
 const COLUMNS: [&str; 7] = [
     "REVISION", "TIME", "CAUSE", "KIND", "KEY", "BEFORE", "AFTER",
 ];
 
-/// The format shows within so many bytes.
+/// The number of bytes to read from the start of the file in order to detect its format.
 const HEAD_BYTES: u64 = 64 << 10;
 
-/// The revision of the rows that say who had an address at the start of the period.
+/// The pseudo-revision of the rows that list the pods that already had an address when the exported
+/// period began.
 pub(super) const STANDING: u64 = 0;
 
-/// One change of the ledger.
+/// One change to the ledger, as read from an exported history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Row {
     pub(super) revision: u64,
@@ -66,7 +68,7 @@ struct Change {
     after: Option<String>,
 }
 
-/// Tells the format from the first line.
+/// Reads the rows of an exported history, detecting the format from its first line.
 pub(super) fn read(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut input = ShortLines {
         input,
@@ -100,7 +102,8 @@ pub(super) fn read(input: impl BufRead) -> Result<Vec<Row>, String> {
     }
 }
 
-/// `--follow` writes many documents.
+/// Reads a JSON export. It may contain several documents, because `--follow` writes them one after
+/// another.
 fn json(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
     for document in serde_json::Deserializer::from_reader(input).into_iter::<Document>() {
@@ -120,7 +123,8 @@ fn json(input: impl BufRead) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-/// Keeps only the rows of each event, and stops at their limit.
+/// Deserializes a list of events into only the rows that a replay needs. It fails as soon as there
+/// are too many rows.
 fn rows_of_events<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Row>, D::Error> {
     struct Events;
     impl<'de> Visitor<'de> for Events {
@@ -142,7 +146,8 @@ fn rows_of_events<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Row>, D::Er
     input.deserialize_seq(Events)
 }
 
-/// Parses one item of a list at a time, because the parser limits the size of a document.
+/// Reads a YAML export. It parses one list item at a time, because the YAML parser limits the size
+/// of a document.
 fn yaml(input: impl BufRead) -> Result<Vec<Row>, String> {
     let mut rows = Vec::new();
     let mut list = String::new();
@@ -231,7 +236,8 @@ fn csv(input: impl BufRead, delimiter: u8) -> Result<Vec<Row>, String> {
     Ok(rows)
 }
 
-/// The wide table has a line for each change. The default one has a line for each event, and its changes indented below.
+/// Reads an export in either table format. The wide table has one line per change. The default
+/// table has one line per event, with its changes indented below.
 fn table(input: impl BufRead) -> Result<Vec<Row>, String> {
     let (mut rows, mut event) = (Vec::new(), Row::default());
     let (mut change, mut change_indent) = (String::new(), 0);
@@ -299,7 +305,8 @@ impl Row {
         Ok(Self::at(revision, time)?.with([kind, key, before, after]))
     }
 
-    /// "address 10.0.3.7: free → bound shop/web-0 on worker-1"
+    /// Parses an indented change of this event, such as "address 10.0.3.7: free → bound shop/web-0
+    /// on worker-1". Returns `None` if a replay does not need it.
     fn with_change(&self, change: &str) -> Option<Self> {
         let (row, became) = change.split_once(": ")?;
         let (kind, key) = row.rsplit_once(' ')?;
@@ -344,7 +351,8 @@ impl Row {
 }
 
 impl Holding {
-    /// As the other formats have it.
+    /// Converts a pod's entry in the list of initial addresses into the row that the table and CSV
+    /// formats have for it.
     fn row(&self, since_ms: u64) -> Option<Row> {
         let [namespace, pod, node] = [&self.namespace, &self.pod, &self.node]
             .map(|name| name.as_deref().unwrap_or_default());

@@ -1,6 +1,7 @@
-//! Refuses an export that is too large for a replay, before it fills the memory.
+//! Rejects an exported history that is too large to replay, before it fills the memory.
 
-/// A pod takes two rows, and a row about 250 bytes.
+/// The most rows to read from an export. Each pod takes two rows, and each row about 250 bytes of
+/// memory.
 const ROWS_MAX: usize = 1_000_000;
 
 pub(super) fn check_rows(count: usize) -> Result<(), String> {

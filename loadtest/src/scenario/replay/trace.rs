@@ -1,4 +1,4 @@
-//! Finds the pods, nodes and settings in a history's rows.
+//! Extracts the pods, nodes and settings from the rows of an exported history.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
@@ -7,40 +7,49 @@ use ipnet::IpNet;
 
 use super::export::{Row, STANDING};
 
+/// The pods, nodes and settings that an exported history shows.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Trace {
     pub(crate) stays: Vec<Stay>,
-    /// For each node, an index into `subnets`. A node whose pods used two subnets counts as two.
+    /// For each node, the index of its subnet in `subnets`. A node whose pods used two subnets
+    /// counts as two nodes.
     pub(crate) node_subnets: Vec<usize>,
-    /// Those that pods used, in the order of their addresses. None stands for all that the history does not show.
+    /// The subnets that pods used, ordered by address. A single `None` entry represents all subnets
+    /// whose creation the history does not show.
     pub(super) subnets: Vec<Option<IpNet>>,
-    /// The longest of the subnets' last values.
+    /// The cooling period before an address is reused. It is the longest among the subnets' most
+    /// recent values.
     pub(super) cooling_ms: u64,
-    /// The mean of the nodes' last values.
+    /// The number of warm (pre-allocated) addresses per node. It is the mean of the nodes' most
+    /// recent settings.
     pub(super) warm_target: u32,
     pub(super) length_ms: u64,
-    /// It begins with the cluster, or names the pods that ran at its start.
+    /// True if the export includes every pod, because it starts at the cluster's creation or lists
+    /// the pods that were already running.
     pub(super) has_all_pods: bool,
 }
 
-/// The time for which a pod had an address.
+/// The period during which one recorded pod had an address.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Stay {
     pub(crate) node: usize,
-    /// None = since before the export.
+    /// The time at which the pod got its address, or `None` if it already had it when the export
+    /// began.
     pub(crate) from_ms: Option<u64>,
-    /// None = beyond its end.
+    /// The time at which the pod released its address, or `None` if it still had it when the export
+    /// ended.
     pub(crate) until_ms: Option<u64>,
-    /// The same for all pods that had one static address.
+    /// For a static address, a number that is the same for all pods that used this address.
     pub(crate) claim: Option<usize>,
 }
 
-/// A subnet and a node's name.
+/// A subnet and a node name, which together identify one simulated node.
 type Place<'a> = (Option<IpNet>, &'a str);
 
 impl Trace {
     pub(super) fn new(mut rows: Vec<Row>) -> Result<Self, String> {
-        // An export may be sorted otherwise, or joined from parts that overlap.
+        // Sort the rows and remove duplicates. An export may be in a different order, or be
+        // concatenated from overlapping parts.
         rows.sort_by(|a, b| {
             (a.revision, &a.kind, &a.key, a.time_ms).cmp(&(b.revision, &b.kind, &b.key, b.time_ms))
         });
@@ -67,7 +76,8 @@ impl Trace {
         Ok(trace)
     }
 
-    /// The nodes keep their subnets if the replay has as many as the history.
+    /// Returns each node's recorded subnet index, if the replay has the same number of subnets as
+    /// the history.
     pub(crate) fn zones(&self, subnets: usize) -> Option<Vec<usize>> {
         (subnets == self.subnets.len()).then(|| self.node_subnets.clone())
     }
@@ -82,7 +92,7 @@ impl Trace {
         for (subnet, row) in changes {
             let is_event = row.revision != STANDING;
             if is_event && let Some(before_ms) = last_ms.replace(row.time_ms) {
-                // The clock may have been set back.
+                // Add only forward steps in time, because the clock may have been set back.
                 self.length_ms += row.time_ms.saturating_sub(before_ms);
             }
             let [old, new] = [&row.before, &row.after]
@@ -107,7 +117,8 @@ impl Trace {
                 self.stays[at].claim = self.stays[at].claim.or(claim);
             }
             if let Some(node) = new {
-                // A filter may have dropped the release.
+                // If an earlier pod still appears to have this address, end it now. A filter may
+                // have dropped its release from the export.
                 if let Some(at) = running.insert((&row.key, node), self.stays.len()) {
                     self.stays[at].until_ms = Some(self.length_ms);
                 }
@@ -118,7 +129,8 @@ impl Trace {
     }
 }
 
-/// Each part of a joined export has standing pods. They are news only for an address that no earlier part names.
+/// Removes redundant rows about pods that were already running. Each part of a concatenated export
+/// lists such pods, but a row is needed only if no earlier part mentions its address.
 fn drop_later_standing(rows: &mut Vec<Row>) {
     let standing = rows.iter().filter(|row| row.revision == STANDING);
     let mut first_ms: HashMap<_, _> = standing.map(|row| (row.key.clone(), row.time_ms)).collect();
@@ -130,7 +142,7 @@ fn drop_later_standing(rows: &mut Vec<Row>) {
     rows.retain(|row| row.revision != STANDING || row.time_ms == first_ms[&row.key]);
 }
 
-/// The pod and the node of "bound shop/web-0 on worker-1".
+/// Extracts the pod and the node from an address state such as "bound shop/web-0 on worker-1".
 fn holder(state: &str) -> Option<(&str, &str)> {
     state.strip_prefix("bound ")?.split_once(" on ")
 }
@@ -139,7 +151,8 @@ fn holders(row: &Row) -> impl Iterator<Item = (&str, &str)> {
     holder(&row.before).into_iter().chain(holder(&row.after))
 }
 
-/// The rows of addresses, with their subnets. A dual-stack pod counts once, by its IPv4 address.
+/// Returns the rows about addresses, each with its subnet if that is known. A dual-stack pod is
+/// counted only once, by its IPv4 address.
 fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
     let vswitches = rows.iter().rev().filter(|row| row.kind == "vswitch");
     let words = vswitches
@@ -182,7 +195,8 @@ fn address_changes(rows: &[Row]) -> Result<Vec<(Option<IpNet>, &Row)>, String> {
     Ok(changes)
 }
 
-/// Ordered so that the first nodes, however many, are spread over the subnets like all of them.
+/// Returns the recorded nodes, with their subnets. They are interleaved so that any prefix of the
+/// list is spread over the subnets in the same proportions as the whole.
 fn places<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<Place<'a>> {
     let mut by_subnet: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
     for (subnet, row) in changes {
@@ -204,7 +218,8 @@ fn places<'a>(changes: &[(Option<IpNet>, &'a Row)]) -> Vec<Place<'a>> {
     ranked.into_iter().map(|(_, place)| place).collect()
 }
 
-/// Releases show it even if the subnet's creation is no longer in the history.
+/// Returns the cooling period, taken from the events that release addresses. Those show it even if
+/// the subnet's creation is no longer in the history.
 fn cooling_ms(changes: &[(Option<IpNet>, &Row)]) -> u64 {
     let periods = changes
         .iter()
