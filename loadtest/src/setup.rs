@@ -1,4 +1,5 @@
-//! Before a load: vSwitches, nodes, and the facts that a Kubernetes side would report.
+//! Prepares a cluster for a load test. It creates the vSwitches and nodes, and reports the
+//! Kubernetes state that an operator would.
 
 mod plan;
 pub(crate) mod ranges;
@@ -24,44 +25,53 @@ use crate::random::mix;
 use plan::Plan;
 use ranges::Ranges;
 
-/// How the names of everything begin that the scenarios make.
+/// The name prefix of the vSwitches, zones and nodes of a scenario, if the run leaves them in
+/// place.
 pub(crate) const PREFIX: &str = "load";
-/// The simulated Kubernetes cluster of a kept run without a source of facts. A cluster that had one once waits for it to come back.
+/// The name of the simulated Kubernetes cluster for runs that leave their objects in place and
+/// report no Kubernetes state. It needs a separate name, because once a cluster has had an
+/// operator, the servers wait for that operator to return.
 const CLUSTER_WITHOUT_FACTS: &str = "load-without-facts";
-/// The CNI network's name.
+/// The name of the CNI network in the simulated ADDs.
 pub(crate) const NETWORK: &str = "pod-network";
-/// All pods live here.
+/// The namespace of all simulated pods.
 pub(crate) const NAMESPACE: &str = "load-pods";
-/// All nodes booted once.
+/// The boot id of all simulated nodes. It is constant because they never reboot.
 pub(crate) const BOOT_ID: &str = "5b1c9d0e-7f42-4a86-9d13-2c60f7e8ab94";
-/// For the plan of a closed loop: ADDs of fast servers, and the DELs of the clean-up.
+/// The assumed rate of calls in a closed loop, for the estimate in the plan that the user confirms.
+/// It covers the ADDs of fast servers and the DELs of the clean-up.
 pub(crate) const FASTEST_PER_SECOND: u64 = 100_000;
-/// Servers that can apply this cluster version keep a load test apart.
+/// The lowest cluster version whose servers isolate a load test from real nodes and pods.
 const ISOLATING_VERSION: u32 = 7;
-/// Of one replica; one that does not answer must not hold the others up.
+/// The timeout for asking one server whether it is the leader. It is short so that an unresponsive
+/// server does not delay asking the others.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+/// The pause between two attempts to find the leader.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Nodes are registered so many at a time: thousands of them should not take as many disk syncs.
+/// The number of nodes that are registered concurrently. This lets the servers batch them, so
+/// thousands of nodes do not need thousands of disk syncs.
 const REGISTERED_TOGETHER: usize = 64;
 
-/// What a load needs to begin.
+/// A cluster that has been prepared for a load test, with its subnets, nodes and client.
 pub(crate) struct Prepared {
-    /// Tells this run's ids from all others'.
+    /// A random number that makes this run's container ids and uids differ from those of other
+    /// runs.
     pub(crate) run: u64,
-    /// Follows the leader.
+    /// A client that automatically follows the leader.
     pub(crate) client: Client,
-    /// Where the leader was when the load began.
+    /// The endpoint of the server that was the leader when the load began.
     pub(crate) leader: String,
-    /// That leader's term.
+    /// The raft term when the load began.
     pub(crate) term: u64,
     pub(crate) cluster_id: String,
     pub(crate) version: String,
     pub(crate) members: usize,
     pub(crate) nodes: Vec<Node>,
     pub(crate) subnets: Vec<Subnet>,
-    /// The simulated Kubernetes cluster, for every key and claim.
+    /// The name of the simulated Kubernetes cluster, which is part of every attachment key and
+    /// claim name.
     pub(crate) cluster: String,
-    /// For more clients.
+    /// The connection options, for creating further clients.
     pub(crate) options: Options,
     prefix: String,
     warm_target: u32,
@@ -71,45 +81,50 @@ pub(crate) struct Prepared {
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) name: String,
-    /// Its zone's vSwitch, by place.
+    /// The index of the vSwitch in the node's zone.
     pub(crate) vswitch: usize,
 }
 
-/// As it was made: name and range may differ from the wanted ones, but not the size.
+/// A subnet as it was actually created. Its name and range may differ from the requested ones, but
+/// its size is the same.
 #[derive(Clone, Debug)]
 pub(crate) struct Subnet {
     pub(crate) name: String,
-    /// With a comma if it has both families.
+    /// The subnet's CIDR, or both CIDRs separated by a comma if it is dual-stack.
     pub(crate) cidr: String,
 }
 
-/// What stays after a run.
+/// Whether a run's subnets and nodes are left on the cluster afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Nothing,
-    /// Everything, if nobody else uses the cluster and no earlier run is in the way.
+    /// Keep them if only load tests use the cluster and no earlier run's objects conflict.
+    /// Otherwise use temporary ones.
     OnOwnCluster,
-    /// Everything. Where that cannot be, the run is refused.
+    /// Always keep them, and refuse to run if that is not possible.
     Always,
 }
 
+/// The subnets, nodes and Kubernetes state that a load test needs on the cluster.
 pub(crate) struct Wanted<'a> {
-    /// How the names of vSwitches, zones and nodes begin if they are kept.
+    /// The name prefix for the vSwitches, zones and nodes, if they are kept after the run.
     pub(crate) prefix: &'a str,
     pub(crate) cidrs: &'a [String],
     pub(crate) nodes: u32,
     pub(crate) warm_target: u32,
-    /// 0 = the server's default.
+    /// The cooling period before a released address is reused. 0 selects the servers' default.
     pub(crate) cooling_ms: u64,
     pub(crate) seed: u64,
-    /// Pods that are known before the first ADD. None = no source of facts at all.
+    /// The pods to report to the servers before the first ADD. If `None`, the run reports no
+    /// Kubernetes state at all.
     pub(crate) facts: Option<Vec<Report>>,
-    /// An estimate of all ADDs and DELs, for the plan.
+    /// The estimated total number of ADDs and DELs, for the plan that the user confirms.
     pub(crate) calls: u64,
     pub(crate) keep: Keep,
 }
 
-/// Makes the subnets and nodes. [`Cluster::run`] or [`Cluster::finish`] removes them.
+/// Creates the subnets and nodes for a load test. Unless they are to be kept, [`Cluster::run`] or
+/// [`Cluster::finish`] removes them.
 pub(crate) async fn prepare(cluster: &Cluster, wanted: Wanted<'_>) -> Result<Prepared, Error> {
     let zones = (0..wanted.cidrs.len())
         .cycle()
@@ -118,7 +133,7 @@ pub(crate) async fn prepare(cluster: &Cluster, wanted: Wanted<'_>) -> Result<Pre
     prepare_in_zones(cluster, wanted, zones).await
 }
 
-/// As [`prepare`]; `zones` has the index of each node's subnet.
+/// Like [`prepare`], but `zones` gives the index of each node's subnet.
 pub(crate) async fn prepare_in_zones(
     cluster: &Cluster,
     wanted: Wanted<'_>,
@@ -155,7 +170,8 @@ pub(crate) async fn prepare_in_zones(
     Ok(prepared)
 }
 
-/// All that comes before the first change: the plan, the user's consent, and the arrangements for the clean-up.
+/// Does everything that must precede the first change to the cluster. It makes the plan, gets the
+/// user's consent if others use the cluster, and registers the run for clean-up.
 async fn begin(
     cluster: &Cluster,
     client: &Client,
@@ -192,7 +208,9 @@ async fn begin(
     Ok(plan)
 }
 
-/// Whoever says that it leads: by a given endpoint if there is one, else by the one that the others name.
+/// Finds the server that reports itself as the leader, and returns its endpoint and status. It
+/// tries the `given` endpoints first, and then the endpoint that those servers name as the
+/// leader's.
 pub(crate) async fn leader(
     client: &Client,
     given: &[String],
@@ -285,12 +303,13 @@ fn node_fact(node: &Node, gone: bool) -> Report {
     })
 }
 
-/// Wall clock, ms since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     now_ns() / 1_000_000
 }
 
-/// Two runs must not use the same ids: what one has bound the other would be refused.
+/// Returns the wall-clock time in nanoseconds. It makes each run's ids unique, because the servers
+/// would refuse an ADD with ids that an earlier run has already used.
 fn now_ns() -> u64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH);
     since_1970.map_or(0, |since| since.as_nanos() as u64)
@@ -317,7 +336,7 @@ impl Prepared {
         }
     }
 
-    /// Its pods end with it.
+    /// Removes the node, which also releases its pods' addresses.
     pub(crate) async fn remove_node(&self, node: &Node) -> Result<(), Error> {
         removal::remove_node(&self.client, &node.name).await?;
         self.report(|| node_fact(node, true));
@@ -353,14 +372,15 @@ impl Prepared {
         Ok(())
     }
 
-    /// A fact has changed; nobody hears it without a source.
+    /// Reports a change of the simulated Kubernetes state to the servers. It does nothing if this
+    /// run reports no such state.
     pub(crate) fn report(&self, fact: impl FnOnce() -> Report) {
         if let Some(facts) = &self.facts {
             facts.report(fact());
         }
     }
 
-    /// How the container ids of this run begin.
+    /// Returns the prefix that all container ids of this run share.
     pub(crate) fn ids(&self) -> String {
         let mut id = crate::target::container_id(self.run, 0);
         id.truncate(id.len() - 16);

@@ -1,5 +1,6 @@
-//! Nodes die at once, and their static pods start on others: does each keep its address, has none of them two holders, and how long does
-//! it take from the word that a node is gone to its pods' addresses elsewhere?
+//! Simulates many nodes failing at once, so that their pods with static addresses restart on other
+//! nodes. It checks that each pod keeps its address and that no address has two holders. It also
+//! measures the time from declaring a node dead until its pods have their addresses elsewhere.
 
 mod cast;
 mod held;
@@ -14,13 +15,13 @@ use crate::{Cluster, Error, report};
 use cast::Cast;
 pub use held::{Known, differing};
 
-/// Who says that a node is gone, so that its static addresses may move.
+/// How a failed node is declared dead, which allows its static addresses to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Word {
-    /// An administrator: `berthctl node remove --confirmed-dead`.
+    /// An administrator removes the node, as with `berthctl node remove --confirmed-dead`.
     Removed,
-    /// Kubernetes: the node has the taint node.kubernetes.io/out-of-service.
+    /// Kubernetes reports the node with the taint node.kubernetes.io/out-of-service.
     OutOfService,
 }
 
@@ -28,37 +29,41 @@ pub enum Word {
 pub struct Storm {
     pub cluster: Cluster,
     pub nodes: u32,
-    /// Static pods in all, spread evenly.
+    /// The total number of pods with static addresses, which are spread evenly over the nodes.
     pub pods: u32,
-    /// Nodes that die; fewer than there are.
+    /// The number of nodes that fail. It must be less than `nodes`.
     pub dying: u32,
-    /// How the servers learn of it.
+    /// How the failed nodes are declared dead to the servers.
     pub word: Word,
-    /// The nodes only seem dead, and their pods run on: the check must find every address doubled. A test's own.
+    /// If true, the nodes are declared dead although their pods keep running, so the check must
+    /// report every moved address as a duplicate. Only a test sets this.
     pub is_word_wrong: bool,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Stormed {
-    /// Who gave the word.
+    /// How the failed nodes were declared dead.
     pub word: Word,
-    /// Nodes in all, and how many of them died.
+    /// The total number of nodes, and the number that failed.
     pub nodes: [u32; 2],
-    /// Static pods in all, and how many of them had to go to other nodes.
+    /// The total number of static pods, and the number that had to move to other nodes.
     pub pods: [u64; 2],
-    /// From the word being sent to the pod's address, for pods that waited for it.
+    /// The time from declaring a node dead until a waiting pod had its address on the new node.
     pub proof_to_bind: Latency,
-    /// ADDs that did not succeed within their deadline, by reason. Must be none.
+    /// The number of ADDs that did not succeed within their deadline, for each reason. Must be
+    /// empty.
     pub failed: BTreeMap<String, u64>,
-    /// The clients' own records over time, and the ledger at the end.
+    /// The checks of the clients' own records during the run, and their comparison with the ledger
+    /// at the end.
     pub correctness: Correctness,
-    /// Moments at which the history was asked who held an address.
+    /// The number of queries that asked the history which sandbox held an address at a given time.
     pub history_asked: usize,
-    /// What the history says otherwise than the clients; the first few. Must be none.
+    /// Descriptions of the history's answers that contradict the clients' records. Must be empty.
     pub history_faults: Vec<String>,
 }
 
-/// Starts the pods, kills the nodes, gives the word, and compares everything.
+/// Starts the pods, reschedules those on the failing nodes, and declares these nodes dead. It then
+/// compares the clients' records with the ledger and its history.
 pub fn measure(plan: &Storm) -> Result<Stormed, Error> {
     plan.cluster.run(measured(plan))
 }
@@ -91,7 +96,8 @@ async fn measured(plan: &Storm) -> Result<Stormed, Error> {
 // === impl Stormed ===
 
 impl Stormed {
-    /// Whether every pod has its address, each address one holder, and ledger, history and clients say the same.
+    /// Returns true if every pod kept its address, no address had two holders, and the ledger, the
+    /// history and the clients all agree.
     pub fn holds(&self) -> bool {
         let counts = &self.correctness.counts;
         let all_came = counts.statics_recreated == self.pods[1];

@@ -1,4 +1,5 @@
-//! What is loaded: one request of either system, numbered, so that every one is another.
+//! Defines the targets of a load: one kind of request to Berth or etcd. Requests are numbered so
+//! that each one is distinct.
 
 mod berth;
 mod etcd;
@@ -8,8 +9,9 @@ pub(crate) use etcd::EtcdCreate;
 
 use std::future::Future;
 
-/// One kind of request.
+/// One kind of request that a load sends repeatedly.
 pub(crate) trait Target: Clone + 'static {
-    /// Does the `number`th. Err = why not, in few different words.
+    /// Sends the request with this number. An error is a short description of the cause, taken from
+    /// a small set so that errors can be grouped.
     fn perform(&self, number: u64) -> impl Future<Output = Result<(), String>>;
 }

@@ -1,17 +1,19 @@
-//! Opens text files as editors and shells save them.
+//! Opens text files in the encodings in which editors and shells save them.
 
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-/// No line of an export or a report, and no value of its JSON, comes near this.
+/// The longest allowed stretch of input without a newline or a closing brace. No valid export or
+/// report comes close to it.
 const RUN_BYTES_MAX: usize = 1 << 20;
 
-/// Fails at a line or a JSON value without an end.
+/// A reader that fails if a line or JSON value exceeds `RUN_BYTES_MAX`, so that endless input
+/// cannot fill the memory.
 pub(crate) struct ShortLines<R> {
     pub(crate) input: R,
-    /// The bytes since the last line or JSON object ended.
+    /// The number of bytes read since the last newline or closing brace.
     pub(crate) run_bytes: usize,
 }
 
@@ -29,7 +31,8 @@ impl<R: Read> Read for ShortLines<R> {
     }
 }
 
-/// Reads the file as UTF-8 without a byte order mark. PowerShell's `>` writes UTF-16.
+/// Opens the file for reading as UTF-8, without any byte order mark. It also decodes UTF-16, which
+/// PowerShell's `>` writes.
 pub(crate) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     let mut file = BufReader::new(File::open(path)?);
     let unit: fn([u8; 2]) -> u16 = match file.fill_buf()? {
@@ -49,7 +52,8 @@ pub(crate) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     })))
 }
 
-/// Decodes a file in pieces, so that its reader's limits apply before the memory is full.
+/// A reader that converts UTF-16 to UTF-8 in chunks, so that the caller's size limits apply before
+/// the memory fills up.
 struct Utf16 {
     file: BufReader<File>,
     unit: fn([u8; 2]) -> u16,
@@ -61,7 +65,7 @@ impl Read for Utf16 {
         if self.decoded.is_empty() {
             let mut bytes = Vec::new();
             self.file.by_ref().take(8_192).read_to_end(&mut bytes)?;
-            // A surrogate pair must stay in one piece.
+            // If the chunk ends with the first half of a surrogate pair, read the second half too.
             if let Some(0xd800..0xdc00) = bytes.last_chunk().copied().map(self.unit) {
                 self.file.by_ref().take(2).read_to_end(&mut bytes)?;
             }

@@ -1,4 +1,5 @@
-//! Decides which names and ranges a run takes on a cluster, and says so in words. Pure.
+//! Chooses the names and address ranges that a run uses on a cluster, and describes that plan to
+//! the user. This module does no I/O.
 
 use berth_proto::v1::GetLoadTestStatusResponse;
 
@@ -8,16 +9,17 @@ use crate::Error;
 use crate::cluster::inventory::{Inventory, counted};
 use crate::cluster::names;
 
-/// The servers' default.
+/// The servers' default cooling period before a released address is reused.
 const COOLING_MS: u64 = 30_000;
-/// What an ADD or a DEL adds to the history, with the end of its cooling; measured, and rounded up.
+/// The number of bytes that one ADD or DEL adds to the ledger's history, including the event that
+/// ends its cooling period. The value was measured and rounded up.
 const BYTES_PER_CALL: u64 = 250;
 
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) prefix: String,
     pub(super) subnets: Vec<Ranges>,
-    /// How earlier runs affect this one.
+    /// A message that explains how the objects of earlier runs affect this one.
     pub(super) note: Option<String>,
 }
 
@@ -28,7 +30,8 @@ impl Plan {
         has_tls: bool,
     ) -> Result<Self, Error> {
         let mut subnets = ranges::parse(wanted.cidrs)?;
-        // Only under reserved names may an administrator report facts.
+        // With TLS, reporting Kubernetes state requires the names reserved for load tests, because
+        // an administrator's certificate may report only under those.
         let needs_reserved = has_tls && wanted.facts.is_some();
         let may_keep = wanted.keep != Keep::Nothing && !found.is_shared() && !needs_reserved;
         if may_keep && let Some(plan) = Self::kept(wanted, found, &subnets) {
@@ -64,7 +67,8 @@ impl Plan {
         })
     }
 
-    /// With the command's own names and ranges, unless an earlier run is in the way.
+    /// Returns a plan that uses the command's own names and ranges, whose objects stay after the
+    /// run. Returns `None` if an earlier run's objects conflict with them.
     fn kept(wanted: &Wanted<'_>, found: &Inventory, subnets: &[Ranges]) -> Option<Self> {
         let prefix = wanted.prefix;
         let plan = |note| Self {
@@ -84,7 +88,8 @@ impl Plan {
         };
         let has = earlier.iter().map(|row| (ranges::of(row), row.cooling_ms));
         let is_same = has.eq(subnets.iter().map(|subnet| (subnet.clone(), cooling_ms)));
-        // Plain ADDs may follow a `fill`. Pods with facts would meet the earlier run's claims.
+        // Reuse an earlier run's subnets only for plain ADDs, for example after `fill`. Pods that
+        // are reported to the servers could run into the earlier run's claims.
         let may_reuse = is_same && prefix == super::PREFIX && wanted.facts.is_none();
         let summary = found.summary(Some(prefix));
         let note = format!(
@@ -93,7 +98,8 @@ impl Plan {
         may_reuse.then(|| plan(Some(note)))
     }
 
-    /// For the user of a shared cluster.
+    /// Describes the plan and its effects, for a user who must confirm it on a cluster that others
+    /// use.
     pub(super) fn text(&self, wanted: &Wanted<'_>, found: &Inventory, leader: &str) -> String {
         let calls = wanted.calls.saturating_add(2 * u64::from(wanted.nodes));
         let history = history(&found.status.clone().unwrap_or_default(), calls);

@@ -1,4 +1,4 @@
-//! Chooses free ranges of the sizes that a scenario names. Pure.
+//! Finds free address ranges of the sizes that a scenario asks for. This module does no I/O.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -7,7 +7,8 @@ use ipnet::IpNet;
 
 use crate::Error;
 
-/// Reserved by RFC 1112 and RFC 3849, so neither a VPC nor a network that somebody adds during the run is likely to need them.
+/// The ranges from which substitute subnets are taken. RFC 1112 and RFC 3849 reserve them, so
+/// neither a VPC nor a network that is added during the run is likely to need them.
 const SPARE: [IpNet; 2] = [
     IpNet::new_assert(IpAddr::V4(Ipv4Addr::new(240, 0, 0, 0)), 5),
     IpNet::new_assert(
@@ -16,10 +17,11 @@ const SPARE: [IpNet; 2] = [
     ),
 ];
 
-/// One subnet's ranges, IPv4 first.
+/// The CIDRs of one subnet, with IPv4 first if it is dual-stack.
 pub(crate) type Ranges = Vec<IpNet>;
 
-/// Each entry is a CIDR, or one of each family with a comma between them.
+/// Parses a scenario's `cidrs`. Each entry is one CIDR, or an IPv4 and an IPv6 CIDR separated by a
+/// comma.
 pub(crate) fn parse(cidrs: &[String]) -> Result<Vec<Ranges>, Error> {
     let refused = |reason: String| Error::Refused(format!("cidrs: {reason}"));
     let mut all: Vec<Ranges> = Vec::new();
@@ -72,7 +74,7 @@ pub(super) fn are_free(ranges: &[IpNet], taken: &[IpNet]) -> bool {
     !ranges.iter().any(overlaps)
 }
 
-/// Spare ranges of the same sizes, which are added to `taken`.
+/// Returns free ranges from `SPARE` with the same sizes as `like`, and adds them to `taken`.
 pub(super) fn spare(like: &[IpNet], taken: &mut Vec<IpNet>) -> Result<Ranges, Error> {
     let one = |like: &IpNet| {
         let within = SPARE[usize::from(like.addr().is_ipv6())];

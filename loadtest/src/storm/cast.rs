@@ -1,4 +1,5 @@
-//! The pods and nodes of a storm: every node has a connection of its own, every sandbox is written down.
+//! Simulates the pods and nodes of the mass node failure test. Each node has its own connection,
+//! and every sandbox is recorded.
 
 use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -19,26 +20,30 @@ use crate::recorder::Recorder;
 use crate::report::Latency;
 use crate::setup::{self, Keep, Prepared, Wanted, failed};
 
-/// How the names of everything begin.
+/// The name prefix of this test's vSwitch, nodes and pods.
 const PREFIX: &str = "storm";
 const STATEFUL_SET: &str = "StatefulSet/storm";
-/// Room for four thousand pods.
+/// The test's subnet, which has room for four thousand pods.
 const CIDR: &str = "10.200.0.0/20";
-/// What a runtime gives an ADD; one that waits for a proof is answered within it.
+/// The deadline of each ADD, as a container runtime would set it. It is long enough for an ADD that
+/// waits until its old node is declared dead.
 const DEADLINE: Duration = Duration::from_secs(60);
-/// So many sandboxes begin together before the storm.
+/// The number of concurrent ADDs while the initial pods are started.
 const STARTED_TOGETHER: usize = 128;
-/// Until the word is given all ADDs of the storm have come and wait for it.
+/// How long to wait before declaring the nodes dead, so that all ADDs of the rescheduled pods have
+/// arrived and are waiting.
 const CALM: Duration = Duration::from_secs(1);
-/// A server has four readers of the history, at a low priority. More questions would only use up their deadline in its queue.
+/// The number of concurrent history queries. A server has four low-priority history readers, so
+/// further queries would only use up their deadline in its queue.
 const ASKED_TOGETHER: usize = 4;
 
+/// The simulated nodes and pods of the mass node failure test, and the record of their ADDs.
 pub(super) struct Cast {
     prepared: Prepared,
-    /// By node.
+    /// Each node's own client, keyed by node name.
     clients: BTreeMap<String, Client>,
     book: RefCell<Book>,
-    /// Which addresses each sandbox has, and when its ADD was answered.
+    /// Maps each sandbox to its addresses and the wall-clock time at which its ADD was answered.
     given: RefCell<HashMap<String, (Vec<String>, u64)>>,
     recorder: RefCell<Recorder>,
 }
@@ -77,7 +82,7 @@ impl Cast {
         })
     }
 
-    /// So many, spread evenly.
+    /// Builds `count` pods with static addresses, spread evenly over the nodes.
     pub(super) fn pods(&self, count: u32) -> Vec<Pod> {
         let nodes = &self.prepared.nodes;
         let of = |index: u64| {
@@ -87,7 +92,7 @@ impl Cast {
         (0..u64::from(count)).map(of).collect()
     }
 
-    /// All of them come, and have their addresses when this ends.
+    /// Sends an ADD for each pod, and returns once all of them have been answered.
     pub(super) async fn start(&self, pods: &[Pod]) {
         let come = pods.iter().map(|pod| self.come(pod));
         stream::iter(come)
@@ -96,7 +101,7 @@ impl Cast {
             .await;
     }
 
-    /// The next sandboxes of the pods on the first nodes, so many, each on one of the others.
+    /// Builds a replacement sandbox on a surviving node for each pod on the first `dying` nodes.
     pub(super) fn reschedule(&self, pods: &[Pod], dying: u32) -> Vec<Pod> {
         let (dead, alive) = self.prepared.nodes.split_at(dying as usize);
         let lost = pods.iter().enumerate();
@@ -109,7 +114,9 @@ impl Cast {
         lost.enumerate().map(next).collect()
     }
 
-    /// The new sandboxes ask for their addresses, which the old ones have; then the word is given for all nodes at once.
+    /// Sends the ADDs of the `moved` sandboxes, whose addresses the old sandboxes still hold. It
+    /// then declares all failed nodes dead at once, and records how long each ADD took from that
+    /// moment.
     pub(super) async fn storm(
         &self,
         pods: &[Pod],
@@ -140,7 +147,8 @@ impl Cast {
         Ok(())
     }
 
-    /// This node is gone; when that was said. From then on its sandboxes are silent.
+    /// Declares the node dead to the servers, and returns the time at which it did so. From then
+    /// on, the tester treats the node's sandboxes as released.
     async fn say<'a>(
         &self,
         node: &'a str,
@@ -178,7 +186,7 @@ impl Cast {
         Ok((node, at))
     }
 
-    /// One ADD; when it was answered with an address.
+    /// Sends the pod's ADD. Returns the time of the answer, or `None` if the ADD failed.
     async fn come(&self, pod: &Pod) -> Option<Instant> {
         self.prepared.report(|| pod.fact(false));
         let request = pod.allocate(&self.prepared.cluster);
@@ -202,7 +210,8 @@ impl Cast {
         }
     }
 
-    /// What is certain of these sandboxes: each had its address when its ADD was answered.
+    /// Returns what is certain about these sandboxes: each of them held its addresses at the time
+    /// when its ADD was answered.
     pub(super) fn known(&self, pods: &[Pod]) -> Vec<Known> {
         let given = self.given.borrow();
         let of = |pod: &Pod| {
@@ -218,7 +227,8 @@ impl Cast {
         pods.iter().flat_map(of).collect()
     }
 
-    /// What the history says otherwise.
+    /// Asks the history who held each address at the `known` time, and describes the answers that
+    /// differ from the clients' records.
     pub(super) async fn differing(&self, known: &[Known]) -> Result<Vec<String>, Error> {
         let ask = |known: &Known| {
             let request = WhoHasRequest {
@@ -244,7 +254,7 @@ impl Cast {
         &self.prepared.client
     }
 
-    /// How the container ids of this run begin.
+    /// Returns the prefix that all container ids of this run share.
     pub(super) fn ids(&self) -> String {
         self.prepared.ids()
     }
@@ -253,14 +263,16 @@ impl Cast {
         self.book.borrow()
     }
 
-    /// From the word to the address, and the ADDs that failed.
+    /// Returns the latency from declaring a node dead until its pods had their addresses, and the
+    /// counts of failed ADDs.
     pub(super) fn recorded(&self) -> (Latency, BTreeMap<String, u64>) {
         let recorder = self.recorder.borrow();
         (recorder.latency(), recorder.failures())
     }
 }
 
-/// The `number`th sandbox of this run, of the static pod of this index.
+/// Builds a sandbox for the static pod with this `index`. `number` identifies the sandbox within
+/// the run.
 fn pod(run: u64, number: u64, index: u64, node: &str) -> Pod {
     let name = format!("{PREFIX}-{index}");
     let mut pod = Pod::new(run, number, name, STATEFUL_SET, node);

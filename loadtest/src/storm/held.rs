@@ -1,16 +1,19 @@
-//! What clients know of who held an address when, against what the history says.
+//! Compares the clients' records of which sandbox held an address at what time with the answers
+//! from the ledger's history.
 
-/// At this moment this sandbox had this address: its ADD was answered, and its end was not.
+/// A time at which a sandbox definitely held an address, because its ADD had been answered and it
+/// had not been released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Known {
     pub address: String,
-    /// Wall clock, ms since 1970.
+    /// The wall-clock time, in milliseconds since the Unix epoch.
     pub at_wall_ms: u64,
-    /// The sandbox.
+    /// The container id of the sandbox that held the address.
     pub holder: String,
 }
 
-/// What the history says otherwise, in words. `told`: the sandbox that it names for each; none = nobody had it.
+/// Describes each case in which the history contradicts `known`. `told` has the sandbox that the
+/// history names for each entry, or `None` if it shows the address as not held.
 pub fn differing(known: &[Known], told: &[Option<String>]) -> Vec<String> {
     let pairs = known.iter().zip(told);
     let differ = pairs.filter(|(known, told)| told.as_ref() != Some(&known.holder));

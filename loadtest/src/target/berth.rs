@@ -1,4 +1,4 @@
-//! One ADD, on one connection straight to the leader, as an agent does.
+//! A load target that sends ADDs over a single connection directly to the leader, as an agent does.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -15,9 +15,10 @@ use crate::book::Book;
 use crate::random::mix;
 use crate::setup::{self, Prepared};
 
-/// No ADD of a load that can be carried takes so long.
+/// The deadline of each ADD. No ADD takes this long under a load that the servers can sustain.
 const DEADLINE_MS: u64 = 10_000;
-/// An operator sees a pod before its runtime does.
+/// How many pods are reported ahead of their ADDs, because an operator sees a pod before the
+/// container runtime does.
 const KNOWN_AHEAD: u64 = 1_024;
 
 #[derive(Clone)]
@@ -27,7 +28,7 @@ pub(crate) struct BerthAdd {
     answers: Arc<Mutex<Vec<Answer>>>,
 }
 
-/// The number of an ADD that succeeded, and its addresses.
+/// The number of a successful ADD, and the addresses that it got.
 type Answer = (u64, Vec<String>);
 
 // === impl BerthAdd ===
@@ -49,7 +50,9 @@ impl BerthAdd {
         })
     }
 
-    /// Checks the answers so far. Nothing is released, so this can wait until the load is over and takes no time from it.
+    /// Checks the answers so far for duplicate addresses, and returns them as a [`Book`]. No
+    /// address is ever released, so the check can wait until the load is over and does not slow it
+    /// down.
     pub(crate) fn into_book(self) -> Book {
         let mut book = Book::without_releases();
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -59,12 +62,13 @@ impl BerthAdd {
         book
     }
 
-    /// The facts of the first pods; each ADD reports one more.
+    /// Returns the reports for the first pods, which are sent before any ADD. Each ADD then reports
+    /// one more pod.
     pub(crate) fn pods_known_before() -> Vec<Report> {
         (0..KNOWN_AHEAD).map(|number| fact(number, false)).collect()
     }
 
-    /// Bytes of one request, without HTTP/2's own.
+    /// Returns the encoded size of one ADD request in bytes, without HTTP/2 overhead.
     pub(crate) fn payload_bytes(&self) -> usize {
         request(&self.prepared, 1).encoded_len()
     }
@@ -91,7 +95,7 @@ impl Target for BerthAdd {
     }
 }
 
-/// The `number`th ADD of this run.
+/// Builds the ADD request with this number. The nodes take turns.
 pub(crate) fn request(prepared: &Prepared, number: u64) -> AllocateRequest {
     let id = mix(number ^ prepared.run);
     let nodes = &prepared.nodes;
@@ -117,7 +121,7 @@ pub(crate) fn request(prepared: &Prepared, number: u64) -> AllocateRequest {
     }
 }
 
-/// As a Deployment's are.
+/// Returns a pod name that looks like that of a Deployment's pod.
 fn pod_name(number: u64) -> String {
     format!("load-{:08x}-{number:05x}", mix(number) >> 32)
 }
@@ -131,7 +135,8 @@ fn fact(number: u64, gone: bool) -> Report {
     })
 }
 
-/// 64 hex digits, as container runtimes make them.
+/// Returns a container id of 64 hex digits, like those of container runtimes. The last 16 digits
+/// are `number`.
 pub(crate) fn container_id(run: u64, number: u64) -> String {
     let parts = [0, 1, 2].map(|part| mix(run.wrapping_add(part)));
     format!(
@@ -140,7 +145,7 @@ pub(crate) fn container_id(run: u64, number: u64) -> String {
     )
 }
 
-/// Like a Kubernetes uid.
+/// Formats a pseudo-random UUID from `id`, for use as a pod's uid.
 pub(crate) fn uid(id: u64) -> String {
     let rest = mix(id);
     format!(

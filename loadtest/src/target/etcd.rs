@@ -1,4 +1,5 @@
-//! One create-if-absent transaction, on one connection straight to the leader.
+//! A load target that sends create-if-absent transactions over a single connection directly to
+//! etcd's leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,10 +19,13 @@ use crate::etcdserverpb::{
 use crate::random::mix;
 use crate::report::elections::Server;
 
-/// The same as an ADD's: 40 bytes of key and 200 of value. The transaction names the key twice.
+/// The size of each key. With the value, it makes the transaction about as large as an ADD. The
+/// transaction contains the key twice.
 const KEY_BYTES: usize = 40;
+/// The size of each value, chosen so that a transaction is about as large as an ADD.
 const VALUE_BYTES: usize = 200;
-/// A cluster that was just started elects in about a second.
+/// The longest wait for etcd to have a leader. A cluster that was just started normally elects one
+/// in about a second.
 const ELECTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
@@ -70,7 +74,7 @@ impl EtcdCreate {
         &self.about.version
     }
 
-    /// When the load began.
+    /// Returns etcd's raft term at the time when the load began.
     pub(crate) fn term(&self) -> u64 {
         self.about.term
     }
@@ -137,7 +141,7 @@ fn certificates(servers: &Options) -> Result<Option<Arc<Pem>>, Error> {
         .map(|files| files.current()))
 }
 
-/// A connection to whoever leads, and its status.
+/// Finds etcd's leader among `endpoints`, and returns a connection to it together with its status.
 async fn leader(
     endpoints: &[String],
     pem: Option<&Pem>,
