@@ -102,8 +102,8 @@ fn prune(local: &LocalDisk, vitals: &VitalsTable) -> io::Result<()> {
     }
     for name in expendable(own, &disk.others, history_through) {
         let path = volumes.join(name);
-        // Keep a volume in which a rebuild has set this cluster's data aside. That volume's own
-        // data then belongs to another cluster.
+        // Keep the volume in which a rebuild created this cluster, because it still holds the
+        // previous cluster's data in a subfolder.
         if !path
             .join(format!("set-aside-for-{}/identity", own.cluster_id))
             .exists()
