@@ -1,8 +1,9 @@
-//! The leader's memory of nodes: each agent's last renewal, the sandboxes that it misses, and the boots in which runtimes have
-//! called.
+//! The leader's in-memory state about nodes: each agent's last session renewal and reports, and the
+//! boot IDs with which each container runtime has called.
 //!
-//! None of it is in the log. A new leader begins with nothing, so that every session has a full lifetime from its beginning.
-//! That a session ends, and what that frees, the ledger decides.
+//! None of this is in the raft log. A new leader starts empty, so every session gets a full
+//! lifetime from the start of the term. This module only detects expiries. The ledger decides
+//! whether a session ends, and what that frees.
 
 mod agent_version;
 mod boots;
@@ -51,16 +52,19 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// When to try again while a session is just being ended: by then the ledger has said it.
+/// The retry delay for a renewal that arrives while the session's expiry is being proposed. The
+/// ledger will have decided by then.
 const ENDING_AGAIN_MS: u64 = 500;
 
-/// Clones share their state.
+/// The leader's in-memory record of the agents' sessions and reports. All clones share the same
+/// state.
 #[derive(Clone)]
 pub struct Sessions {
     clock: Arc<dyn Clock>,
     times: Times,
     state: Arc<Mutex<SessionsState>>,
-    /// Whoever leads: a network keeps its plugin.
+    /// The networks whose bridge is their pods' gateway. This is kept across leader terms, because
+    /// a network's plugin does not change with the leader.
     bridges: Arc<Mutex<Bridges>>,
     missing_enis: Arc<Mutex<BTreeMap<NodeName, MissingEnis>>>,
 }
@@ -68,7 +72,7 @@ pub struct Sessions {
 // === impl Sessions ===
 
 impl Sessions {
-    /// Remembers nothing before [`Sessions::lead`].
+    /// Creates an empty record. No session is tracked until [`Sessions::lead`] is called.
     pub fn new(clock: Arc<dyn Clock>, times: Times) -> Self {
         let state = Arc::default();
         Self {
@@ -80,31 +84,35 @@ impl Sessions {
         }
     }
 
-    /// How long sessions live.
+    /// Returns the configured lifetimes of sessions.
     pub fn times(&self) -> Times {
         self.times
     }
 
-    /// Begins a term. Every session gets its full TTL.
+    /// Starts tracking sessions for a new leader term. Every session gets its full TTL from now.
     pub fn lead(&self) {
         *self.state() = SessionsState::leading(self.clock.now_ms());
     }
 
-    /// The leadership is lost: nothing that comes now keeps a session alive.
+    /// Discards the state, because this server has lost the leadership. From now on, no renewal
+    /// extends a session here.
     pub(crate) fn resign(&self) {
         *self.state() = SessionsState::default();
         self.all_missing_enis().clear();
     }
 
-    /// Extends a session. Call it before confirming the leadership and answering, so that no acknowledged session ends.
-    /// Refused while the session's end is being proposed.
+    /// Extends a session. Call this before confirming the leadership and replying to the agent, so
+    /// that a session never expires after its renewal was acknowledged. Fails while the session's
+    /// expiry is being proposed.
     pub fn extend(&self, session: SessionEpoch) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
         let heard = self.state().hear(session, now_ms);
         Self::heard(heard)
     }
 
-    /// Like [`Self::extend`], with the boot time at which the node recorded the renewal; 0 = it did not.
+    /// Extends a session like [`Self::extend`], and records the renewal's timestamp. `sent_at_ms`
+    /// is the time since boot that the agent saved on the node for this renewal, or 0 if it saved
+    /// none.
     pub fn record_renewal(&self, session: SessionEpoch, sent_at_ms: u64) -> Result<(), Failure> {
         let now_ms = self.clock.now_ms();
         let heard = self.state().record_renewal(session, sent_at_ms, now_ms);
@@ -124,21 +132,23 @@ impl Sessions {
         }
     }
 
-    /// Returns the sessions that have expired, each once until [`Sessions::keep`].
+    /// Returns the sessions among `open` that have expired. Each is returned only once, unless
+    /// [`Sessions::keep`] is called for it.
     pub fn due(&self, open: impl Iterator<Item = SessionEpoch>) -> Vec<SessionEpoch> {
         let now_ms = self.clock.now_ms();
         self.state().due(open, now_ms, self.times)
     }
 
-    /// Takes over from the ledger whether a session has a long lease. That may lag by seconds, because no session is so short.
+    /// Copies from the ledger whether the session has a long lease, which extends its lifetime. A
+    /// lag of a few seconds is harmless, because no session expires that quickly.
     pub(crate) fn follow_lease(&self, session: &Session) {
         let now_ms = self.clock.now_ms();
         let is_long = session.long_lease.is_some();
         self.state().set_long_lease(session.epoch, is_long, now_ms);
     }
 
-    /// All nodes whose certificates are revoked or have expired, with their open sessions. They cannot speak, so their silence
-    /// ends no session and frees nothing.
+    /// Sets the nodes whose certificates are revoked or expired, with their open sessions. These
+    /// nodes cannot renew, so their silence must not expire a session or free any address.
     pub fn lock_out(&self, nodes: BTreeMap<NodeId, Option<SessionEpoch>>) {
         self.state().locked_out = nodes;
     }
@@ -147,24 +157,25 @@ impl Sessions {
         self.state().locked_out.contains_key(&node)
     }
 
-    /// Cancels a session's end that did not reach the ledger.
+    /// Marks a session as open again, because the proposal to expire it has failed.
     pub fn keep(&self, session: SessionEpoch) {
         self.state().keep(session);
     }
 
-    /// The time since the agent's last renewal, and until its session expires.
+    /// Returns the time since the agent's last renewal, and the time until its session expires.
     pub fn left(&self, session: SessionEpoch) -> Option<TimeLeft> {
         let now_ms = self.clock.now_ms();
         self.state().left(session, now_ms, self.times)
     }
 
-    /// Replaces the sandboxes that an agent reports as missing.
+    /// Replaces the list of sandboxes that this session's agent reports as missing.
     pub fn report_missing(&self, session: SessionEpoch, missed: Vec<Missed>) {
         let now_ms = self.clock.now_ms();
         self.state().miss(session, missed, now_ms);
     }
 
-    /// Replaces the binds whose sandboxes an agent reports as running.
+    /// Replaces the set of allocations whose sandboxes this session's agent reports as running. The
+    /// report covers allocations up to the revision `at`.
     pub fn report_running(
         &self,
         session: SessionEpoch,
@@ -174,51 +185,57 @@ impl Sessions {
         self.state().see(session, living, at);
     }
 
-    /// Whether the agent has reported since this bind.
+    /// Returns true if the agent's last report of running sandboxes is recent enough to cover the
+    /// allocation with this generation.
     pub fn has_reported(&self, session: SessionEpoch, generation: Generation) -> bool {
         self.state().has_looked(session, generation)
     }
 
-    /// Whether the agent's last report has this bind's sandbox.
+    /// Returns true if the agent's last report lists the sandbox of this allocation as running.
     pub fn sees(&self, session: SessionEpoch, generation: Generation) -> bool {
         self.state().sees(session, generation)
     }
 
-    /// Whether an agent misses the sandbox of this bind now.
+    /// Returns true if the agent currently reports the sandbox of this allocation as missing.
     pub fn misses(&self, session: SessionEpoch, generation: Generation) -> bool {
         self.state().misses(session, generation)
     }
 
-    /// Records that a runtime has called under this node's name, from whichever machine.
+    /// Records that a container runtime has made a call with this node's name, from any machine.
     pub(crate) fn hear_runtime(&self, node: NodeId) {
         let now_ms = self.clock.now_ms();
         self.state().runtime_heard_at_ms.insert(node, now_ms);
     }
 
-    /// For how long runtimes of the node have asked in a later boot only; none = it may be in this one.
+    /// Returns how long the node's runtime has been calling only from a later boot than `boot`.
+    /// Returns `None` if `boot` may still be the current one.
     pub(crate) fn over_for(&self, node: NodeId, boot: &BootId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         self.state().boots.over_for(node, boot, now_ms)
     }
 
-    /// How long ago a runtime of the node asked for something; none = this leader has not heard of one.
+    /// Returns the time since the node's container runtime last made a call, or `None` if this
+    /// leader has received none.
     pub(crate) fn runtime_heard_ms_ago(&self, node: NodeId) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         Some(now_ms.saturating_sub(*self.state().runtime_heard_at_ms.get(&node)?))
     }
 
-    /// Monotonic, without the time in which this leader was stopped; none = it does not lead.
+    /// Returns how long this server has been leading, not counting any time during which its
+    /// process was paused. Returns `None` if it is not the leader.
     pub fn served_ms(&self) -> Option<u64> {
         let now_ms = self.clock.now_ms();
         self.state().served_ms(now_ms)
     }
 
-    /// Those that were missed long enough, each once.
+    /// Removes and returns the sandboxes that have been reported as missing for long enough to be
+    /// released.
     pub(crate) fn take_gone(&self) -> Vec<Gone> {
         self.state().take_gone()
     }
 
-    /// Replaces the differences between an agent's pods and the ledger.
+    /// Replaces the differences that this session's agent has found between its pods' addresses and
+    /// the ledger.
     pub fn report_differences(&self, session: SessionEpoch, differences: Vec<Difference>) {
         self.state().differ(session, differences);
     }
@@ -227,7 +244,8 @@ impl Sessions {
         self.state().differences(session)
     }
 
-    /// Records a release that the holder's agent has not confirmed, so the address may still be open there.
+    /// Records that an allocation was released without confirmation from its node's agent, so that
+    /// the address may still be active on that node.
     pub fn mark_unconfirmed(&self, session: SessionEpoch, generation: Generation) {
         let now_ms = self.clock.now_ms();
         self.state().mark_unconfirmed(session, generation, now_ms);
@@ -237,23 +255,27 @@ impl Sessions {
         self.state().clear_unconfirmed(generation);
     }
 
-    /// Replaces the binds whose addresses an agent keeps open; none = the agent is too old to report them.
+    /// Records which allocations' addresses are still active on the agent's node. This confirms the
+    /// release of all others. `None` means that the agent is too old to report this.
     pub fn report_open(&self, session: SessionEpoch, open: Option<&[Generation]>) {
         self.state().keeps_open(session, open);
     }
 
-    /// The agent that may still keep this released bind's address open, and for how long at most.
+    /// If a released allocation's address may still be active on its old node, returns that agent's
+    /// session and the longest remaining wait.
     pub fn unconfirmed_release(&self, generation: Generation) -> Option<UnconfirmedRelease> {
         let now_ms = self.clock.now_ms();
         self.state().doubted(generation, now_ms, self.times)
     }
 
-    /// Confirms a renewal of this boot. So any boot that has asked for its node before is another machine.
+    /// Records a confirmed renewal by the agent in the boot `speaks`. This proves that any other
+    /// boot which has already asked for the same node is a different machine.
     pub fn renewed(&self, speaks: &BootId, sent_at_ms: u64) {
         self.state().renewed(speaks, sent_at_ms);
     }
 
-    /// Whether a new boot may take over the node of the last one. `session` is the last boot's, while it is open.
+    /// Checks whether `claimant`, an agent with a new boot ID, may take over the node from the boot
+    /// `speaks`. `session` is that boot's session, if it is still open.
     pub fn follow(
         &self,
         (speaks, session): (&BootId, Option<SessionEpoch>),
@@ -264,40 +286,46 @@ impl Sessions {
         self.state().follow(last, claimant, now_ms, self.times)
     }
 
-    /// Records a machine with another identity that has asked for this boot's node.
+    /// Records that a machine with a different identity has asked for the node whose current boot
+    /// is `speaks`.
     pub fn refuse(&self, speaks: &BootId, claimant: &Claimant) {
         let now_ms = self.clock.now_ms();
         self.state().refuse(speaks, claimant, now_ms);
     }
 
-    /// Forgets a boot whose node has passed to another one.
+    /// Forgets the machines that competed with the boot `before`, because another boot has taken
+    /// over its node.
     pub fn settle(&self, before: &BootId) {
         self.state().settle(before);
     }
 
-    /// The boots that are certainly other machines than this one, for the ledger.
+    /// Returns the boot IDs that certainly belong to other machines than the boot `speaks`, so that
+    /// the ledger can record them.
     pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
         self.state().known_clones(speaks)
     }
 
-    /// Other machines that use the node name of this boot.
+    /// Returns the other machines that recently used the same node name as the boot `speaks`.
     pub fn rivals(&self, speaks: &BootId) -> Vec<Rival> {
         let now_ms = self.clock.now_ms();
         self.state().rivals(speaks, now_ms)
     }
 
-    /// Whether the agent of this session was heard of so lately that its node is in the same boot.
+    /// Returns true if the session was renewed so recently that its node must still be in the same
+    /// boot.
     pub(crate) fn speaks(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
         self.state().speaks(session, now_ms, self.times)
     }
 
-    /// A shim says whether its plugin is a bridge that is the pods' gateway.
+    /// Records whether a network's main plugin is a bridge that acts as the pods' gateway, as the
+    /// CNI plugin reports with an ADD.
     pub fn note_plugin(&self, key: &AttachmentKey, is_gateway: bool) {
         self.bridges().note(key, is_gateway);
     }
 
-    /// None until a shim has reported it to this replica.
+    /// Returns whether the network's main plugin is a bridge that acts as the pods' gateway.
+    /// Returns `None` until an ADD has reported that to this server.
     pub fn has_bridge(&self, cluster: &str, network: &str) -> Option<bool> {
         self.bridges().is_gateway(cluster, network)
     }
@@ -306,19 +334,21 @@ impl Sessions {
         self.bridges.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks agents to return these addresses, and lends no more of them.
+    /// Asks the agents to return these lent addresses, and temporarily stops lending them.
     pub fn recall(&self, lent: Lent) {
         let now_ms = self.clock.now_ms();
         self.state().wanted.add(lent, now_ms);
     }
 
-    /// The addresses that are recalled for somebody who has named them. No other pod gets them meanwhile.
+    /// Returns the lent addresses that are being recalled because they were explicitly requested.
+    /// No other pod gets them meanwhile.
     pub fn recalled_addresses(&self) -> Vec<IpAddr> {
         let now_ms = self.clock.now_ms();
         self.state().wanted.named(now_ms)
     }
 
-    /// Whether a node's agent is to return what it was lent of a vSwitch.
+    /// Returns true if the node's agent must return the addresses of this vSwitch that were lent to
+    /// it.
     pub fn is_recalled(&self, node: &NodeName, vswitch: VSwitchId) -> bool {
         let state = self.state();
         let wanted = &state.wanted;
@@ -329,7 +359,8 @@ impl Sessions {
     }
 
     fn state(&self) -> MutexGuard<'_, SessionsState> {
-        // Nothing in here panics between two writes, so a poisoned state is whole.
+        // Ignore poisoning. No code panics between two related writes, so the state is still
+        // consistent.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

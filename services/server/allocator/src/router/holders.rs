@@ -1,5 +1,8 @@
-//! Acts on [the judge's](crate::holder) verdicts: it fences holders, and releases those that are gone. No proposal needs its answer,
-//! because the next second finds again what did not work.
+//! Acts on [the verdicts](crate::holder) about pods that hold addresses. It fences such pods (cuts
+//! them off from the network), and releases the addresses of those that are gone.
+//!
+//! The results of these proposals are ignored, because the checks run again every second and repeat
+//! whatever failed.
 
 use super::actors::TermActors;
 use super::orphans::Suspect;
@@ -14,14 +17,15 @@ use berth_domain::row::{Allocation, ClaimState, FencedBind, Node};
 use berth_domain::version::OWNERS;
 
 impl TermActors {
-    /// Releases the holders whose proofs have lasted long enough.
+    /// Releases the addresses of pods that have been proven to be gone for long enough.
     pub(super) fn release_departed(&self, gone: Vec<Suspect>) {
         for gone in gone {
             self.release_holder(&gone.allocation, &gone.proof);
         }
     }
 
-    /// Judges the holders of all claims that somebody waits for, because facts can change in many ways.
+    /// Checks the current pod of every claim that an ADD is waiting for. All of them are checked,
+    /// because many different changes in Kubernetes can affect the verdict.
     pub(super) fn hand_over_all(&self) {
         let mut awaited = Vec::from_iter(self.term.watchers.borrow().keys().cloned());
         awaited.sort();
@@ -32,7 +36,9 @@ impl TermActors {
         let view = self.term.view.borrow();
         let judge = Judge::new(&*view, &self.term.facts, &self.term.sessions);
         for claim in awaited.iter().filter_map(|name| view.claim(name)) {
-            // The wait for the old holder's fence goes by the claim's generation, which a standby would replace. It ends by its DEL.
+            // Skip a claim that has a standby sandbox from a live migration. The wait for the old
+            // pod's fence is tied to the claim's generation, which the standby would replace. Such
+            // an old pod is released by its DEL instead.
             if let ClaimState::Bound { key, .. } = &claim.state
                 && claim.standby().is_none()
                 && let Some(row) = view.static_sandbox(key)
@@ -42,7 +48,8 @@ impl TermActors {
         }
     }
 
-    /// Names the nodes to probe, and takes each fence to its end, whether or not its successor still waits.
+    /// Updates the list of nodes to probe, and advances every existing fence, even if no pod is
+    /// waiting for its address any more.
     pub(super) fn follow_fences(&self) {
         let view = self.term.view.borrow();
         let sessions = &self.term.sessions;
@@ -98,7 +105,8 @@ impl TermActors {
         }
     }
 
-    /// The fence comes first, so that an agent that returns blocks the pod.
+    /// Releases the addresses of a pod that is gone. The pod is fenced first, so that its node's
+    /// agent blocks it if that agent comes back.
     fn release_holder(&self, row: &Allocation, proof: &Proof) {
         let container = &row.key.container;
         tracing::info!(%container, reason = proof.reason, "releasing the addresses of a pod that is gone, although no CNI DEL arrived");
@@ -115,7 +123,8 @@ impl TermActors {
         );
     }
 
-    /// Only an agent ends a fence, so a node that never had one gets none.
+    /// Proposes a fence that cuts off the allocation's pod, if one is needed. Only an agent can end
+    /// a fence, so a node that never had an agent gets none.
     fn fence(&self, row: &Allocation, proof: &Proof, by_overlay: bool) {
         let view = self.term.view.borrow();
         let known = view
@@ -137,7 +146,9 @@ impl TermActors {
         }
     }
 
-    /// An older agent never confirms. Its fence is of no use, unless other nodes drop packets by it.
+    /// Removes a released allocation's fence once the node's agent confirms that it has blocked the
+    /// pod. An older agent never confirms, so its fence is removed too, unless other nodes use it
+    /// to drop packets.
     fn remove_if_blocked(&self, node: &Node, bind: &FencedBind) {
         let epoch = self
             .term

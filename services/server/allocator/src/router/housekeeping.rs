@@ -1,4 +1,5 @@
-//! The leader's periodic work: it expires what is due, and ends claims whose pods are gone.
+//! The leader's periodic work. Every second, it expires ledger entries that are due, and checks
+//! claims, sessions and pods that may be gone.
 
 use super::Router;
 use super::actors::TermActors;
@@ -14,12 +15,12 @@ use berthd_replica::journal::{Committed, Propose, ReadClock};
 use berthd_replica::request::{Caller, Released, Request, proposal, released};
 use tracing::Span;
 
-/// How often it looks.
+/// The interval between two runs of the periodic work.
 const EVERY_MS: u64 = 1_000;
 
 #[derive(Debug)]
 pub(super) struct Housekeeping {
-    /// The ledger time at which something is due next.
+    /// The ledger time at which the next ledger entry expires, if any.
     pub due_ms: Option<u64>,
     expiring: bool,
     pub parking: Parking,
@@ -28,7 +29,7 @@ pub(super) struct Housekeeping {
     is_seeking: bool,
 }
 
-/// Whom a look has found.
+/// The result of one scan for pods and nodes that are gone, which ran on another thread.
 pub(super) struct Looked {
     term: u64,
     seen: Option<Scan>,
@@ -57,7 +58,7 @@ impl Housekeeping {
 // === impl Router ===
 
 impl Router {
-    /// Now, and every second from now on.
+    /// Runs the periodic work now, and schedules the next run in one second.
     pub(super) fn keep_house(&mut self, context: &mut Context<Self>) {
         self.expire(context);
         let now_ms = context.now_ms();
@@ -93,7 +94,8 @@ impl Router {
         leading.propose(Command::Expire(Expire { limit: EXPIRE_ROWS }), reply);
     }
 
-    /// One look after the other: a large ledger takes some minutes.
+    /// Starts a scan of the next batch of nodes for pods that are gone, unless a scan is still
+    /// running. Covering a large ledger takes many such scans.
     fn seek_departed(&mut self, context: &mut Context<Self>) {
         let address = context.address();
         let Some(leading) = self.leading() else {
@@ -118,7 +120,8 @@ impl Router {
         ledger.read_frozen(reply, move |ledger, _| evidence.look(ledger, after));
     }
 
-    /// A DEL of an attachment that is bound nowhere: success, and a tombstone.
+    /// Handles a DEL for an attachment that has no allocation on any node. The DEL succeeds, and
+    /// leaves a tombstone in the ledger that rejects a late ADD.
     pub(super) fn release_unknown(&mut self, request: Request) {
         let (Some(leading), Request::Del { request, caller }) = (self.leading(), request) else {
             return; // the reply is dropped, which says that the outcome is not known
@@ -165,7 +168,7 @@ impl Handler<Looked> for Router {
         if let Some((seen, now_ms)) = looked.seen.zip(leading.term.sessions.served_ms()) {
             leading.withdraw_endpoints(&seen.stale_endpoints);
             for note in &seen.late_owners {
-                // The next look repeats a note that did not work.
+                // Ignore the result. If the proposal fails, the next scan repeats it.
                 let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
                 let reason = "Kubernetes has named the pod's owner";
                 leading.say(Command::NoteOwners(note.clone()), None, reason, reply);
@@ -188,7 +191,7 @@ impl Handler<Expired> for Router {
             return;
         };
         leading.housekeeping.expiring = false;
-        // A full step means that there is more.
+        // If the command reached its row limit, more rows may be due, so continue right away.
         let is_full = matches!(
             expired.committed,
             Some(Ok(Answer { result: Ok(Outcome::Rows(rows)), .. })) if rows >= EXPIRE_ROWS
@@ -202,7 +205,8 @@ impl Handler<Expired> for Router {
 // === impl TermActors ===
 
 impl TermActors {
-    /// Ends and keeps claims by what Kubernetes says of their workloads and pods.
+    /// Proposes the claim deletions and extensions that are due, based on the state of their
+    /// workloads and pods in Kubernetes.
     fn watch_claims(&mut self, now_ms: u64) {
         let all = self.housekeeping.claims.advance(&Inputs {
             view: &self.term.view.borrow(),
@@ -210,7 +214,7 @@ impl TermActors {
             ledger_ms: self.term.clock.ledger_ms(now_ms),
         });
         for due in all {
-            // Looked at again later if it did not work.
+            // Ignore the result. If the proposal fails, a later sweep checks the claim again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             self.say(due.command, due.facts, due.reason, reply);
         }

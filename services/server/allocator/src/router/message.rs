@@ -13,51 +13,55 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use tracing::Span;
 
-/// Raft's events of one turn, in order.
+/// Delivers one batch of raft events, in order.
 pub struct Turn(pub Vec<Event<LedgerMachine>>);
 
-/// An administrator's command.
+/// Asks the router to propose an administrator's command.
 #[derive(Debug)]
 pub struct Admin {
-    /// The command.
+    /// The command to propose.
     pub proposal: Proposal,
-    /// The request's span.
+    /// The tracing span of the API request.
     pub span: Span,
     pub reply: Reply<Committed>,
 }
 
-/// The facts have become usable, so waiting ADDs are tried again.
+/// Reports that the Kubernetes state from the operator has become available, so that waiting ADDs
+/// are retried.
 #[derive(Clone, Copy, Debug)]
 pub struct FactsUsable;
 
-/// A node is deleted or out of service, so its static addresses may be handed over.
+/// Reports that a Kubernetes Node was deleted or marked out of service, so that its static
+/// addresses may move to other pods.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeGone;
 
-/// A pod was scheduled to this node, by its registered name.
+/// Reports that a pod was scheduled to the node with this name.
 #[derive(Clone, Debug)]
 pub struct Scheduled(pub String);
 
-/// Frees an address that was taken back, unless it was bound meanwhile.
+/// Frees an address that was taken back from a node for an explicit request, unless it has been
+/// allocated meanwhile.
 #[derive(Clone, Copy, Debug)]
 pub struct PutBack {
-    /// Whose address.
+    /// The vSwitch that the address belongs to.
     pub vswitch: VSwitchId,
     pub address: IpAddr,
 }
 
-/// Asks for the state of the cloud calls; none without a cloud.
+/// Requests the status of the cloud API calls. The answer is `None` if the cluster uses no cloud
+/// ENIs.
 #[derive(Debug)]
 pub struct ObserveCloud(pub Reply<Result<Option<Observation>, Failure>>);
 
-/// Asks for the cloud error that keeps addresses off a node's ENIs.
+/// Requests the cloud error, if any, that keeps a node's ENIs from getting addresses.
 #[derive(Debug)]
 pub struct NodeError {
-    /// The node that has the trouble.
+    /// The node to check.
     pub node: NodeId,
     pub reply: Reply<Option<String>>,
 }
 
-/// Which nodes have an actor.
+/// Requests the addresses of all running node actors.
 #[derive(Debug)]
 pub struct Observe(pub Reply<BTreeMap<NodeId, Address<EniManager>>>);

@@ -1,6 +1,8 @@
-//! Asks [the judge](crate::holder) about every holder in turn, and counts how long each proof has lasted.
+//! Scans all allocations in turn for pods that are gone without a DEL. It gets a
+//! [verdict](crate::holder) for each, and tracks how long each proof has lasted.
 //!
-//! What a deleted node kept warm is for others too, and one that has joined by itself is forgotten then.
+//! The scan also finds nodes that were deleted from Kubernetes. Their warm (pre-allocated)
+//! addresses are freed, and a node that had registered itself is removed from the ledger.
 
 use super::owners::{NOTES_PER_LOOK, late_note};
 use crate::hand_over;
@@ -17,63 +19,72 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The limit keeps the looks at about 2 % of a core. A round over 150,000 pods takes 15 s, and most proofs must last longer.
+/// The number of allocations after which one scan stops. This keeps the scans at about 2% of a
+/// core. A full round over 150,000 pods takes 15 s, and most proofs must last longer than that
+/// anyway.
 const ROWS_PER_LOOK: usize = 10_000;
-/// An agent without a session asks at least every six seconds, so a living one has had three tries by then.
+/// The shortest time for which a recovery waits for a deleted node's report. An agent without a
+/// session retries at least every six seconds, so a running one has had three attempts by then.
 const REPORTED_WITHIN_MS: u64 = 20_000;
 
-/// What a look goes by, beside the ledger.
+/// The inputs that a scan for departed pods needs besides the ledger.
 #[derive(Clone, Debug)]
 pub struct Evidence {
-    /// What Kubernetes says.
+    /// The Kubernetes state that the operator reports.
     pub facts: Facts,
-    /// What the leader remembers of nodes.
+    /// What the leader has recently received from each node's agent and runtime.
     pub sessions: Sessions,
 }
 
-/// One whose end something speaks for.
+/// An allocation for which there is evidence that its pod is gone.
 #[derive(Clone, Debug)]
 pub struct Suspect {
-    /// As the ledger has it.
+    /// The allocation, as the ledger records it.
     pub allocation: Arc<Allocation>,
     pub proof: Proof,
-    /// The node's agent has not been silent long enough.
+    /// True if the proof does not count yet, because the node's agent or machine may still be
+    /// running.
     is_vetoed: bool,
 }
 
-/// What was seen of some nodes.
+/// The results of scanning one range of nodes.
 #[derive(Debug)]
 pub struct Scan {
-    /// Nobody is there any more, and they keep addresses warm or have joined by themselves.
+    /// The nodes that are gone from Kubernetes and need cleaning up, because they have warm
+    /// (pre-allocated) addresses or had registered themselves.
     deserted: Vec<Arc<Node>>,
-    /// How long a node has to stay deserted.
+    /// How long a node must stay in `deserted` before it is cleaned up.
     deserted_for_ms: u64,
-    /// Other nodes still send to their addresses, which may be other hosts' by now.
+    /// The deleted nodes whose IP addresses other nodes still send pod traffic to. Those addresses
+    /// may belong to other hosts by now.
     pub stale_endpoints: Vec<Arc<Node>>,
-    /// The owners that allocations lack, and that the facts name by now.
+    /// Commands that add pod owners to allocations, where the operator reported the owners only
+    /// after the ADD.
     pub late_owners: Vec<NoteOwners>,
-    /// Those after this one ...
+    /// The scan covered the nodes with IDs greater than this one.
     after: NodeId,
-    /// ... up to this one; none = all.
+    /// The last node that the scan covered, or `None` if it reached the end.
     last: Option<NodeId>,
     suspects: Vec<Suspect>,
 }
 
-/// Since when there is which proof.
+/// Tracks, across scans, since when each pod or node has appeared to be gone.
 #[derive(Debug, Default)]
 pub struct Orphans {
     deserted: BTreeMap<NodeId, u64>,
     deserted_for_ms: u64,
-    /// How long each proof has to last, which tells the kinds apart, and when it began.
+    /// For each allocation with a proof that its pod is gone: how long that proof must last, and
+    /// when it was first seen. The required duration also identifies the kind of proof.
     since: BTreeMap<NodeId, BTreeMap<Generation, (u64, u64)>>,
-    /// Nodes up to here were looked at.
+    /// The ID of the last node that was scanned. The next scan continues after it.
     pub after: NodeId,
 }
 
 // === impl Orphans ===
 
 impl Orphans {
-    /// Takes a look in; those that are gone by now. What was not seen again has its time begin anew.
+    /// Records the results of a scan, and returns the allocations whose proofs have lasted long
+    /// enough. If a proof was not seen again, its timer starts over.
     pub fn take(&mut self, seen: Scan, now_ms: u64) -> Vec<Suspect> {
         self.after = seen.last.unwrap_or_default();
         self.deserted_for_ms = seen.deserted_for_ms;
@@ -98,7 +109,8 @@ impl Orphans {
                 node, generation, ..
             } = **row;
             if now_ms >= since_ms + lasts_ms && !suspect.is_vetoed {
-                // Named again if it did not work.
+                // Restart the timer, so that the allocation is returned again later if its release
+                // fails.
                 since_ms = now_ms;
                 gone.push(suspect);
             }
@@ -108,7 +120,7 @@ impl Orphans {
         gone
     }
 
-    /// Nodes that were deserted long enough, each once.
+    /// Removes and returns the nodes that have been gone for long enough to be cleaned up.
     pub(crate) fn take_deserted(&mut self, now_ms: u64) -> Vec<NodeId> {
         let is_due = |_: &NodeId, since_ms: &mut u64| now_ms >= *since_ms + self.deserted_for_ms;
         let due = self.deserted.extract_if(.., is_due);
@@ -119,7 +131,8 @@ impl Orphans {
 // === impl Evidence ===
 
 impl Evidence {
-    /// Looks at the nodes after this one, and begins anew behind the last.
+    /// Scans the next batch of nodes with IDs greater than `after`. If the scan reaches the last
+    /// node, the next one starts from the beginning.
     pub fn look(&self, ledger: &Ledger, after: NodeId) -> Scan {
         let mut seen = Scan {
             after,
@@ -131,7 +144,8 @@ impl Evidence {
             late_owners: Vec::new(),
         };
         if ledger.is_recovering() {
-            // The other nodes are being asked what lives there.
+            // During a recovery, only look for deleted nodes that will never report. The other
+            // nodes are still being asked which pods they run.
             seen.deserted = self.never_to_report(ledger);
             seen.deserted_for_ms = self.report_timeout_ms(ledger);
             return seen;
@@ -148,7 +162,9 @@ impl Evidence {
             }
             let first = seen.suspects.len();
             self.suspects(ledger, node, &held, &mut seen.suspects);
-            // Kubernetes also lacks a machine that was never its node. That one's containers are no suspects.
+            // Treat the node as a Kubernetes node only if it registered itself, or all its pods
+            // appear to be gone. A machine that never was a Kubernetes node has no Node object
+            // either, but its containers never appear to be gone.
             let is_of_kubernetes = node.joined || seen.suspects.len() - first == held.len();
             if is_of_kubernetes && self.has_stale_endpoint(ledger, node) {
                 seen.stale_endpoints.push(Arc::clone(node));
@@ -164,8 +180,11 @@ impl Evidence {
         seen
     }
 
-    /// How long a recovery waits for a deleted Node's report. The operator's observation shortens that only after its own rebuild,
-    /// because a person's old backup may not know which vSwitches have leases.
+    /// Returns how long a recovery waits for the report of a node that was deleted from Kubernetes.
+    ///
+    /// The operator's knowledge that the Node has long been missing shortens the wait only after a
+    /// rebuild by the operator itself. An old backup that a person restored may not show which
+    /// vSwitches use fencing `lease`.
     fn report_timeout_ms(&self, ledger: &Ledger) -> u64 {
         let orderer = ledger.recovery().map(|row| row.ordered_by.as_str());
         let is_own = orderer == Some(OPERATOR);
@@ -175,22 +194,26 @@ impl Evidence {
         let mut waiting = ledger.recovery().into_iter().flat_map(|row| &row.waiting);
         let times = self.sessions.times();
         if has_leases && (!is_own || waiting.any(|id| hand_over::has_leases(ledger, *id))) {
-            // The ledger that knew of a long lease may be lost.
+            // Wait for the duration of a long lease, because the ledger that recorded such a lease
+            // may have been lost.
             times.with_long_lease().life_ms().max(NODE_GONE_ALONE_MS)
         } else if !is_own || self.facts.nodes_missing_ms() < NODE_GONE_ALONE_MS {
             NODE_GONE_ALONE_MS
         } else if has_leases {
-            // A missing Node does not show when the old servers last renewed a lease. `never_to_report` adds the rest of a longer one.
+            // Wait for a session's lifetime, because a missing Node does not show when the old
+            // servers last renewed its lease. If the lifetime exceeds this limit, `never_to_report`
+            // waits for the remainder.
             times.ttl_ms.clamp(REPORTED_WITHIN_MS, NODE_GONE_ALONE_MS)
         } else {
             REPORTED_WITHIN_MS
         }
     }
 
-    /// The nodes that owe a report, although Kubernetes has deleted them. A living agent reports, and so keeps its veto.
+    /// Returns the nodes whose reports a recovery is waiting for, although they were deleted from
+    /// Kubernetes. If such a node's agent is still running, it reports and so keeps its pods.
     fn never_to_report(&self, ledger: &Ledger) -> Vec<Arc<Node>> {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
-        // A lease of the old cluster must have run out.
+        // Wait until any lease that the old cluster granted will have expired.
         let has_waited = self
             .sessions
             .served_ms()
@@ -213,8 +236,9 @@ impl Evidence {
             .collect()
     }
 
-    /// Its Node is deleted, and its agent has missed three renewals. That is less than a session, because it frees nothing, and the
-    /// next renewal undoes it.
+    /// Returns true if other nodes should stop sending pod traffic to this node: its Node is
+    /// deleted, and its agent has missed three renewals. This is sooner than a session expires,
+    /// which is safe because it frees no address, and the next renewal undoes it.
     fn has_stale_endpoint(&self, ledger: &Ledger, node: &Node) -> bool {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let is_overdue = |session: &Arc<Session>| {
@@ -229,8 +253,12 @@ impl Evidence {
             && !judge.may_have_live_pods(ledger, node)
     }
 
-    /// Kubernetes has the node no more, nobody speaks for it, and it has joined by itself, or addresses wait there for pods that cannot come. Those of a
-    /// pool stand on its ENIs, which go with the node alone.
+    /// Returns true if the node is gone and needs cleaning up. It must be deleted from Kubernetes,
+    /// and its agent and runtime must be quiet. It must also have registered itself, or have warm
+    /// (pre-allocated) addresses.
+    ///
+    /// The warm addresses of a node in a pool do not count. They are on its ENIs, which are only
+    /// removed together with the node.
     fn is_deserted(&self, ledger: &Ledger, node: &Node) -> bool {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let waits = |(_, state): (IpAddr, AddressState)| {
@@ -255,7 +283,8 @@ impl Evidence {
     ) {
         let judge = Judge::new(ledger, &self.facts, &self.sessions);
         let is_ours = |name: &str| judge.is_ours(name);
-        // Nearly always there is one cluster.
+        // Cache the kubelet's state for the last cluster. A node's allocations almost always belong
+        // to a single cluster.
         let mut known: Option<(&ClusterName, Kubelet)> = None;
         for row in held {
             let cluster = &row.key.cluster;

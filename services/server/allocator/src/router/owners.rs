@@ -1,16 +1,22 @@
-//! Finds the owners of pods that were bound before their facts came: ahead of the operator, in an outage, or by a recovery.
+//! Adds the owners to allocations that were made before the operator reported their pods. That
+//! happens if the ADD was faster than the operator, during an outage, or in a recovery.
 
 use berth_domain::command::NoteOwners;
 use berth_domain::row::Allocation;
 use berthd_facts::Facts;
 use berthd_replica::history::holdings::is_misleading;
 
-/// One look proposes so many, so that the pods of an upgraded cluster delay no ADD.
+/// The maximum number of owner updates that one scan proposes. The limit keeps updates for all pods
+/// of an upgraded cluster from delaying ADDs.
 pub(super) const NOTES_PER_LOOK: usize = 128;
 
-/// A note costs a log entry, so a dynamic pod whose name tells its owners gets none.
+/// Returns the command that records a pod's owners in its allocation, if that is needed. Each
+/// command costs a log entry, so a pod with a dynamic address is skipped if its owners can be
+/// inferred from its name.
 pub(super) fn late_note(row: &Allocation, facts: &Facts) -> Option<NoteOwners> {
-    // A Job's CronJob may be reported after its pod. A static pod may have been bound by a release that dropped the API group.
+    // Recheck recorded owners only for Jobs and static addresses. A Job's CronJob may be reported
+    // after its pod, and an earlier release may have recorded a static pod's owner without its API
+    // group.
     if row.claim.is_none()
         && row
             .owners

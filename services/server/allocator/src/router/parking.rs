@@ -1,4 +1,6 @@
-//! Keeps idle static addresses on detached ENIs: it decides when a claim is due, and proposes what [`detached`] says.
+//! Stores ("parks") idle static addresses on detached ENIs, so that no other cloud resource can
+//! take them. This module decides when a claim is due for that, and proposes the jobs that
+//! [`detached`] plans.
 
 use super::Router;
 use crate::eni_manager::supply::detached::{self, Demand};
@@ -13,26 +15,33 @@ use berthd_replica::journal::Committed;
 use berthd_replica::planted::{self, Planted};
 use std::collections::BTreeMap;
 
-/// A pod that changes nodes, or comes with its claim, is there by then. It is also the pause between two tries.
+/// How long a claim's address stays on no ENI before it is put on a detached one. A pod that is
+/// changing nodes, or was created together with its claim, arrives within this time. It is also the
+/// pause between two attempts.
 const PARK_AFTER_MS: u64 = 5_000;
-/// How long wanted addresses stay clear for the command that was refused.
+/// How long addresses that an administrator wants freed are kept off the ENIs, so that the rejected
+/// command can be repeated.
 const WANTED_MS: u64 = 1_800_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Parking {
-    /// When each claim whose address is on no ENI is due; monotonic.
+    /// Maps each claim whose address is on no ENI to the monotonic time at which the address should
+    /// be put on a detached one.
     due_ms: BTreeMap<ClaimId, u64>,
-    /// The plan that is being made, or its proposals that are not answered yet. The next plan must see their jobs.
+    /// The number of plans being computed, plus their proposals without a result. No new plan
+    /// starts until this is 0, because it must see the earlier jobs.
     under_way: usize,
 }
 
-/// An administrator wants these addresses. Nodes return the warm ones, and detached ENIs that have one as their spare primary address are replaced.
+/// Frees these address ranges for an administrator's command. Nodes release their warm
+/// (pre-allocated) addresses in them, and detached ENIs whose spare primary address is in them are
+/// replaced.
 #[derive(Debug)]
 pub struct VacateAddresses(pub Vec<AddressRange>);
 
 pub(super) struct Plans {
     term: u64,
-    /// Each with the claims that it parks.
+    /// The planned cloud jobs, each with the claims whose addresses it puts on a detached ENI.
     plans: Vec<(Plan, Vec<ClaimId>)>,
 }
 
@@ -70,14 +79,17 @@ impl Router {
         };
         for claim in view.exposed() {
             let next_ms = now_ms + PARK_AFTER_MS;
-            // No pod comes for a claim that only changes its detached ENI.
+            // Skip the delay while addresses are being freed for an administrator. A claim that is
+            // only moving between detached ENIs has no pod to wait for.
             let first_ms = if is_vacating { now_ms } else { next_ms };
             let mut due_ms = before.get(&claim.id).copied().unwrap_or(first_ms);
             let is_awaited = leading.term.watchers.borrow().contains_key(&claim.name);
             let pair = Scope::Pair(NO_NODE, claim.vswitch);
             let rests = leading.term.troubles.borrow().rests(pair, now_ms).is_some();
             if now_ms >= due_ms && is_awaited {
-                // Its pod would take it off that ENI at once. If the pod still waits, it watches again.
+                // An ADD is waiting for this claim, and would take the address off a detached ENI
+                // again at once. Wake the ADD instead. If it is still waiting, it watches the claim
+                // again.
                 leading.wake_watchers(&claim.name);
                 due_ms = next_ms;
             } else if now_ms >= due_ms && !(rests && claim.lost.is_some()) {
@@ -132,7 +144,8 @@ impl Handler<Plans> for Router {
                 let due_ms = context.now_ms() + PARK_AFTER_MS;
                 leading.housekeeping.parking.due_ms.insert(claim, due_ms);
             }
-            // The next plan repeats what did not work.
+            // Use the result only to count down `under_way`. If the proposal fails, the next plan
+            // repeats it.
             let address = context.address();
             let reply = Reply::call(move |_: Result<Committed, Unanswered>| {
                 address.deliver(Plans {

@@ -1,4 +1,5 @@
-//! What the leader's actors do about a recovery.
+//! The router's work during a recovery of the ledger: detecting its start, and ending the wait for
+//! nodes that do not report.
 
 use super::actors::TermActors;
 use berth_actors::{Reply, Unanswered};
@@ -8,14 +9,15 @@ use berthd_replica::journal::Committed;
 use berthd_replica::machine::Effect;
 
 impl TermActors {
-    /// Whether these entries begin a recovery that the actors have not started from.
+    /// Returns true if these applied entries start a recovery that is newer than the snapshot from
+    /// which the actors started.
     pub(super) fn is_recovered_by(&self, effects: &[Effect]) -> bool {
         let seen = self.term.view.borrow().revision();
         let mut groups = effects.iter().flat_map(|effect| effect.groups.iter());
         groups.any(|group| group.revision > seen && group.skipped_after().is_some())
     }
 
-    /// Answers for a node that will never report.
+    /// Confirms, on behalf of a deleted node that will never report, that it runs no pods.
     pub(super) fn confirm_deleted(&self, node: &Node) {
         let confirm = Command::ConfirmNode(ConfirmNode {
             node: node.id,
@@ -23,12 +25,12 @@ impl TermActors {
             live: Vec::new(),
         });
         let reason = format!("node {} no longer exists", node.name);
-        // A later look repeats it if it fails.
+        // Ignore the result. If the proposal fails, a later scan repeats it.
         let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
         self.say(confirm, None, &reason, reply);
     }
 
-    /// Closes a recovery that has waited long enough for silent nodes.
+    /// Proposes to end a recovery that has waited long enough for nodes that have not reported.
     pub(super) fn time_recovery_out(&self, now_ms: u64) {
         let ledger_ms = self.term.clock.ledger_ms(now_ms);
         if !self.term.view.borrow().is_recovery_overdue(ledger_ms) {
@@ -39,7 +41,7 @@ impl TermActors {
             word: Word::Timeout,
             live: Vec::new(),
         });
-        // The next round repeats it if it fails.
+        // Ignore the result. If the proposal fails, it is repeated a second later.
         let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
         self.say(
             timeout,

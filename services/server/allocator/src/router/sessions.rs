@@ -1,5 +1,6 @@
-//! Handles silent and lost nodes. The leader ends their sessions, and frees sandboxes that the agent misses; for a dynamic
-//! address, Kubernetes must miss the pod too.
+//! Handles nodes that are unresponsive or gone. The leader expires their sessions, and releases the
+//! addresses of sandboxes that an agent reports as missing. A dynamic address is released only if
+//! its pod is also gone from Kubernetes.
 
 use super::Router;
 use super::actors::TermActors;
@@ -20,13 +21,15 @@ use berthd_replica::request::proposal;
 use std::sync::Arc;
 use tracing::Span;
 
-/// Longer than a look takes, and what follows from it.
+/// A node whose runtime has made a call within this time is not cleaned up. This is longer than it
+/// takes to scan the node and act on the result.
 const SPOKE_WITHIN_MS: u64 = 20_000;
 
 // === impl Router ===
 
 impl Router {
-    /// Every second.
+    /// Expires sessions, releases missing sandboxes, and advances fences and waiting claims. Called
+    /// every second.
     pub(super) fn watch_nodes(&mut self) {
         if let Some(leading) = self.leading() {
             leading.end_silent_sessions();
@@ -40,7 +43,8 @@ impl Router {
 // === impl TermActors ===
 
 impl TermActors {
-    /// Sessions whose agents were not heard of for all of their time. What that means for whom the ledger knows.
+    /// Proposes to expire the sessions that have not been renewed for their whole lifetime. The
+    /// ledger then decides what that means for the node's addresses.
     fn end_silent_sessions(&self) {
         let sessions = &self.term.sessions;
         let view = self.term.view.borrow();
@@ -66,7 +70,9 @@ impl TermActors {
             );
             let memory = sessions.clone();
             let reply = Reply::call(move |committed: Result<Committed, Unanswered>| {
-                // What is not known ends with the term.
+                // If the proposal failed, mark the session as open again, so that the expiry is
+                // retried. An unknown outcome means that the leader's term has ended, which
+                // discards this state anyway.
                 if !matches!(committed, Ok(Ok(Answer { result: Ok(_), .. }))) {
                     memory.keep(epoch);
                 }
@@ -77,7 +83,8 @@ impl TermActors {
         }
     }
 
-    /// Sandboxes that their agents miss for long enough, and with dynamic addresses their pods too.
+    /// Releases the addresses of sandboxes that their agents have reported as missing for long
+    /// enough. For a dynamic address, the pod must have been gone from Kubernetes for as long.
     fn release_gone(&self) {
         for gone in self.term.sessions.take_gone() {
             let reason = match gone.without_pod {
@@ -86,15 +93,17 @@ impl TermActors {
                 }
                 None => "the node's agent no longer finds the pod's sandbox",
             };
-            // Named again with the next renewal if it did not work.
+            // Ignore the result. If the proposal fails, the agent's next renewal reports the
+            // sandbox again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             let facts = gone.without_pod;
             self.say(Command::Release(release_of(&gone)), facts, reason, reply);
         }
     }
 
-    /// Makes these nodes' addresses ordinary hosts for all other nodes. Their networks stay, because other hosts still live there.
-    /// So do their MACs, which switches may still remember.
+    /// Removes these nodes' IP addresses from their endpoints, so that other nodes treat those
+    /// addresses as ordinary hosts. The nodes' networks are kept, because other hosts still use
+    /// them. So are their MAC addresses, which switches may still have cached.
     pub(super) fn withdraw_endpoints(&self, nodes: &[Arc<Node>]) {
         for node in nodes {
             let networks = node.endpoint.iter().flat_map(|own| &own.networks);
@@ -112,20 +121,22 @@ impl TermActors {
             let name = &node.name;
             let reason =
                 format!("node {name} was deleted from Kubernetes, and its agent is silent");
-            // Found again if it did not work.
+            // Ignore the result. If the proposal fails, a later scan finds the node again.
             let reply = Reply::call(|_: Result<Committed, Unanswered>| {});
             self.say(withdraw, None, &reason, reply);
         }
     }
 
-    /// Machines that are gone, with what their agents were lent. One that somebody has registered stays so, as he wants it: the two commands are of one
-    /// turn, and so of one entry.
+    /// Removes nodes whose machines are gone, which also frees the addresses lent to their agents.
+    /// A node that an administrator registered is then registered again. Both commands are proposed
+    /// together, so they end up in one raft entry.
     pub(super) fn clear_deserted(&self, nodes: &[NodeId]) {
         for id in nodes {
             let Some(node) = self.deserted(*id) else {
                 continue;
             };
-            // A node that somebody has registered stays, and would owe its report again.
+            // During a recovery, only confirm that a manually registered node is gone. If it were
+            // registered again, the recovery would wait for its report once more.
             if !node.joined && self.term.view.borrow().recovering().is_some() {
                 self.confirm_deleted(&node);
                 continue;
@@ -140,7 +151,8 @@ impl TermActors {
                 }
             };
             tracing::info!(node = %name, stays = !node.joined, "the node's machine is gone; releasing its warm addresses");
-            // A node that stays keeps its certificate, which may be hand-made.
+            // Keep the certificate of a node that stays registered valid, because it may have been
+            // issued manually.
             let keeps_certificate = !node.joined && self.term.view.borrow().version() >= OVERLAY;
             let spare = keeps_certificate.then_some(SetNodeCertificate {
                 node: node.id,
@@ -154,7 +166,9 @@ impl TermActors {
         }
     }
 
-    /// None if it has spoken since it was looked at: whatever it says from now on comes behind what is proposed now.
+    /// Returns the node if it is still gone, or `None` if it has an open session or has called
+    /// since the scan. Any later request of the node is ordered after the commands that are
+    /// proposed now.
     fn deserted(&self, id: NodeId) -> Option<Arc<Node>> {
         let view = self.term.view.borrow();
         let session = view.session(id);
@@ -166,6 +180,7 @@ impl TermActors {
             .cloned()
     }
 
+    /// Proposes a command in the name of `berthd/housekeeping`, with a reason for the history.
     pub(super) fn say(
         &self,
         command: Command,
@@ -185,7 +200,8 @@ impl TermActors {
         });
     }
 
-    /// Somebody may have waited for the end of this node's session: a static address may go over by it.
+    /// Wakes the ADDs that are waiting for a static address held on this session's node. The
+    /// session has expired, which may allow the address to move.
     pub(super) fn wake_heirs(&self, session: SessionEpoch) {
         let names: Vec<ClaimName> = {
             let view = self.term.view.borrow();
@@ -204,10 +220,12 @@ impl TermActors {
     }
 }
 
-/// A node's name and a source's fit by far; what does not is cut off.
+/// The maximum length of a reason in the history. Longer ones are truncated. The usual ones, which
+/// name a node and a reporter, are much shorter.
 const REASON_CHARS: usize = 200;
 
-/// A machine is gone. One that has joined by itself is forgotten; what somebody has registered stays so.
+/// Returns the commands that clean up a node whose machine is gone. A node that registered itself
+/// is just removed. One that an administrator registered is removed and then registered again.
 pub(super) fn forget(node: &Node) -> Vec<Command> {
     let remove = Command::RemoveNode(RemoveNode {
         node: node.id,
@@ -230,7 +248,8 @@ pub(super) fn forget(node: &Node) -> Vec<Command> {
     }
 }
 
-/// Somebody's word that this bind's sandbox is gone.
+/// Returns a command that releases an allocation because its node is considered dead, without any
+/// report from the node itself.
 pub(super) fn dead(key: &AttachmentKey, node: NodeId, generation: Generation) -> Release {
     Release {
         key: key.clone(),
@@ -254,8 +273,9 @@ fn release_of(gone: &Gone) -> Release {
         proof: Proof::Absent {
             session: gone.session,
         },
-        // The ledger frees a dynamic address only with this second witness. Whether a claim ends is left to `claims`, because
-        // its pod may only have ended, or have a successor of its name.
+        // Set `pod_gone` only for a dynamic address, which the ledger frees only with this second
+        // piece of evidence. The `claims` module decides whether a claim ends, because its pod may
+        // have merely terminated, or been replaced by one with the same name.
         pod_gone: row.claim.is_none() && gone.without_pod.is_some(),
     }
 }

@@ -1,4 +1,5 @@
-//! The router's own reads of the ledger: a term's initial state, and the node of an attachment.
+//! The router's own queries of the ledger: the snapshot from which a leader term starts, and the
+//! search for an attachment's node.
 
 use crate::term::LedgerView;
 use berth_domain::Ledger;
@@ -6,28 +7,30 @@ use berth_domain::id::*;
 use berthd_replica::request::{Named, Release};
 use std::collections::BTreeSet;
 
-/// What a term starts from.
+/// The ledger state from which a leader term's actors start.
 #[derive(Debug)]
 pub struct TermSnapshot {
-    /// The id of this Berth cluster.
+    /// The ID of this Berth cluster.
     pub cluster: ClusterId,
-    /// Nodes, vSwitches, claims.
+    /// The initial view of the ledger's nodes, vSwitches and claims.
     pub view: LedgerView,
-    /// The ledger's time, ms.
+    /// The ledger time of the snapshot, in ms.
     pub ledger_ms: u64,
-    /// The former leader's last wall time.
+    /// The wall-clock time of the previous leader's last entry, in ms.
     pub wall_ms: u64,
-    /// When something is due next, ledger time.
+    /// The ledger time at which the next ledger entry expires, if any.
     pub next_due_ms: Option<u64>,
-    /// Clusters whose last bind was decided on facts.
+    /// The Kubernetes clusters whose last allocation was based on the operator's reports. The new
+    /// leader waits for their reports before it decides without them.
     pub with_facts: BTreeSet<ClusterName>,
 }
 
-/// An attachment that a DEL is about, and nobody knows on which node.
+/// The attachment of a DEL whose node is unknown, and that must be searched for in the ledger.
 #[derive(Clone, Debug)]
 pub struct Sought {
     named: Named,
-    /// In which its caller is; none = only what is bound by just this name is found.
+    /// The caller's boot ID, used to find the sandbox's allocation under another network name. With
+    /// `None`, only an exact match of the attachment's key is found.
     boot: Option<BootId>,
 }
 
@@ -49,7 +52,7 @@ impl TermSnapshot {
 // === impl Sought ===
 
 impl Sought {
-    /// What a DEL is about that comes of a node nobody knows by its name.
+    /// Creates the search for a DEL whose node name is not registered.
     pub fn of(del: &Release) -> Self {
         let boot = Some(&del.boot).filter(|boot| del.anywhere && !boot.as_str().is_empty());
         Self {
@@ -58,7 +61,8 @@ impl Sought {
         }
     }
 
-    /// Where it is bound. No two machines are in the same boot: whoever has bound in it is the one that speaks, whatever it is called.
+    /// Returns the node that has the attachment's allocation. Boot IDs are unique, so a node with
+    /// an allocation from the caller's boot is the caller's node, whatever its name.
     pub fn node(&self, ledger: &Ledger) -> Option<NodeId> {
         let exact = self.named.key().and_then(|key| ledger.allocation(&key));
         if exact.is_some() || self.boot.is_none() {

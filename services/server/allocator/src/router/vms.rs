@@ -1,4 +1,4 @@
-//! Follows virtual machines: an address goes where its guest runs.
+//! Moves a virtual machine's address to the pod in which the machine currently runs.
 
 use super::actors::TermActors;
 use crate::imported::{self, ipam_claim};
@@ -13,7 +13,9 @@ use berthd_replica::planted::{self, Planted};
 // === impl TermActors ===
 
 impl TermActors {
-    /// When an instance changes, and every second: so a failed proposal is repeated, also by the next leader.
+    /// Switches a claim to its standby sandbox once the virtual machine has migrated there. This is
+    /// called when an instance changes, and also every second, so that a failed proposal is
+    /// repeated even by a new leader.
     pub(super) fn follow_guests(&self) {
         let view = self.term.view.borrow();
         let moved = view
@@ -31,7 +33,8 @@ impl TermActors {
         }
     }
 
-    /// An imported machine's IPAMClaim takes the address that its guest has, so that a restart keeps it too.
+    /// Creates the claims for the IPAMClaims of imported virtual machines. Each claim takes the
+    /// machine's current address, so that the address also survives a restart.
     pub(super) fn claim_imported(&self) {
         let view = self.term.view.borrow();
         let due = view
@@ -45,11 +48,13 @@ impl TermActors {
     }
 }
 
+/// Returns a reply that discards the proposal's result.
 pub(super) fn unheeded() -> Reply<Committed> {
     Reply::call(|_: Result<Committed, Unanswered>| {})
 }
 
-/// The switch that is due if the instance's migration state says that the guest runs in the standby.
+/// Returns the command that switches the claim to its standby sandbox, if the instance's migration
+/// state shows that the virtual machine runs there.
 fn moved(
     claim: &Claim,
     view: &LedgerView,

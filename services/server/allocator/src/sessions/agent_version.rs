@@ -1,13 +1,15 @@
-//! The release that each session's agent runs.
+//! Records which release of Berth each session's agent runs.
 
 use super::Sessions;
 use berth_domain::id::SessionEpoch;
 
-/// The caller chooses its user agent, so the stored text is bounded.
+/// The maximum length of a stored version. A limit is needed, because the caller controls its user
+/// agent string.
 const VERSION_BYTES_MAX: usize = 32;
 
 impl Sessions {
-    /// Records the release in a user agent such as "berth/0.7.0". The first releases name none.
+    /// Records the release from a user agent such as "berth/0.7.0". The earliest releases do not
+    /// send a version.
     pub fn report_user_agent(&self, session: SessionEpoch, user_agent: &str) {
         let versions = &mut self.state().agent_versions;
         let product = user_agent.split(' ').next().unwrap_or_default();

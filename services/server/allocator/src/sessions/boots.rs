@@ -1,24 +1,32 @@
-//! Tracks the boots in which each node's runtime has called. Without an agent there is no other sign of a reboot.
+//! Tracks the boot IDs with which each node's container runtime has called. On a node without an
+//! agent, this is the only sign of a reboot.
 //!
-//! Boot ids have no order, but a machine is in one boot at a time, and each call's uptime says when it was made. A boot is over when
-//! another began after its last call. If it then makes a new call, two machines use the node's name.
+//! Boot IDs have no order. But a machine is in only one boot at a time, and each call includes the
+//! uptime, which shows when it was made. A boot has ended if another one started after its last
+//! call. If it then makes a new call, two machines are using the node's name.
 
 use berth_domain::id::{BootId, NodeId};
 use berth_domain::row::Allocation;
 use std::collections::BTreeMap;
 
-/// Of one node; what else is heard of it is a mistake that somebody repeats.
+/// The maximum number of boots that are tracked per node. More can only come from a repeated
+/// misconfiguration.
 const BOOTS_MAX: usize = 8;
-/// Two kernels do not start so close together. The same one may show another boot id, as in a container.
+/// Two boot IDs whose start times are this close belong to the same kernel, because no machine
+/// reboots that fast. One kernel can show several boot IDs, for example in containers.
 const SAME_KERNEL_MS: u64 = 1_000;
-/// Of a boot that this leader has never heard of, another one is the successor if it goes on to speak for so long.
+/// How long a new boot must keep calling to count as the successor of a boot from which this leader
+/// has never received a call.
 const SPEAKS_FOR_MS: u64 = 5_000;
-/// A kernel's start is estimated too late by the time that its quickest call was under way.
+/// The allowance for a call's time in transit. A boot's estimated start time is too late by the
+/// transit time of its fastest call.
 const TRANSIT_MS: i64 = 2_000;
-/// No call outlives the longest deadline. So a boot whose clock has stood still is refused no longer than this.
+/// The longest time for which a call is rejected as coming from before a reboot. No call is older
+/// than the longest deadline, and the limit keeps a boot whose clock was paused from being rejected
+/// forever.
 const LATE_MS_MAX: u64 = 120_000;
 
-/// When a call was made, by its machine's word.
+/// The boot in which a CNI call was made, and the machine's uptime at that moment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call<'a> {
     pub boot: &'a BootId,
@@ -27,27 +35,31 @@ pub(crate) struct Call<'a> {
 
 #[derive(Debug, Default)]
 pub(super) struct Boots {
-    /// Oldest first.
+    /// The known boots of each node, oldest first.
     nodes: BTreeMap<NodeId, Vec<Boot>>,
 }
 
 #[derive(Debug)]
 struct Boot {
     id: BootId,
-    /// When its kernel started, by this leader's clock, which may have begun later.
+    /// The estimated start time of the boot, on this leader's clock. It is negative if the boot
+    /// began before that clock.
     started_ms: i64,
-    /// The first and the last call's arrival; none = only the ledger shows this boot.
+    /// The arrival times of the boot's first and last call. They are `None` if the boot is known
+    /// only from the ledger.
     first_ms: Option<u64>,
     last_ms: Option<u64>,
     first_add_ms: Option<u64>,
-    /// This boot has called since it was last reported as a namesake.
+    /// True if this boot has called since it was last reported as a second machine with the node's
+    /// name.
     is_unreported: bool,
 }
 
 // === impl Boots ===
 
 impl Boots {
-    /// Begins a node's list with the boots of its binds, unless it has one.
+    /// Initializes a node's list of boots from its allocations in the ledger, unless the list
+    /// already exists.
     pub fn load<'a>(
         &mut self,
         node: NodeId,
@@ -69,7 +81,8 @@ impl Boots {
         });
     }
 
-    /// Records a call. If its boot speaks again after a newer one, returns that one.
+    /// Records a call. If it is a new call from a boot that a newer boot had replaced, returns that
+    /// newer boot's ID, because two machines then use the node's name.
     pub fn hear(&mut self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
         if call.boot.as_bytes().is_empty() {
             return None;
@@ -85,7 +98,8 @@ impl Boots {
         }
         let mut newer = boots.iter_mut();
         let own = newer.find(|boot| boot.id == *call.boot)?;
-        // What was under way for the shortest time says it best.
+        // Keep the earliest estimate of the start time. It comes from the call with the shortest
+        // transit time, and is the most accurate.
         own.started_ms = own.started_ms.min(started_ms);
         own.first_ms.get_or_insert(now_ms);
         own.last_ms = Some(now_ms);
@@ -95,7 +109,8 @@ impl Boots {
         (!other.is_unreported).then(|| other.id.clone())
     }
 
-    /// Makes a boot the node's newest at its first ADD. False for every further ADD.
+    /// Records an ADD. The first ADD of a boot makes it the node's newest boot, and returns true.
+    /// Later ADDs return false.
     pub fn record_add(&mut self, node: NodeId, id: &BootId, now_ms: u64) -> bool {
         let boots = self.nodes.entry(node).or_default();
         let is_first = |boot: &Boot| boot.id == *id && boot.first_add_ms.is_none();
@@ -107,7 +122,8 @@ impl Boots {
         true
     }
 
-    /// The newer boot whose ADD has overtaken this call.
+    /// Returns the ID of a newer boot if this call was made before that boot's first ADD, and
+    /// merely arrived late.
     pub fn overtaken_by(&self, node: NodeId, call: Call<'_>, now_ms: u64) -> Option<BootId> {
         let mut newer = self.nodes.get(&node)?.iter();
         let own = newer.find(|boot| boot.id == *call.boot)?;
@@ -121,7 +137,8 @@ impl Boots {
         boots.find(|boot| boot.id == *id)?.last_ms
     }
 
-    /// For how long its successor was heard of; none = this boot may be the node's.
+    /// Returns the time since a successor of the boot `id` first called, or `None` if `id` may
+    /// still be the node's current boot.
     pub(crate) fn over_for(&self, node: NodeId, id: &BootId, now_ms: u64) -> Option<u64> {
         let boots = self.nodes.get(&node)?;
         let own = boots.iter().find(|boot| boot.id == *id);
@@ -147,7 +164,8 @@ impl Boot {
         }
     }
 
-    /// Whether this boot may have made the call before the other one was heard, at `heard_ms`.
+    /// Returns true if `call` may have been made before the `other` boot's call arrived at
+    /// `heard_ms`.
     fn called_before(&self, call: Call<'_>, other: &Self, heard_ms: u64, now_ms: u64) -> bool {
         let made_ms = self.started_ms.saturating_add(signed(call.uptime_ms));
         made_ms <= signed(heard_ms).max(other.started_ms + TRANSIT_MS)
@@ -170,7 +188,7 @@ impl Boot {
     }
 }
 
-/// No clock counts so far.
+/// Converts a time to `i64`. Real clocks never reach the value at which this saturates.
 fn signed(ms: u64) -> i64 {
     i64::try_from(ms).unwrap_or(i64::MAX)
 }

@@ -1,9 +1,11 @@
-//! Tracks the networks whose bridge is their pods' gateway, as shims report with each ADD. Only warnings use this.
+//! Tracks which networks use a bridge as their pods' gateway, as the CNI plugin reports with each
+//! ADD. This is used only for warnings.
 
 use berth_domain::id::{AttachmentKey, ClusterName, NetworkName};
 use std::collections::BTreeMap;
 
-/// Clusters have a few; whoever makes names up gets no more memory.
+/// The maximum number of networks that are tracked. Real clusters have only a few, and the limit
+/// keeps made-up names from using up memory.
 const NETWORKS_MAX: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -19,7 +21,8 @@ impl Bridges {
         }
     }
 
-    /// None = nobody has said.
+    /// Returns whether the network's bridge is its pods' gateway, or `None` if no ADD has reported
+    /// that.
     pub(crate) fn is_gateway(&self, cluster: &str, network: &str) -> Option<bool> {
         let mut known = self.0.iter();
         let found =

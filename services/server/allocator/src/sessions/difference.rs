@@ -1,16 +1,17 @@
-//! A difference between the ledger and the addresses that an agent sees in a pod. Only diagnostics use it.
+//! A difference between the ledger and the addresses that an agent finds in a pod. This is used
+//! only for diagnostics.
 
 use berth_domain::row::Allocation;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// One sandbox, by its agent's last look.
+/// The wrong addresses of one sandbox, according to its agent's last check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// As the ledger has it, in the bind that the agent named.
+    /// The sandbox's allocation in the ledger.
     pub allocation: Arc<Allocation>,
-    /// Given to it, and nowhere in its network namespace.
+    /// The addresses that are allocated to the sandbox, but are not in its network namespace.
     pub missing: Vec<IpAddr>,
-    /// On its interface, and not given to it.
+    /// The addresses that are on the sandbox's interface, but are not allocated to it.
     pub others: Vec<IpAddr>,
 }

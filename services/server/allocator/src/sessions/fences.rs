@@ -1,4 +1,5 @@
-//! What agents confirm about fences. They repeat it in each renewal, so a new leader has it again within one interval.
+//! Stores the agents' confirmations that they have cut off (fenced) old pods. Agents repeat them in
+//! every session renewal, so a new leader has them all within one renewal interval.
 
 use super::Sessions;
 use berth_domain::id::{Generation, NodeName, SessionEpoch};
@@ -6,29 +7,31 @@ use berth_domain::row::TunnelledNetwork;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The message of this name, decoded.
+/// An agent's report on the pods that it has blocked, and the nodes that it has probed. This is the
+/// decoded form of the protobuf message with the same name.
 #[derive(Clone, Debug, Default)]
 pub struct FenceReport {
-    /// The agent has sent none.
+    /// True if the agent is too old to send this report.
     pub is_too_old: bool,
     pub blocked: BTreeSet<Generation>,
     pub tunnelled: Vec<TunnelledNetwork>,
     pub can_drop: bool,
     pub dropped: BTreeSet<Generation>,
-    /// Whether each probed node has answered, by name.
+    /// Maps the name of each probed node to whether it answered.
     pub probes: BTreeMap<String, bool>,
 }
 
-/// An agent's last report.
+/// An agent's most recent report on fences.
 #[derive(Debug)]
 pub(super) struct LastReport {
     pub report: Arc<FenceReport>,
-    /// Since when all reports have had this `can_drop`.
+    /// The time since which all of the agent's reports have had the current value of `can_drop`.
     since_ms: u64,
 }
 
 impl Sessions {
-    /// Replaces what this session's agent reported before, and returns the nodes that it is to probe.
+    /// Stores an agent's report on fences, replacing its previous one. Returns the nodes that the
+    /// agent should probe.
     pub fn report_fences(&self, session: SessionEpoch, report: Arc<FenceReport>) -> Vec<NodeName> {
         let now_ms = self.clock.now_ms();
         let mut state = self.state();
@@ -47,7 +50,8 @@ impl Sessions {
         Some(Arc::clone(&self.state().fences.get(&session)?.report))
     }
 
-    /// Whether the agent has been unable to drop packets for longer than it takes to load its routes.
+    /// Returns true if the agent has been unable to drop fenced pods' packets for longer than it
+    /// takes to load its routes.
     pub(crate) fn has_long_been_unable_to_drop(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
         let is_lasting = |last: &LastReport| {
@@ -56,12 +60,13 @@ impl Sessions {
         self.state().fences.get(&session).is_some_and(is_lasting)
     }
 
-    /// Whether a renewal is overdue. Only the time in which this leader served counts.
+    /// Returns true if the session's renewal is overdue. Only the time during which this leader was
+    /// serving counts.
     pub(crate) fn is_overdue(&self, session: SessionEpoch) -> bool {
         self.left(session).is_some() && !self.speaks(session)
     }
 
-    /// Records that a recovery is open now.
+    /// Records that a recovery is currently in progress.
     pub(crate) fn note_recovery(&self) {
         let now_ms = self.clock.now_ms();
         let mut state = self.state();
@@ -69,13 +74,15 @@ impl Sessions {
         state.recovered_at_ms = state.served_ms(now_ms).unwrap_or(0);
     }
 
-    /// Whether a long lease from before the last recovery may still run. A new leader counts from its own beginning.
+    /// Returns true if a long lease from before the last recovery may still be valid. A new leader
+    /// measures this from the start of its own term.
     pub fn may_have_old_leases(&self) -> bool {
         let served_ms = self.served_ms().unwrap_or(0);
         served_ms < self.state().recovered_at_ms + self.times.with_long_lease().life_ms()
     }
 
-    /// Whether a living agent may still lack a session, because a recovery has ended all of them.
+    /// Returns true shortly after a recovery. A recovery ends all sessions, so a running agent may
+    /// not have a new one yet.
     pub(crate) fn is_just_recovered(&self) -> bool {
         self.clock.now_ms() < self.state().reopened_by_ms
     }

@@ -1,4 +1,5 @@
-//! Tells a node's machine from its namesakes, and keeps the last sign of one for the findings.
+//! Detects when two machines use the same node name, and keeps the latest such event for
+//! `berthctl check` to report.
 
 use super::Sessions;
 use super::boots::Call;
@@ -7,9 +8,11 @@ use berth_domain::id::{BootId, MachineId, NodeId, SessionEpoch};
 use berth_domain::row::{Allocation, Node};
 use berthd_replica::failure::Failure;
 
-/// A machine that was refused has done no harm, and its runtime soon asks again.
+/// How long a rejected second machine is reported. This is short, because the machine has done no
+/// harm, and its runtime will soon call again if it is still there.
 const REFUSED_SHOWN_MS: u64 = 60_000;
-/// A boot that was taken for over may have lost addresses, so its alert must have time to fire.
+/// How long a boot is reported that called again after it was considered ended. Its pods may have
+/// lost their addresses, so the alert must have time to fire.
 const RETURNED_SHOWN_MS: u64 = 900_000;
 
 #[derive(Debug)]
@@ -19,7 +22,8 @@ pub(super) struct Namesake {
 }
 
 impl Sessions {
-    /// Refuses a new boot while another machine has addresses under the node's name. `holders` are the boots that have or await some.
+    /// Rejects a call from a new boot if another machine has addresses under the same node name.
+    /// `holders` are the boot and machine IDs of the node's allocations and waiting ADDs.
     pub fn check_machine<'a>(
         &self,
         node: &Node,
@@ -57,7 +61,8 @@ impl Sessions {
         Err(Failure::AnotherMachine { why })
     }
 
-    /// Waits for the agent of a session that a recovery has ended. Returns whether it has been silent for a whole session since the first call.
+    /// Tracks the wait for the agent of a session that a recovery has ended. Returns true once the
+    /// agent has not appeared for a whole session lifetime since the first call of this method.
     pub fn await_agent(&self, session: SessionEpoch, has_leases: bool) -> bool {
         let now_ms = self.served_ms().unwrap_or(0);
         let wait_ms = if has_leases {
@@ -69,12 +74,14 @@ impl Sessions {
         now_ms >= *awaited.entry(session).or_insert(now_ms) + wait_ms
     }
 
-    /// Starts the time of [`Self::await_agent`] anew.
+    /// Restarts the timer of [`Self::await_agent`], because the agent has shown a sign of life.
     pub fn hear_agent(&self, session: SessionEpoch) {
         self.state().awaited_since_ms.remove(&session);
     }
 
-    /// Records a call that may be of the node's machine. `rows` are the node's, as of `ledger_ms`.
+    /// Records the boot of a call that may come from the node's own machine, and warns if it
+    /// reveals two machines with the same node name. `rows` are the node's allocations at the
+    /// ledger time `ledger_ms`.
     pub(crate) fn record_boot<'a>(
         &self,
         node: &Node,
@@ -99,27 +106,31 @@ impl Sessions {
         self.report_namesake(node.id, message, RETURNED_SHOWN_MS);
     }
 
-    /// Records an ADD that was accepted. Returns whether it is its boot's first under this leader.
+    /// Records an accepted ADD. Returns true if it is the first ADD from this boot that this leader
+    /// has seen.
     pub(crate) fn record_add(&self, node: NodeId, boot: &BootId) -> bool {
         self.state()
             .boots
             .record_add(node, boot, self.clock.now_ms())
     }
 
-    /// The newer boot whose ADD has overtaken this call.
+    /// Returns the ID of a newer boot if this call was made before that boot's first ADD, and
+    /// merely arrived late.
     pub(crate) fn overtaken_by(&self, node: NodeId, call: Call<'_>) -> Option<BootId> {
         self.state()
             .boots
             .overtaken_by(node, call, self.clock.now_ms())
     }
 
-    /// How long ago this leader heard the node's runtime in this boot.
+    /// Returns the time since this leader last received a call from the node's runtime in this
+    /// boot.
     pub(crate) fn boot_heard_ms_ago(&self, node: NodeId, boot: &BootId) -> Option<u64> {
         let heard_ms = self.state().boots.last_heard_ms(node, boot)?;
         Some(self.clock.now_ms().saturating_sub(heard_ms))
     }
 
-    /// The finding's text, if a second machine has lately used the node's name.
+    /// Returns the message for `berthctl check` if a second machine has recently used the node's
+    /// name.
     pub fn namesake(&self, node: NodeId) -> Option<String> {
         let state = self.state();
         let namesake = state.namesakes.get(&node)?;

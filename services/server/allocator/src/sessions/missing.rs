@@ -1,7 +1,9 @@
-//! Sandboxes that a node's agent misses, and for how long: a garbage collection that is never wrong.
+//! Tracks the sandboxes that a node's agent reports as missing, so that their addresses can be
+//! garbage-collected safely.
 //!
-//! A static address may have another holder by the agent's word alone, said all the time for thirty seconds. A dynamic one is
-//! freed only if synced facts miss the pod as long. Whoever is not sure of either says nothing, and the address stays.
+//! A static address is released if the agent alone reports its sandbox as missing continuously for
+//! 30 seconds. A dynamic address is released only if its pod has also been gone from Kubernetes for
+//! as long. If either source is uncertain, it reports nothing, and the address stays allocated.
 
 use berth_domain::command::FactsVersion;
 use berth_domain::id::{AttachmentKey, Generation, SessionEpoch};
@@ -9,30 +11,33 @@ use berth_domain::row::Allocation;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Two looks at least, so far apart that no list, cache or restart under way explains both.
+/// How long a sandbox must be reported as missing before it is released. This spans at least two
+/// checks, far enough apart that no incomplete listing, stale cache or restart can explain both.
 pub(crate) const AGREED_AFTER_MS: u64 = 30_000;
 
-/// A sandbox that an agent misses now.
+/// A sandbox that an agent currently reports as missing.
 #[derive(Clone, Debug)]
 pub struct Missed {
-    /// As the ledger has it, in the bind that the agent named.
+    /// The sandbox's allocation in the ledger.
     pub allocation: Arc<Allocation>,
-    /// Synced facts do not name its pod's uid.
+    /// The version of the Kubernetes state in which no pod has the allocation's UID, or `None` if
+    /// the pod may still exist.
     pub without_pod: Option<FactsVersion>,
 }
 
-/// One that was missed long enough.
+/// A sandbox that has been reported as missing for long enough to be released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gone {
-    /// By the word of which session.
+    /// The session of the agent that reported the sandbox as missing.
     pub session: SessionEpoch,
-    /// The bind that is over.
+    /// The allocation to release.
     pub allocation: Arc<Allocation>,
-    /// Its pod was missed as long.
+    /// Set if the pod has also been gone from Kubernetes for long enough. It is the version of the
+    /// state that shows this.
     pub without_pod: Option<FactsVersion>,
 }
 
-/// What each session misses.
+/// The sandboxes that each session's agent reports as missing.
 #[derive(Debug, Default)]
 pub(super) struct Missing {
     rows: BTreeMap<SessionEpoch, BTreeMap<Arc<AttachmentKey>, Row>>,
@@ -42,16 +47,17 @@ pub(super) struct Missing {
 #[derive(Debug)]
 struct Row {
     allocation: Arc<Allocation>,
-    /// The agent has missed it since.
+    /// The time since which the agent has reported the sandbox as missing.
     since_ms: u64,
-    /// The facts have missed its pod since.
+    /// The time since which the pod has been gone from Kubernetes, if it is.
     without_pod_since_ms: Option<u64>,
 }
 
 // === impl Missing ===
 
 impl Missing {
-    /// All that a session misses; what it does not name any more it has found again.
+    /// Replaces the list of sandboxes that a session's agent reports as missing. A sandbox that is
+    /// no longer listed has been found again, so its timer is dropped.
     pub fn say(&mut self, session: SessionEpoch, missed: Vec<Missed>, now_ms: u64) {
         let mut before = self.rows.remove(&session).unwrap_or_default();
         let mut rows = BTreeMap::new();
@@ -89,14 +95,15 @@ impl Missing {
         }
     }
 
-    /// Whether this session's agent misses the sandbox of this bind now.
+    /// Returns true if this session's agent currently reports the sandbox of this allocation as
+    /// missing.
     pub fn has(&self, session: SessionEpoch, generation: Generation) -> bool {
         let rows = self.rows.get(&session);
         let mut rows = rows.into_iter().flat_map(BTreeMap::values);
         rows.any(|row| row.allocation.generation == generation)
     }
 
-    /// Sessions that are over miss nothing.
+    /// Drops the reports of all sessions that are no longer open.
     pub fn keep(&mut self, is_open: impl Fn(SessionEpoch) -> bool) {
         self.rows.retain(|session, _| is_open(*session));
         self.gone.retain(|gone| is_open(gone.session));

@@ -1,15 +1,16 @@
-//! ENIs that the ledger has on a node, and that the node's kernel does not show. Agents repeat it in each renewal.
+//! Tracks ENIs that the ledger has on a node, but that the node's kernel does not show. Agents
+//! repeat this report in every session renewal.
 
 use super::Sessions;
 use berth_domain::id::{EniId, NodeName};
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 
-/// Of one node, each with a pod that needs it.
+/// One node's missing ENIs, each with the name of a pod that needs it.
 pub type MissingEnis = BTreeMap<EniId, String>;
 
 impl Sessions {
-    /// Replaces what this node's agent said before.
+    /// Stores the ENIs that this node's agent cannot find, replacing its previous report.
     pub fn miss_enis(&self, node: &NodeName, missing: MissingEnis) {
         let mut all = self.all_missing_enis();
         let before = all.remove(&node.small()).unwrap_or_default();
@@ -21,7 +22,8 @@ impl Sessions {
         }
     }
 
-    /// Each with the cause and the next step.
+    /// Returns the ENIs that the node cannot find, each with a message that gives the cause and the
+    /// remedy.
     pub fn missing_enis(&self, node: &NodeName) -> BTreeMap<EniId, String> {
         let all = self.all_missing_enis();
         let missing = all.get(&node.small()).into_iter().flatten();
@@ -31,7 +33,7 @@ impl Sessions {
     }
 
     pub(super) fn all_missing_enis(&self) -> MutexGuard<'_, BTreeMap<NodeName, MissingEnis>> {
-        // Entries are replaced whole.
+        // Ignore poisoning. Entries are only replaced as a whole, so the map is always consistent.
         self.missing_enis
             .lock()
             .unwrap_or_else(PoisonError::into_inner)

@@ -1,36 +1,39 @@
-//! What keeps a node from carrying its pods' packets. Agents repeat it in each renewal; no decision depends on it.
+//! Stores the problems that keep a node from carrying its pods' traffic. Agents repeat them in
+//! every session renewal. No allocation decision depends on them.
 
 use super::Sessions;
 use berth_domain::id::{NodeName, SessionEpoch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Two rounds of probes, in which nodes find a peer that has just started.
+/// How long after a node's first report its connectivity problems with peers are not yet trusted.
+/// This allows two rounds of probes, in which nodes find a peer that has just started.
 const SETTLED_AFTER_MS: u64 = 10_000;
 
-/// One problem, in the agent's words.
+/// One network problem, as an agent reported it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NetworkProblem {
-    /// In one word.
+    /// A one-word identifier for the kind of problem.
     pub reason: String,
-    /// The cause, and what to do.
+    /// A message that gives the cause and the remedy.
     pub message: String,
-    /// The other node, if it concerns one.
+    /// The other node, if the problem concerns the connection to one.
     pub peer: Option<NodeName>,
 }
 
-/// One session's reports. Times are on the leader's clock.
+/// The network problems that one session's agent has reported. All times are on the leader's clock.
 #[derive(Debug, Default)]
 pub(super) struct Reported {
     problems: Vec<Arc<NetworkProblem>>,
-    /// Since when all reports have named each peer.
+    /// Maps each peer to the time since which every report has had a problem with it.
     peers_since_ms: BTreeMap<NodeName, u64>,
     first_at_ms: u64,
     last_at_ms: u64,
 }
 
 impl Sessions {
-    /// Replaces what this session's agent reported before.
+    /// Stores the network problems that this session's agent reports, replacing its previous
+    /// report.
     pub fn report_network_problems(&self, session: SessionEpoch, problems: Vec<NetworkProblem>) {
         let now_ms = self.clock.now_ms();
         let mut state = self.state();
@@ -45,7 +48,9 @@ impl Sessions {
         reported.last_at_ms = now_ms;
     }
 
-    /// Whether a problem with this peer is a fault: both nodes are past their start, and the peer has renewed since it was named.
+    /// Returns true if a reported problem with this peer is a real network fault. Both nodes must
+    /// have finished starting, and the peer must have renewed its session since the problem
+    /// appeared, which shows that it is up.
     pub fn is_peer_problem_confirmed(
         &self,
         session: SessionEpoch,
@@ -63,7 +68,8 @@ impl Sessions {
         now_ms >= settled_at_ms && since_ms.is_some_and(|since_ms| other.last_at_ms > *since_ms)
     }
 
-    /// What it reported last; nothing once it is silent itself.
+    /// Returns the problems in the agent's last report, or none if the agent has stopped renewing
+    /// its session.
     pub fn network_problems(&self, session: SessionEpoch) -> Vec<Arc<NetworkProblem>> {
         let reported = self
             .state()
@@ -75,13 +81,15 @@ impl Sessions {
             .unwrap_or_default()
     }
 
-    /// Whether renewals are missing. A new leader waits one interval and some slack for the first.
+    /// Returns true if the agent has missed renewals. A new leader allows one renewal interval plus
+    /// some slack for the first one.
     pub fn misses_renewals(&self, session: SessionEpoch) -> bool {
         let silent_ms = self.left(session).map_or(0, |left| left.heard_ms_ago);
         !self.is_renewing(session) && silent_ms > self.times.ttl_ms / 3
     }
 
-    /// Whether this leader has received one of the agent's last two renewals.
+    /// Returns true if this leader has received at least one of the agent's last two expected
+    /// renewals.
     pub fn is_renewing(&self, session: SessionEpoch) -> bool {
         let now_ms = self.clock.now_ms();
         self.state().is_renewing(session, now_ms, self.times)

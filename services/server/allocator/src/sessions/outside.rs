@@ -1,4 +1,6 @@
-//! What a node does for hosts outside the cluster, and what it fails to do. Agents repeat it in each renewal; no decision depends on it.
+//! Stores each node's report on how it connects pods to hosts outside the cluster, such as by
+//! forwarding, masquerading and BGP. Agents repeat the report in every session renewal. No
+//! allocation decision depends on it.
 
 use super::Sessions;
 use berth_domain::id::{BgpPeerName, SessionEpoch};
@@ -11,7 +13,8 @@ use std::sync::Arc;
 /// The state of a BGP session that is up.
 pub const ESTABLISHED: &str = "Established";
 
-/// The message of this name, decoded.
+/// An agent's report on how its node connects pods to hosts outside the cluster. This is the
+/// decoded form of the protobuf message with the same name.
 #[derive(Debug, Default)]
 pub struct OutsideReport {
     pub forwarded: Vec<IpNet>,
@@ -23,13 +26,13 @@ pub struct OutsideReport {
     pub probes: BTreeMap<IpAddr, Probe>,
 }
 
-/// What a node has seen when it pinged routers from an announced address.
+/// The result of a node's attempt to ping routers from an announced pod address.
 #[derive(Debug)]
 pub enum Probe {
     Reached {
         router: String,
     },
-    /// A BGP peer that is not the pod's next hop does not answer it.
+    /// Only part of the check succeeded: a BGP peer that is not the pod's next hop did not answer.
     PartlyReached {
         router: String,
         cause: String,
@@ -42,22 +45,22 @@ pub enum Probe {
     },
 }
 
-/// Something that the ledger expects in a node's report.
+/// An item that a node's report should contain, according to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Expected {
     Forwarded(IpAddr),
     Masqueraded(IpAddr, bool),
     OnLink(IpAddr),
     HostRoute(IpAddr),
-    /// A host route, or the subnet's.
+    /// A BGP route that covers the address: either a host route, or a route for its subnet.
     AnyRoute(IpAddr),
     Session(BgpPeerName),
 }
 
-/// A node's last report, compared with the ledger.
+/// A node's last report on outside connectivity, with the expected items that it lacks.
 #[derive(Debug, Default)]
 pub struct OutsideStatus {
-    /// None = the agent is too old to send one.
+    /// The report, or `None` if the agent is too old to send one.
     pub report: Option<OutsideReport>,
     missing_since_ms: BTreeMap<Expected, u64>,
     received_at_ms: u64,
@@ -80,7 +83,7 @@ impl OutsideReport {
         }
     }
 
-    /// The longest offered prefix that holds the address.
+    /// Returns the longest prefix that the node announces over BGP and that contains the address.
     pub fn route_to(&self, address: IpAddr) -> Option<IpNet> {
         std::iter::successors(Some(IpNet::from(address)), IpNet::supernet)
             .find(|prefix| self.bgp_prefixes.contains(prefix))
@@ -94,7 +97,9 @@ impl OutsideReport {
 }
 
 impl OutsideStatus {
-    /// Whether all reports of a grace period have lacked it. A single one may be older than the change, or from an agent that is starting.
+    /// Returns true if the item has been missing from all reports for a grace period. A single
+    /// report is not enough, because it may predate the change, or come from an agent that is still
+    /// starting.
     pub fn is_overdue(&self, expected: &Expected) -> bool {
         let since_ms = self.missing_since_ms.get(expected);
         since_ms.is_some_and(|since_ms| since_ms + self.grace_ms <= self.received_at_ms)
@@ -102,7 +107,8 @@ impl OutsideStatus {
 }
 
 impl Sessions {
-    /// Replaces what this session's agent reported before.
+    /// Stores an agent's report on outside connectivity, replacing its previous one. It also tracks
+    /// since when each `expected` item has been missing.
     pub fn report_outside(
         &self,
         session: SessionEpoch,
@@ -124,13 +130,14 @@ impl Sessions {
             report,
             missing_since_ms: dated.collect(),
             received_at_ms: now_ms,
-            // A little less than the time between two regular renewals.
+            // The grace period is a little shorter than the time between two regular renewals.
             grace_ms: self.times.ttl_ms / 6,
         };
         self.state().outside.insert(session, Arc::new(status));
     }
 
-    /// What it reported last; none once it is silent.
+    /// Returns the agent's last report on outside connectivity, or `None` if it has stopped
+    /// renewing its session.
     pub fn outside(&self, session: SessionEpoch) -> Option<Arc<OutsideStatus>> {
         let status = self.state().outside.get(&session).cloned();
         status.filter(|_| self.is_renewing(session))
