@@ -1,9 +1,12 @@
-//! Alibaba Cloud's wire: ECS 2014-05-26 and VPC 2016-04-28, RPC style. Pure: a call becomes parameters, an answer becomes a reply or
-//! an error, and nothing but `client` knows a socket or a clock.
+//! The wire protocol of Alibaba Cloud's RPC-style APIs, ECS 2014-05-26 and VPC 2016-04-28. Only
+//! `client` uses sockets or a clock, and the other modules do no I/O.
 //!
-//! A request meets the files in this order: `product` says which API an action is of, `encode` writes its `parameters`, `signature`
-//! signs them; `decode` reads the answer by `documents`, and `codes` says what a refusal means. `client` is the shell around them,
-//! with sockets and a clock.
+//! A call passes through the modules in this order:
+//! 1. `product` determines which API the action belongs to.
+//! 2. `encode` turns the call into `parameters`, and `signature` signs them.
+//! 3. `client` sends the request.
+//! 4. `decode` parses the response with the types in `documents`, and `codes` classifies any error
+//!    code.
 
 pub mod parameters;
 pub mod product;

@@ -1,8 +1,12 @@
-//! Calls to Alibaba Cloud for ENIs and addresses. The types follow its ECS and VPC APIs, and fit no other cloud.
+//! Calls Alibaba Cloud's APIs to manage ENIs and their addresses. The types mirror its ECS and VPC
+//! APIs, and do not fit any other cloud.
 //!
-//! A [`Call`] is one API action, and a [`Cloud`] sends it. `conductor` chooses a job's next call, `budget` limits the
-//! rate of calls, and `alibaba` encodes, signs and decodes them.
-//! Knows nothing of nodes' demand, raft or gRPC. Read `OVERVIEW.md` beside this crate first.
+//! A [`Call`] is one API action, and a [`Cloud`] sends it. `conductor` chooses the next call of a
+//! multi-step cloud job, `budget` limits the rate of calls, and `alibaba` encodes, signs and
+//! decodes them.
+//!
+//! This crate knows nothing of the nodes' demand for addresses, raft or gRPC. Read its
+//! `OVERVIEW.md` first.
 
 pub mod alibaba;
 pub mod budget;

@@ -1,6 +1,8 @@
-//! One leadership term: what its actors share, and how they reach each other. It dies with the term.
+//! The state that all actors of one leader term share, and the handles through which they reach
+//! each other. It is dropped when the term ends.
 //!
-//! The actors stand above it. None of them knows another one: it knows the messages that the other takes.
+//! The actors depend on this module, but not on each other. Each uses only the message types that
+//! the others accept.
 
 mod cloud_errors;
 mod cloud_limits;
@@ -30,7 +32,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// A vSwitch's actor, as other actors reach it.
+/// The messages that other actors can send to a vSwitch's `IpAllocator`.
 pub trait VSwitchRecipient:
     Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload> + Recipient<Surveyed>
 {
@@ -40,57 +42,60 @@ impl<A: Recipient<Ask> + Recipient<GiveBack> + Recipient<Reload> + Recipient<Sur
 {
 }
 
-/// A node's actor, as other actors reach it.
+/// The messages that other actors can send to a node's `EniManager`.
 pub trait NodeRecipient: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled> {}
 impl<A: Recipient<Yield> + Recipient<SpareEnis> + Recipient<Scheduled>> NodeRecipient for A {}
 
-/// The cloud's actor, as other actors reach it.
+/// The messages that other actors can send to the `CloudActor`.
 pub trait CloudRecipient: Recipient<Urgent> + Recipient<Survey> {}
 impl<A: Recipient<Urgent> + Recipient<Survey>> CloudRecipient for A {}
 
-/// Belongs to the actors' thread.
+/// The state that all actors of one leader term share. It is used only on the actors' thread.
 #[derive(Debug)]
 pub struct Term {
-    /// Raft's number.
+    /// The raft term number.
     pub number: u64,
-    /// Its ledger time.
+    /// Converts between monotonic time and ledger time during this term.
     pub clock: LedgerClock,
-    /// Nodes, vSwitches and claims, in step with what was applied.
+    /// A copy of the ledger's nodes, vSwitches and claims, which is updated with every applied
+    /// change.
     pub view: RefCell<LedgerView>,
-    /// Where each vSwitch's actor is.
+    /// The `IpAllocator` actor of each vSwitch.
     pub vswitches: RefCell<BTreeMap<VSwitchId, Arc<dyn VSwitchRecipient>>>,
-    /// Where the actor of each node in a pool is: a dry vSwitch asks it for warm addresses.
+    /// The `EniManager` actor of each node in a pool. For example, an exhausted vSwitch uses this
+    /// to ask nodes to release warm (pre-allocated) addresses.
     pub pooled: RefCell<BTreeMap<NodeId, Arc<dyn NodeRecipient>>>,
-    /// Which nodes wait for which claim.
+    /// Maps each claim to the nodes that have an ADD waiting for it.
     pub watchers: RefCell<HashMap<ClaimName, BTreeSet<NodeId>>>,
-    /// Who hands claims over.
+    /// The router, which checks whether the current pod of an awaited claim is gone.
     pub router: Arc<dyn Recipient<ClaimAwaited>>,
-    /// Where cloud calls are made; none until it is started.
+    /// The actor that makes cloud API calls, or `None` if it has not been started.
     pub cloud: RefCell<Option<Arc<dyn CloudRecipient>>>,
-    /// Whether there is a cloud that makes ENIs.
+    /// True if a cloud is configured, and pod addresses are on its ENIs.
     pub makes_enis: Cell<bool>,
-    /// What the cloud would not do.
+    /// The requests that the cloud has rejected, and the problems that audits have found.
     pub troubles: RefCell<CloudErrors>,
-    /// How many addresses each vSwitch still has, those promised not counted.
+    /// The number of free addresses in each vSwitch, not counting those reserved for nodes.
     pub free: RefCell<BTreeMap<VSwitchId, u64>>,
-    /// False once it is over: then no cloud call is sent any more.
+    /// Becomes false when the term ends. No cloud API call is sent after that.
     pub leads: Arc<AtomicBool>,
-    /// Where commands go.
+    /// The journal, which batches proposed commands into raft entries.
     pub journal: Address<Journal>,
-    /// What Kubernetes says.
+    /// The Kubernetes state that the operator reports.
     pub facts: Facts,
-    /// When node agents were heard of.
+    /// What the leader has recently received from each node's agent.
     pub sessions: Sessions,
-    /// What nodes have room for.
+    /// The ENI and address limits of instance types.
     pub instance_types: InstanceTypes,
-    /// What actors start from.
+    /// Reads snapshots of the ledger, from which the actors start.
     pub ledger: LedgerReader,
 }
 
 // === impl Term ===
 
 impl Term {
-    /// A node wants to be woken when this claim changes.
+    /// Registers the node's actor to be woken when this claim changes, and asks the router to check
+    /// whether the claim's current pod is gone.
     pub fn watch(&self, claim: ClaimName, node: NodeId) {
         self.router.deliver(ClaimAwaited(claim.clone()));
         self.watchers

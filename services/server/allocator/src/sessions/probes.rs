@@ -1,23 +1,28 @@
-//! Whether the machines of silent nodes still answer the other nodes' probes.
+//! Tracks whether the machines of nodes with unresponsive agents still answer probes from the other
+//! nodes.
 
 use super::Sessions;
 use berth_domain::id::NodeName;
 use std::collections::BTreeMap;
 
-/// The most nodes that are probed, because a renewal has room for no more. With more silent nodes, the overlay moves nothing.
+/// The maximum number of nodes that are probed, because a session renewal has no room for more. If
+/// more nodes are unresponsive, fencing `overlay` moves no addresses.
 const PROBED_MAX: usize = 250;
-/// How long an answer counts. Agents probe every second, so one lost probe proves nothing.
+/// How long a node counts as running after it answered a probe. Agents probe every second, so a
+/// single lost probe proves nothing.
 const ANSWER_LASTS_MS: u64 = 3_000;
 
-/// A node whose agent is silent.
+/// A node whose agent is unresponsive, and that the other nodes should probe.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ProbeTarget {
     pub name: NodeName,
-    /// A heard node has its address, so an answer may be that one's.
+    /// True if a responsive node now has the same IP address, so that an answer may come from that
+    /// node instead.
     pub is_inherited: bool,
 }
 
-/// A node that agents are to probe. The times are served times.
+/// The probe results for one unresponsive node. The times count only this leader's serving time, as
+/// [`Sessions::served_ms`] does.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SilentNode {
     listed_at_ms: u64,
@@ -26,7 +31,8 @@ pub(super) struct SilentNode {
 }
 
 impl Sessions {
-    /// Names the nodes to probe, and sums up what the heard agents report of them.
+    /// Sets the nodes that agents should probe, and updates each node's status from the latest
+    /// reports of the responsive agents.
     pub(crate) fn set_silent_nodes(&self, mut targets: Vec<ProbeTarget>) {
         targets.sort();
         targets.truncate(PROBED_MAX);
@@ -51,7 +57,8 @@ impl Sessions {
             let mut node = state.silent_nodes.get(&name).copied().unwrap_or(new);
             let answer = answers.get(name.as_str());
             node.is_probed |= answer.is_some() || is_inherited;
-            // Only an unanswered probe ends an answer. The loss of the witnesses does not.
+            // If no agent reports on this node, keep its previous status. Only an unanswered probe
+            // shows that it is off, and losing the probing agents does not.
             let is_recent = |at_ms: u64| served_ms < at_ms + ANSWER_LASTS_MS;
             let is_on = answer
                 .copied()
@@ -68,7 +75,8 @@ impl Sessions {
         self.state().silent_nodes.keys().cloned().collect()
     }
 
-    /// Whether a silent node's machine answers some other node.
+    /// Returns true if the machine of this unresponsive node has recently answered a probe from
+    /// another node.
     pub(crate) fn answers_probes(&self, name: &NodeName) -> bool {
         let served_ms = self.served_ms().unwrap_or(0);
         let node = self.state().silent_nodes.get(name).copied();
@@ -76,7 +84,8 @@ impl Sessions {
         answered_at_ms.is_some_and(|at_ms| served_ms < at_ms + ANSWER_LASTS_MS)
     }
 
-    /// Whether the first probe of a silent node may still come. Agents get the list with one renewal, and answer by the next.
+    /// Returns true if the first probe result for this unresponsive node may still arrive. Agents
+    /// receive the list of nodes with one renewal, and report the results with the next.
     pub(crate) fn awaits_probes(&self, name: &NodeName) -> bool {
         let served_ms = self.served_ms().unwrap_or(0);
         let node = self.state().silent_nodes.get(name).copied();

@@ -1,23 +1,25 @@
-//! The lent addresses that agents must return, because an administrator removes their node, or shrinks or deletes their vSwitch,
-//! or because somebody names them. The request is repeated while they block the change.
+//! Tracks the lent addresses that agents must return. Addresses are recalled when an administrator
+//! removes their node, or shrinks or deletes their vSwitch, or when one is explicitly requested.
+//! The recall is repeated as long as the addresses block that change.
 
 use berth_domain::id::{NodeName, VSwitchId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// An agent hears of it with its next renewal, and returns it at once.
+/// How long a recall stays in effect. An agent receives it with its next session renewal, and then
+/// returns the addresses immediately.
 const WANTED_MS: u64 = 60_000;
 
-/// Of what lent addresses are.
+/// Selects lent addresses to recall: those lent to a node, those of a vSwitch, or a single one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lent {
     To(NodeName),
     Of(VSwitchId),
-    /// One address, which somebody has asked for by name.
+    /// A single address that was explicitly requested.
     Named(IpAddr),
 }
 
-/// See the module; monotonic times.
+/// The current recalls of lent addresses, each with the monotonic time at which it expires.
 #[derive(Debug, Default)]
 pub(super) struct Recalls(BTreeMap<Lent, u64>);
 

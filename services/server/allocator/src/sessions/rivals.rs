@@ -1,43 +1,48 @@
-//! Tells a rebooted machine from another machine with the same node name, such as a clone of its image. The boots of one machine
-//! never overlap. So if the old boot renews after a new one has asked, the new one is another machine.
+//! Distinguishes a rebooted machine from another machine with the same node name, such as a clone
+//! of its disk image.
+//!
+//! The boots of one machine never overlap. So if the old boot renews its session after a new boot
+//! has asked for the node, the new one is a different machine.
 
 use berth_domain::id::{BootId, NodeIdentity};
 use std::collections::BTreeMap;
 
-/// As many as anybody will look for; the oldest is forgotten.
+/// The maximum number of competing machines that are remembered per node. That is enough for
+/// troubleshooting, and the oldest entry is dropped first.
 const RIVALS_MAX: usize = 8;
-/// One that has not asked for so long is gone.
+/// How long a competing machine is remembered after its last request.
 const KEPT_MS: u64 = 3_600_000;
-/// People are shown who has asked within this time.
+/// A competing machine is shown to users only if it has made a request within this time.
 const SHOWN_MS: u64 = 60_000;
 
-/// What a machine remembers of the boot before this one.
+/// What an agent reports about its machine's previous boot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Former {
-    /// Its agent is of a release that does not say it.
+    /// The agent is from a release that does not report this.
     #[default]
     Unsaid,
-    /// It remembers no earlier boot.
+    /// The machine has no record of an earlier boot.
     None,
-    /// This one, and when it wrote down its last renewal, by the clock of that boot.
+    /// The previous boot's ID, and the time of the last renewal that it saved, on that boot's
+    /// clock.
     Boot(BootId, u64),
 }
 
-/// A machine that asks for a node's session.
+/// A machine that requests a session for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claimant {
     pub boot: BootId,
     pub identity: Option<NodeIdentity>,
-    /// What it remembers.
+    /// What the machine has recorded about its previous boot.
     pub former: Former,
 }
 
-/// A machine that was refused.
+/// A machine whose request for a node was rejected, because another machine is that node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {
     pub boot: BootId,
     pub identity: Option<NodeIdentity>,
-    /// Since it asked last.
+    /// The time since the machine's last request.
     pub heard_ms_ago: u64,
 }
 
@@ -45,13 +50,15 @@ pub struct Rival {
 struct Row {
     claimant: Claimant,
     asked_at_ms: u64,
-    /// The node's own boot was heard of since: it is not that machine after a reboot.
+    /// True if the node's current boot has renewed its session since this request. That proves that
+    /// the requester is not the same machine after a reboot.
     is_another: bool,
-    /// By its own word it is not. Agents try several words, so that proves nothing.
+    /// True if the requester reported a different identity than the node's. That is no proof,
+    /// because an agent may try several identities.
     says_another: bool,
 }
 
-/// By the boot that speaks for the node, and their own.
+/// The machines that compete for nodes, keyed by the node's current boot ID and then by their own.
 #[derive(Debug, Default)]
 pub(super) struct Rivals {
     rows: BTreeMap<BootId, BTreeMap<BootId, Row>>,
@@ -60,7 +67,8 @@ pub(super) struct Rivals {
 // === impl Former ===
 
 impl Former {
-    /// When it wrote down the last renewal of this boot; none = it does not remember that one.
+    /// Returns the time of the last renewal that the machine saved during `boot`, or `None` if that
+    /// is not its recorded previous boot.
     pub fn of(&self, boot: &BootId) -> Option<u64> {
         match self {
             Self::Boot(known, at_ms) if known == boot => Some(*at_ms),
@@ -72,7 +80,8 @@ impl Former {
 // === impl Rivals ===
 
 impl Rivals {
-    /// One asks. `says_another`: it names another machine than the node's.
+    /// Records a machine's request for the node whose current boot is `speaks`. `says_another` is
+    /// true if it reported a different identity than the node's.
     pub fn ask(&mut self, speaks: &BootId, claimant: &Claimant, says_another: bool, now_ms: u64) {
         let rows = self.rows.entry(speaks.clone()).or_default();
         let known = rows.remove(&claimant.boot);
@@ -90,7 +99,9 @@ impl Rivals {
         }
     }
 
-    /// The node's own boot is heard of. What it sent before its end may come late: a machine that remembers that is the same one.
+    /// Records a renewal from the node's current boot, which marks the competing boots as different
+    /// machines. The exception is a boot that has this renewal in its own record. That is the same
+    /// machine, and the renewal merely arrived late.
     pub fn heard(&mut self, speaks: &BootId, sent_at_ms: u64) {
         for row in self
             .rows
@@ -103,25 +114,26 @@ impl Rivals {
         }
     }
 
-    /// Whether this one is certainly not the node's machine.
+    /// Returns true if `boot` is certainly on a different machine than the node's current boot.
     pub(crate) fn is_another(&self, speaks: &BootId, boot: &BootId) -> bool {
         let row = self.rows.get(speaks).and_then(|rows| rows.get(boot));
         row.is_some_and(|row| row.is_another)
     }
 
-    /// The boots that have asked while the node's own was still heard.
+    /// Returns the boots that asked for the node while its current boot was still renewing its
+    /// session.
     pub fn known_clones(&self, speaks: &BootId) -> Vec<BootId> {
         let rows = self.rows.get(speaks).into_iter().flatten();
         let clones = rows.filter(|(_, row)| row.is_another);
         clones.map(|(boot, _)| boot.clone()).collect()
     }
 
-    /// Another boot speaks for the node now.
+    /// Forgets the competitors of a boot, because another boot has taken over its node.
     pub fn settle(&mut self, speaks: &BootId) {
         self.rows.remove(speaks);
     }
 
-    /// Who has asked lately and is another machine.
+    /// Returns the other machines that have recently asked for the node, for display to users.
     pub fn shown(&self, speaks: &BootId, now_ms: u64) -> Vec<Rival> {
         let rows = self.rows.get(speaks).into_iter().flat_map(BTreeMap::values);
         let rows = rows.filter(|row| row.is_another || row.says_another);
@@ -135,7 +147,7 @@ impl Rivals {
             .collect()
     }
 
-    /// Forgets who asks no more.
+    /// Forgets the machines that have made no request for `KEPT_MS`.
     pub fn look(&mut self, now_ms: u64) {
         self.rows.retain(|_, rows| {
             rows.retain(|_, row| now_ms < row.asked_at_ms + KEPT_MS);

@@ -1,4 +1,5 @@
-//! The state of all sessions. Pure: each call brings the time.
+//! The state of all agent sessions on the leader. This code does no I/O, and each method takes the
+//! current time as an argument.
 
 use super::boots::Boots;
 use super::difference::Difference;
@@ -16,82 +17,95 @@ use berth_domain::id::{BootId, Generation, NodeId, NodeName, Revision, SessionEp
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// How long sessions live. An agent counts from when it sent a renewal, the leader from when it received it, which is later.
+/// The lifetimes of a session. An agent measures them from when it sent a renewal. The leader
+/// measures them from when it received that renewal, so the agent's timers always run out first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// What agents are told: a session lives so long after its last renewal.
+    /// How long a session lasts after its last renewal. This value is sent to agents.
     pub ttl_ms: u64,
-    /// So long after the last confirmed renewal was sent a fenced address falls silent.
+    /// How long after sending its last confirmed renewal a node blocks its static addresses that
+    /// use fencing `lease`.
     pub fence_after_ms: u64,
-    /// The leader waits so much longer than the lifetime: for clocks that drift, and for a kernel's timer that is late.
+    /// The extra time that the leader waits beyond the session's lifetime, to allow for clock drift
+    /// and late kernel timers.
     pub drift_ms: u64,
 }
 
-/// The leader looks every second; what is more than this between two looks it was stopped for, and could hear nobody.
+/// The most serving time that is counted between two checks. The leader checks every second, so a
+/// longer gap means that its process was paused and could not receive renewals.
 const LOOK_MS_MAX: u64 = 2_000;
 
-/// How a session stands.
+/// The age of a session's last renewal, and the time until the session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeLeft {
-    /// Since its agent was heard of.
+    /// The time since the agent last renewed the session.
     pub heard_ms_ago: u64,
-    /// Until it is ended.
+    /// The time until the session expires, unless it is renewed.
     pub expires_in_ms: u64,
 }
 
-/// An agent that may keep an address open although its bind is over.
+/// Describes an agent on whose node an address may still be active, although its allocation was
+/// released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnconfirmedRelease {
-    /// In which it speaks.
+    /// The agent's session.
     pub session: SessionEpoch,
-    /// Until the address is silent if the agent is not heard of again.
+    /// The time until the node blocks the address by itself, if the agent does not renew its
+    /// session again.
     pub silent_in_ms: u64,
 }
 
 #[derive(Debug, Default)]
 pub struct SessionsState {
-    /// None = this replica does not lead.
+    /// The clock that measures this leader's serving time, or `None` if this server is not the
+    /// leader.
     clock: Option<Served>,
     heard: BTreeMap<SessionEpoch, LastSeen>,
     missing: Missing,
     doubted: Unconfirmed,
-    /// None of an agent that sees what it gave.
+    /// The address differences that each agent has found in its pods. An agent that found none has
+    /// no entry.
     differences: BTreeMap<SessionEpoch, Vec<Difference>>,
-    /// The binds whose sandboxes an agent sees, and up to which revision it has said so.
+    /// For each session, the allocations whose sandboxes the agent reports as running, and the
+    /// revision that the report covers.
     living: BTreeMap<SessionEpoch, (BTreeSet<Generation>, Revision)>,
     pub(super) boots: Boots,
     pub(super) namesakes: BTreeMap<NodeId, Namesake>,
     pub(super) runtime_heard_at_ms: BTreeMap<NodeId, u64>,
-    /// See [`super::Sessions::await_agent`]. The times are served times.
+    /// The serving time since which the leader has been waiting for each session's agent. See
+    /// [`super::Sessions::await_agent`].
     pub(super) awaited_since_ms: BTreeMap<SessionEpoch, u64>,
     rivals: Rivals,
-    /// Nodes whose certificates the servers refuse, with their open sessions.
+    /// The nodes whose certificates the servers reject, each with its open session if it has one.
     pub(super) locked_out: BTreeMap<NodeId, Option<SessionEpoch>>,
-    /// What agents are to return.
+    /// The lent addresses that agents must return.
     pub(super) wanted: Recalls,
     pub(super) network_problems: BTreeMap<SessionEpoch, Reported>,
     pub(super) outside: BTreeMap<SessionEpoch, Arc<OutsideStatus>>,
     pub(super) unshaped: BTreeMap<SessionEpoch, Arc<Unshaped>>,
     pub(super) agent_versions: BTreeMap<SessionEpoch, String>,
     pub(super) fences: BTreeMap<SessionEpoch, LastReport>,
-    /// The nodes that agents are to probe.
+    /// The unresponsive nodes that agents should probe, with the results so far.
     pub(super) silent_nodes: BTreeMap<NodeName, SilentNode>,
-    /// By this monotonic time, all living agents have a session again after a recovery.
+    /// The monotonic time by which every running agent will have opened a new session after a
+    /// recovery.
     pub(super) reopened_by_ms: u64,
-    /// The served time at which a recovery was last seen open.
+    /// The leader's serving time at which a recovery was last seen in progress.
     pub(super) recovered_at_ms: u64,
 }
 
-/// A machine may not speak for the node of a session, or not yet.
+/// The reason why a machine may not take over a node's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contested {
-    /// It can be the same machine after a reboot: that is certain once the boot before has been silent for so long, ms.
+    /// The machine may be the same one after a reboot. That is certain once the previous boot has
+    /// not renewed for this many ms.
     For(u64),
-    /// It is another machine.
+    /// The machine is certainly a different one.
     ForEver,
 }
 
-/// Time in which this leader served: while it was stopped nobody could renew.
+/// A clock that counts only the time during which this leader was serving. Time in which its
+/// process was paused is left out, because no agent could renew then.
 #[derive(Clone, Copy, Debug)]
 struct Served {
     looked_at_ms: u64,
@@ -101,32 +115,35 @@ struct Served {
 #[derive(Clone, Copy, Debug)]
 struct LastSeen {
     at_ms: u64,
-    /// Until then its node was locked out, so its silence proves nothing.
+    /// The last time at which the node's certificate was being rejected. Missing renewals before
+    /// then prove nothing.
     excused_until_ms: u64,
-    /// The ledger is being told that it has ended.
+    /// True while the session's expiry is being proposed to the ledger.
     is_ending: bool,
     has_long_lease: bool,
     renewal: Renewal,
 }
 
-/// The last renewal of a session that this leader has heard of.
+/// The last renewal of a session that this leader has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Renewal {
     #[default]
     None,
-    /// Of an agent that does not write them down, being of an older release.
+    /// The agent is from an older release, which does not save its renewals on the node.
     Unwritten,
-    /// Written down on the node at this time of its boot.
+    /// The agent saved this renewal on the node, at this time since boot.
     Written(u64),
 }
 
-/// How often an ADD that waits for it looks whether the agent has said that the address is silent.
+/// How often a waiting ADD checks whether the old node's agent has confirmed that it blocks the
+/// address.
 const DOUBT_LOOK_EVERY_MS: u64 = 100;
 
 // === impl UnconfirmedRelease ===
 
 impl UnconfirmedRelease {
-    /// When whoever waits for its end is to look.
+    /// Returns the delay after which an ADD that is waiting for this confirmation should check
+    /// again.
     pub(crate) fn look_again_in_ms(self) -> u64 {
         self.silent_in_ms.min(DOUBT_LOOK_EVERY_MS)
     }
@@ -135,7 +152,8 @@ impl UnconfirmedRelease {
 // === impl Times ===
 
 impl Times {
-    /// Of a lifetime: a fence after three quarters of it, a quarter more for drift.
+    /// Derives all times from a session's TTL. The node blocks its addresses after three quarters
+    /// of the TTL, and the leader waits an extra quarter for clock drift.
     pub const fn of_ttl(ttl_ms: u64) -> Self {
         Self {
             ttl_ms,
@@ -144,7 +162,8 @@ impl Times {
         }
     }
 
-    /// The times of a session whose agent has ended in order. Five minutes by default, as for BGP's graceful restart.
+    /// Returns the longer times for a session whose agent has shut down cleanly. They are five
+    /// minutes by default, like BGP's graceful restart.
     pub const fn with_long_lease(self) -> Self {
         Self {
             ttl_ms: self.ttl_ms * 5,
@@ -153,20 +172,21 @@ impl Times {
         }
     }
 
-    /// An agent that lives and reaches the servers renews its session three times before it fences; the last may take some seconds.
+    /// Returns the longest gap between two renewals of a healthy agent. An agent renews three times
+    /// before its node blocks addresses, and a renewal may take some seconds to arrive.
     fn renewed_within_ms(self) -> u64 {
         (self.fence_after_ms + self.drift_ms) / 3
     }
 
-    /// How long the leader waits for a renewal.
+    /// Returns how long the leader waits for a renewal before it expires the session.
     pub fn life_ms(self) -> u64 {
         self.ttl_ms + self.drift_ms
     }
 }
 
 impl Default for Times {
-    /// A minute: an agent that renews every fifteen seconds may miss two answers before a pod falls silent, and an election
-    /// or a restart of all servers cuts nobody off.
+    /// Uses a TTL of one minute. An agent renews every 15 seconds, so two renewals can fail before
+    /// a pod is cut off. An election or a restart of all servers therefore cuts off no pod.
     fn default() -> Self {
         Self::of_ttl(60_000)
     }
@@ -193,20 +213,24 @@ impl LastSeen {
         }
     }
 
-    /// Since when it could have spoken, and has not.
+    /// Returns the time since which the agent could have renewed its session, but has not.
     fn silent_since_ms(&self) -> u64 {
         self.at_ms.max(self.excused_until_ms)
     }
 
-    /// How long the agent has to be silent until its machine has certainly rebooted into the boot that remembers this.
+    /// Returns how long the agent in the boot `speaks` must not have renewed before a new boot
+    /// counts as a reboot of the same machine. `former` is what the new boot has recorded about its
+    /// previous one.
     fn silence_ms(&self, speaks: &BootId, former: &Former, times: Times) -> u64 {
         match (former.of(speaks), self.renewal) {
-            // Nobody else can know the last renewal: who had copied the node's disk before has an older one.
+            // The new boot has a record of the very last renewal, so no wait is needed. Only the
+            // same machine can have that, because an earlier copy of its disk has an older record.
             (Some(at_ms), Renewal::Written(last_ms)) if at_ms >= last_ms => 0,
             _ if self.has_long_lease => self.times(times).life_ms(),
             (Some(_), _) | (None, Renewal::Unwritten) => times.renewed_within_ms(),
             (None, _) if *former == Former::Unsaid => times.renewed_within_ms(),
-            // A machine that was set up anew, or another one.
+            // The new boot has no record of the old one, so the machine was reinstalled or is a
+            // different one. Wait for the whole session lifetime.
             (None, _) => times.life_ms(),
         }
     }
@@ -240,7 +264,8 @@ impl SessionsState {
         }
     }
 
-    /// None = this replica does not lead; false = the session is just ending.
+    /// Extends a session, and returns `Some(true)`. Returns `Some(false)` if the session's expiry
+    /// is already being proposed, and `None` if this server is not the leader.
     pub fn hear(&mut self, session: SessionEpoch, now_ms: u64) -> Option<bool> {
         let at_ms = self.clock?.at(now_ms);
         let heard = self.heard.entry(session).or_insert(LastSeen::at(at_ms));
@@ -250,7 +275,8 @@ impl SessionsState {
         Some(!heard.is_ending)
     }
 
-    /// A renewal, written down on the node then; 0 = it was not.
+    /// Extends a session like `hear`, and records the renewal's timestamp. `sent_at_ms` is the time
+    /// since boot that the agent saved on the node, or 0 if it saved none.
     pub fn record_renewal(
         &mut self,
         session: SessionEpoch,
@@ -261,7 +287,7 @@ impl SessionsState {
         if let Some(heard) = self.heard.get_mut(&session) {
             heard.renewal = match (sent_at_ms, heard.renewal) {
                 (0, _) => Renewal::Unwritten,
-                // Two may overtake each other.
+                // Keep the later timestamp, because renewals may arrive out of order.
                 (sent, Renewal::Written(last)) => Renewal::Written(sent.max(last)),
                 (sent, _) => Renewal::Written(sent),
             };
@@ -269,12 +295,14 @@ impl SessionsState {
         Some(is_alive)
     }
 
-    /// A renewal was confirmed: who asked for its node before is another machine.
+    /// Records a confirmed renewal by the boot `speaks`. This proves that other boots which have
+    /// already asked for its node are different machines.
     pub fn renewed(&mut self, speaks: &BootId, sent_at_ms: u64) {
         self.rivals.heard(speaks, sent_at_ms);
     }
 
-    /// Whether this boot may speak for the node of a session now. `session`: none = that has ended.
+    /// Checks whether `claimant`, an agent with a new boot ID, may now take over the node from the
+    /// boot `speaks`. `session` is that boot's session, or `None` if it has ended.
     pub fn follow(
         &mut self,
         (speaks, session): (&BootId, Option<SessionEpoch>),
@@ -293,7 +321,9 @@ impl SessionsState {
             None => return Ok(()),
             Some(heard) => {
                 let silence_ms = heard.silence_ms(speaks, &claimant.former, times);
-                // A machine that remembers the last boot has more to show than silence.
+                // If the new boot has a record of the old one, count from the last renewal even if
+                // the node's certificate was rejected since. That record is evidence beyond the
+                // mere absence of renewals.
                 let since_ms = match claimant.former.of(speaks) {
                     Some(_) => heard.at_ms,
                     None => heard.silent_since_ms(),
@@ -308,7 +338,7 @@ impl SessionsState {
         Err(contested)
     }
 
-    /// One that says that it is another machine.
+    /// Records a request for the node from a machine that reports a different identity.
     pub fn refuse(&mut self, speaks: &BootId, claimant: &Claimant, now_ms: u64) {
         if let Some(clock) = self.clock {
             self.rivals.ask(speaks, claimant, true, clock.at(now_ms));
@@ -319,24 +349,27 @@ impl SessionsState {
         self.rivals.known_clones(speaks)
     }
 
-    /// Another boot speaks for the node than this one.
+    /// Forgets the competitors of the boot `before`, because another boot has taken over its node.
     pub fn settle(&mut self, before: &BootId) {
         self.rivals.settle(before);
     }
 
-    /// Who speaks under the node's name and is another machine.
+    /// Returns the other machines that recently used the same node name as the boot `speaks`.
     pub fn rivals(&self, speaks: &BootId, now_ms: u64) -> Vec<Rival> {
         let at_ms = self.clock.map(|clock| clock.at(now_ms));
         at_ms.map_or_else(Vec::new, |at_ms| self.rivals.shown(speaks, at_ms))
     }
 
-    /// Whether the agent was heard of so lately that its machine cannot have rebooted since without its word.
+    /// Returns true if the session was renewed so recently that its machine must still be in the
+    /// same boot.
     pub(crate) fn speaks(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
         let left = self.left(session, now_ms, times);
         left.is_some_and(|left| left.heard_ms_ago < times.renewed_within_ms())
     }
 
-    /// Agents renew four times in a session's lifetime; two renewals are half of it, and the second may be late.
+    /// Returns true if this leader has received at least one of the agent's last two expected
+    /// renewals. Agents renew four times per TTL, so that is half the TTL, plus slack for a late
+    /// renewal.
     pub fn is_renewing(&self, session: SessionEpoch, now_ms: u64, times: Times) -> bool {
         let has_renewed = |heard: &LastSeen| heard.renewal != Renewal::None;
         let left = self.left(session, now_ms, times);
@@ -361,7 +394,8 @@ impl SessionsState {
             heard.excused_until_ms = at_ms;
         }
         let open: BTreeSet<SessionEpoch> = open.collect();
-        // One that was heard of lately may be so new that the view has not got it yet.
+        // Keep the state of open sessions, and of recently renewed ones. The latter may be so new
+        // that the ledger view does not have them yet.
         let is_known = |session: &SessionEpoch, heard: &LastSeen| {
             open.contains(session) || !heard.is_ending && at_ms < heard.at_ms + life_ms(heard)
         };
@@ -450,7 +484,7 @@ impl SessionsState {
 
     pub fn mark_unconfirmed(&mut self, session: SessionEpoch, generation: Generation, now_ms: u64) {
         if let Some(clock) = self.clock {
-            // This leader may not have heard of it yet: then it has all of its time.
+            // If this leader has not seen the session yet, give it its full lifetime from now.
             let heard = LastSeen::at(clock.at(now_ms));
             self.heard.entry(session).or_insert(heard);
             self.doubted.add(session, generation);
@@ -465,7 +499,9 @@ impl SessionsState {
         self.doubted.say(session, open);
     }
 
-    /// The kernel's time runs from before the last renewal that was heard of.
+    /// Returns the agent on whose node a released allocation's address may still be active. Returns
+    /// `None` once the node's kernel must have blocked the address. That timer started no later
+    /// than the last renewal that this leader received.
     pub fn doubted(
         &self,
         generation: Generation,
@@ -482,7 +518,8 @@ impl SessionsState {
         })
     }
 
-    /// Time in which this leader served.
+    /// Returns how long this server has been leading, not counting pauses of its process, or `None`
+    /// if it is not the leader.
     pub fn served_ms(&self, now_ms: u64) -> Option<u64> {
         Some(self.clock?.at(now_ms))
     }

@@ -1,12 +1,16 @@
-//! Doubts reports that a sandbox is gone if its node's agent renewed lately, and may still keep its address open.
+//! Tracks releases that the old node's agent has not confirmed. If that agent renewed its session
+//! recently, the address may still be active on its node, even though the sandbox was reported as
+//! gone.
 //!
-//! Nobody else binds the address until that agent says that it does not, or could not any more. The ledger has taken the word by then, and a
-//! new leader takes it as it is.
+//! No other pod gets the address until the agent confirms that it is blocked, or the agent's lease
+//! runs out. The ledger has already recorded the release, so a new leader does not repeat this
+//! wait.
 
 use berth_domain::id::{Generation, SessionEpoch};
 use std::collections::BTreeMap;
 
-/// The binds that are said to be over, each with the session in which its agent speaks.
+/// Maps each released but unconfirmed allocation, by its generation, to the session of its node's
+/// agent.
 #[derive(Debug, Default)]
 pub(super) struct Unconfirmed {
     all: BTreeMap<Generation, SessionEpoch>,
@@ -27,7 +31,9 @@ impl Unconfirmed {
         self.all.get(&generation).copied()
     }
 
-    /// What an agent keeps open now. None = it is of a release that does not say it, and the word has to do.
+    /// Treats a session's releases as confirmed, except those in `open`, whose addresses are still
+    /// active on the node. `None` means that the agent is too old to report this, so all of them
+    /// count as confirmed.
     pub fn say(&mut self, session: SessionEpoch, open: Option<&[Generation]>) {
         let is_open = |generation: &Generation| open.is_some_and(|open| open.contains(generation));
         self.all

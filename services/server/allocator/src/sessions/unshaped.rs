@@ -1,27 +1,31 @@
-//! The pods whose bandwidth their node does not limit. Agents repeat them in each renewal; only diagnostics read them.
+//! Stores the pods whose bandwidth limits their node does not enforce. Agents repeat them in every
+//! session renewal. They are used only for diagnostics.
 
 use super::Sessions;
 use berth_domain::id::{Generation, SessionEpoch};
 use std::sync::Arc;
 
-/// One node's, by their binds.
+/// One node's pods whose bandwidth is not limited, identified by the generations of their
+/// allocations.
 #[derive(Debug)]
 pub struct Unshaped {
-    /// Nothing limits what these receive.
+    /// The pods whose incoming traffic is not limited.
     pub ingress: Vec<Generation>,
-    /// Nothing limits what these send.
+    /// The pods whose outgoing traffic is not limited.
     pub egress: Vec<Generation>,
-    /// Their packets bypass the node, so it cannot limit them.
+    /// The pods whose packets bypass the node's network stack, so that it cannot limit them.
     pub bypassing: Vec<Generation>,
 }
 
 impl Sessions {
-    /// Replaces what this session's agent reported before.
+    /// Stores the pods that this session's agent reports as not limited, replacing its previous
+    /// report.
     pub fn report_unshaped(&self, session: SessionEpoch, pods: Unshaped) {
         self.state().unshaped.insert(session, Arc::new(pods));
     }
 
-    /// None until the agent has renewed its session with this leader.
+    /// Returns the pods whose bandwidth the agent does not limit, or `None` until it has renewed
+    /// its session with this leader.
     pub fn unshaped(&self, session: SessionEpoch) -> Option<Arc<Unshaped>> {
         self.state().unshaped.get(&session).cloned()
     }

@@ -1,4 +1,5 @@
-//! The cloud's recent refusals. Planners read what not to request for a while, and why a node waits.
+//! Records the requests that the cloud has recently rejected. Planners use this to pause such
+//! requests for a while, and to explain why a node is waiting.
 
 mod classes;
 
@@ -13,87 +14,100 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// After the first refusal; doubled with each in a row.
+/// The pause after the cloud's first rejection of a request. It doubles with each consecutive
+/// rejection.
 const REST_FIRST_MS: u64 = 2_000;
-/// At most.
+/// The longest pause after repeated rejections by the cloud.
 const REST_MAX_MS: u64 = 60_000;
-/// So many calls in a row without an answer are an outage.
+/// The number of consecutive unanswered calls that counts as an outage of the cloud API.
 const OUTAGE_CALLS: u32 = 3;
 
-/// What rests after a refusal.
+/// The kind of requests that are paused after a rejection by the cloud.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
-    /// Nothing more comes out of this vSwitch.
+    /// All requests for addresses from this vSwitch.
     VSwitch(VSwitchId),
-    /// Nothing of this vSwitch comes onto this node.
+    /// This node's requests for addresses from this vSwitch.
     Pair(NodeId, VSwitchId),
-    /// No ENI is made for this node.
+    /// Requests for new ENIs for this node.
     Enis(NodeId),
-    /// No more addresses come onto this ENI of this node.
+    /// Requests for more addresses on this ENI of this node.
     Eni(NodeId, EniNumber),
-    /// Nothing comes onto this node.
+    /// All requests for ENIs or addresses for this node.
     Node(NodeId),
 }
 
+/// The cloud's recent errors and the audits' results. The cloud actor writes them, and the other
+/// actors read them when they plan.
 #[derive(Clone, Debug, Default)]
 pub struct CloudErrors {
     rests: BTreeMap<Scope, Rest>,
-    /// The refused classes of rules and claims. They rest on all nodes, and keep no other pods waiting.
+    /// The rejected combinations of vSwitch and security groups that PodNetworking rules or claims
+    /// require. They are paused on all nodes, without delaying other pods.
     classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), Rest>,
-    /// How often a vSwitch's addresses were taken by a holder that no list shows.
+    /// For each vSwitch, how often an address turned out to be used by a resource that the cloud
+    /// does not list.
     pub(crate) hidden_conflicts: BTreeMap<VSwitchId, u32>,
-    /// Others' IPv6 prefixes and reservations, which are too large for the ledger to note.
+    /// The IPv6 prefixes and reservations of other cloud resources. They are kept here because they
+    /// are too large to record address by address in the ledger.
     pub(crate) ipv6_blocks: BTreeMap<VSwitchId, Arc<[IpNet]>>,
-    /// The addresses on Berth's ENIs that have an EIP, each with its EIP. No new pod gets one, except by its claim.
+    /// Maps each address on Berth's ENIs that has an elastic IP (EIP) to that EIP. A new pod gets
+    /// such an address only through its claim.
     pub(crate) eips: BTreeMap<IpAddr, String>,
-    /// What a node's jobs wait for, in the cloud's words.
+    /// The cloud's error message for each job that is not making progress, by node and job.
     slow: BTreeMap<(NodeId, JobId), String>,
-    /// Nodes whose last ENI the account's quota has refused, and when.
+    /// The nodes whose last request for an ENI failed because of the account's quota, each with the
+    /// time of that failure.
     at_quota: BTreeMap<NodeId, u64>,
-    /// ENIs that have lost their tags, and are not Berth's to change.
+    /// The ENIs that have lost a required tag, and that Berth therefore does not change.
     pub(crate) left_alone: BTreeSet<EniNumber>,
     pub(crate) drift: Drift,
-    /// The attached ENIs that every audit so far has skipped. None before the first audit of this term and recovery.
+    /// The attached ENIs from before a recovery that no audit has checked yet. `None` until the
+    /// first audit since the start of this term or the last recovery.
     pub(crate) unaudited: Option<BTreeSet<EniNumber>>,
-    /// The addresses that an administrator wants off the ENIs, each range until a monotonic time.
+    /// The address ranges that an administrator wants removed from the ENIs, each with the
+    /// monotonic time at which that request expires.
     pub(crate) wanted: Vec<(AddressRange, u64)>,
-    /// ENIs that Berth cannot put into their pool's security groups, and why.
+    /// Maps each ENI that Berth cannot switch to its pool's security groups to the reason.
     pub(crate) outdated: BTreeMap<EniNumber, String>,
-    /// Binds whose machines are off, of those that were asked about.
+    /// The allocations that other pods are waiting for, and whose instances are proven to be off.
     off: BTreeSet<Holder>,
-    /// Why nothing can be asked of the cloud at all.
+    /// The error that makes all cloud API calls fail, such as invalid credentials, if there is one.
     account: Option<String>,
-    /// Calls in a row that got no answer.
+    /// The number of consecutive calls that got no answer.
     unanswered: u32,
     level: Level,
 }
 
-/// A bind that holds a static address somebody waits for.
+/// Identifies an allocation whose static address another pod is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder {
     pub node: NodeId,
-    /// Tells this bind from other binds of the address.
+    /// The allocation's generation, which distinguishes it from other allocations of the same
+    /// address.
     pub generation: Generation,
 }
 
-/// One of them, for people. Of neither a node nor a vSwitch: nothing can be asked of the cloud at all.
+/// One cloud problem, for display to users. If it has neither a node nor a vSwitch, it affects all
+/// calls to the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
-    /// Which node is kept waiting.
+    /// The node that the problem delays, if it is specific to one.
     pub node: Option<NodeId>,
-    /// For addresses of which vSwitch.
+    /// The vSwitch whose addresses the problem affects, if it is specific to one.
     pub vswitch: Option<VSwitchId>,
-    /// In the cloud's words.
+    /// The cloud's error message.
     pub why: String,
-    /// For so long nothing is asked; 0 = it is tried again whenever somebody needs it.
+    /// The remaining pause before Berth retries. 0 means that it retries as soon as needed.
     pub rests_ms: u64,
 }
 
+/// The backoff state for one kind of request that the cloud has rejected.
 #[derive(Clone, Debug, Default)]
 struct Rest {
     until_ms: u64,
     in_a_row: u32,
-    /// Empty = nobody waits for it.
+    /// The cloud's error message. It is empty if nothing is waiting because of this error any more.
     why: String,
 }
 
@@ -112,13 +126,15 @@ fn brings_an_eni(job: &Job) -> bool {
 // === impl Scope ===
 
 impl Scope {
-    /// What a refusal of a job that brings addresses means for others.
+    /// Returns which requests to pause after the cloud has rejected a job that adds ENIs or
+    /// addresses.
     fn by(cause: Cause, job: &Job) -> Self {
         match cause {
             Cause::VSwitchFull => Self::VSwitch(job.vswitch),
             Cause::Elsewhere | Cause::AddressTaken => Self::Pair(job.node, job.vswitch),
             Cause::Quota if brings_an_eni(job) => Self::Enis(job.node),
-            // Somebody else has put some there: the ledger knows of room that is none.
+            // The ENI is full although the ledger shows room on it, so something else has added
+            // addresses to it.
             Cause::Quota => Self::Eni(job.node, job.eni),
             _ => Self::Node(job.node),
         }
@@ -148,17 +164,20 @@ impl Scope {
 // === impl CloudErrors ===
 
 impl CloudErrors {
-    /// The cloud has refused what this job was to bring.
+    /// Records that the cloud has rejected a job that adds ENIs or addresses, and pauses similar
+    /// requests.
     pub fn refused(&mut self, cause: Cause, job: &Job, why: String, now_ms: u64) {
         let rest = self.rests.entry(Scope::by(cause, job)).or_default();
         rest.extend(why, now_ms);
-        // Whose they are is noted by now: others may be free.
+        // Retry at once after the first address conflict. The conflicting addresses have been
+        // recorded by now, and others may be free.
         if cause == Cause::AddressTaken && rest.in_a_row == 1 {
             rest.until_ms = now_ms;
         }
     }
 
-    /// What this job was to bring is there.
+    /// Records that a job has successfully added its ENI or addresses, and clears the related
+    /// errors.
     pub(crate) fn brought(&mut self, job: &Job) {
         self.rests.remove(&Scope::VSwitch(job.vswitch));
         self.rests.remove(&Scope::Pair(job.node, job.vswitch));
@@ -168,12 +187,14 @@ impl CloudErrors {
             self.rests.remove(&Scope::Enis(job.node));
             self.at_quota.remove(&job.node);
         }
-        // What did not fit on other ENIs has come here. They rest on.
+        // Clear the error messages of the node's other ENIs, because the addresses that did not fit
+        // there are now on this one. Those ENIs stay paused.
         let others = self.rests.range_mut(Scope::each_eni(job.node));
         others.for_each(|(_, rest)| rest.why.clear());
     }
 
-    /// What this job was to take off its ENI is off: there is room. Returns the nodes that may ask for an ENI again at once.
+    /// Records that a job has removed addresses or an ENI, which makes room. If it deleted an ENI,
+    /// returns the nodes that had hit the ENI quota and may now retry.
     pub(crate) fn took_off(&mut self, job: &Job) -> BTreeSet<NodeId> {
         self.rests.remove(&Scope::Eni(job.node, job.eni));
         let freed = self.at_quota.keys().filter(|_| job.work == Work::DeleteEni);
@@ -185,17 +206,18 @@ impl CloudErrors {
         freed.copied().collect()
     }
 
-    /// The account's quota has refused an ENI for this node.
+    /// Records that this node's request for an ENI failed because of the account's quota.
     pub(crate) fn reach_quota(&mut self, node: NodeId, now_ms: u64) {
         self.at_quota.insert(node, now_ms);
     }
 
-    /// When that was; none = the node has got an ENI since.
+    /// Returns when this node last hit the account's ENI quota, or `None` if it has got an ENI
+    /// since or never hit it.
     pub(crate) fn quota_reached_ms(&self, node: NodeId) -> Option<u64> {
         self.at_quota.get(&node).copied()
     }
 
-    /// Why a job does not get on; none = it does.
+    /// Records why a job is not making progress. `None` clears the entry.
     pub(crate) fn slow(&mut self, job: &Job, why: Option<String>) {
         let key = (job.node, job.id);
         match why {
@@ -209,7 +231,7 @@ impl CloudErrors {
         slow.find_map(|((_, id), why)| (*id == job).then_some(why.as_str()))
     }
 
-    /// Why nothing can be asked of the cloud at all; none = it takes calls.
+    /// Sets the error that makes all cloud API calls fail, or clears it with `None`.
     pub(crate) fn set_account(&mut self, why: Option<String>) {
         self.account = why;
     }
@@ -222,14 +244,15 @@ impl CloudErrors {
         };
     }
 
-    /// Why no call gets through. Unlike the level, it ends with the first answer.
+    /// Returns the reason why no cloud API call currently succeeds, if that is so. Unlike the
+    /// restriction level, this is cleared by the first successful answer.
     pub(crate) fn outage(&self) -> Option<&str> {
         let silence =
             (self.unanswered >= OUTAGE_CALLS).then_some("the cloud's API does not answer");
         self.account.as_deref().or(silence)
     }
 
-    /// The node is no more.
+    /// Drops all errors that were recorded for a node, for example because it was removed.
     pub fn forget(&mut self, node: NodeId) {
         self.rests.retain(|scope, _| scope.node() != Some(node));
         self.at_quota.remove(&node);
@@ -239,12 +262,14 @@ impl CloudErrors {
         self.left_alone = enis;
     }
 
-    /// Whether an ENI has lost its tags: then nothing new comes onto it, and nothing of it is changed.
+    /// Returns true if the ENI has lost a required tag. Berth then neither adds to it nor changes
+    /// it.
     pub(crate) fn is_left_alone(&self, eni: EniNumber) -> bool {
         self.left_alone.contains(&eni)
     }
 
-    /// Why a pod in this vSwitch would have no network; none = it would have one.
+    /// Returns the reason why a pod in this vSwitch would have no working network, or `None` if the
+    /// vSwitch is fine.
     pub(crate) fn bad_vswitch(&self, vswitch: VSwitchId) -> Option<&str> {
         self.drift.vswitches.get(&vswitch).map(String::as_str)
     }
@@ -263,7 +288,8 @@ impl CloudErrors {
         self.off = binds;
     }
 
-    /// Whether the cloud says that the machine of this bind was stopped or released since.
+    /// Returns true if the cloud has reported this allocation's instance as stopped or released
+    /// since the allocation was made.
     pub(crate) fn is_off(&self, bind: Holder) -> bool {
         self.off.contains(&bind)
     }
@@ -272,33 +298,38 @@ impl CloudErrors {
         self.level = level;
     }
 
-    /// What is done in the cloud at the moment.
+    /// Returns how far Berth currently restricts its calls because the cloud API is failing.
     pub(crate) fn level(&self) -> Level {
         self.level
     }
 
-    /// Until when this rests, and why; none = it does not.
+    /// If requests of this scope are paused at `now_ms`, returns the end of the pause and the error
+    /// that caused it.
     pub(crate) fn rests(&self, what: Scope, now_ms: u64) -> Option<(u64, &str)> {
         let rest = self.rests.get(&what)?;
         (now_ms < rest.until_ms).then_some((rest.until_ms, rest.why.as_str()))
     }
 
-    /// Whether something was refused here, and nothing has come since; also when it rests no more.
+    /// Returns true if a request of this scope was rejected and none has succeeded since, even if
+    /// the pause is over.
     pub(crate) fn was_refused(&self, what: Scope) -> bool {
         self.rests.contains_key(&what)
     }
 
-    /// Whether the cloud has refused the node addresses of this vSwitch. A single address may still succeed.
+    /// Returns true if the cloud has rejected this node's request for addresses from this vSwitch.
+    /// A request for a single address may still succeed.
     pub(crate) fn is_tight(&self, node: NodeId, vswitch: VSwitchId) -> bool {
         self.was_refused(Scope::VSwitch(vswitch)) || self.was_refused(Scope::Pair(node, vswitch))
     }
 
-    /// Whether the last try to park a static address has failed for a cause that concerns them all.
+    /// Returns true if the last attempt to store a static address on a detached ENI failed for a
+    /// reason that affects all such attempts.
     pub(crate) fn is_parking_refused(&self) -> bool {
         self.was_refused(Scope::Enis(NO_NODE)) || self.was_refused(Scope::Node(NO_NODE))
     }
 
-    /// When the first rest ends of those that keep something from this node; none = nothing rests.
+    /// Returns the earliest time at which a pause that affects this node ends, or `None` if there
+    /// is no such pause.
     pub(crate) fn next_end_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
         let (first, last) = (VSwitchId(0), VSwitchId(u64::MAX));
         let own = [
@@ -316,8 +347,8 @@ impl CloudErrors {
         ends.filter(|end_ms| *end_ms > now_ms).min()
     }
 
-    /// Why a node waits for something of this vSwitch, in words; none = nothing is known. What was refused is said until it
-    /// has come, also while it is tried again.
+    /// Returns the cloud error that keeps a node from getting addresses of this vSwitch, if one is
+    /// known. An error is reported until a request succeeds, including during retries.
     pub fn why(&self, node: NodeId, vswitch: VSwitchId) -> Option<&str> {
         let own = [
             Scope::Node(node),
@@ -336,7 +367,8 @@ impl CloudErrors {
             .or_else(|| all.next().map(|rest| rest.why.as_str()))
     }
 
-    /// All that is wrong, the whole account's first. What was refused is said until it has come.
+    /// Returns all current cloud problems, starting with any that affects the whole account. An
+    /// error is reported until a request succeeds.
     pub fn all(&self, now_ms: u64) -> Vec<Trouble> {
         let account = self.account.iter().map(|why| Trouble {
             node: None,
@@ -351,7 +383,8 @@ impl CloudErrors {
             why: rest.why.clone(),
             rests_ms: rest.until_ms.saturating_sub(now_ms),
         });
-        // A node's first job speaks for the others, as in `why`: their words differ by the calls' ids alone.
+        // Report only the first delayed job of each node, as `why` does. The messages of its other
+        // jobs differ only in their request IDs.
         let slow = self.slow.iter().rev();
         let slow: BTreeMap<NodeId, &String> = slow.map(|((node, _), why)| (*node, why)).collect();
         let slow = slow.into_iter().map(|(node, why)| Trouble {

@@ -1,34 +1,39 @@
-//! What the cloud does not give at the moment, so that the scheduler can avoid the nodes that would need it.
+//! A summary of what the cloud currently cannot provide, so that the scheduler can avoid nodes that
+//! would need it.
 
 use berth_domain::id::{EniNumber, NodeId, SecurityGroup, VSwitchId};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, Default)]
 pub struct CloudLimits {
-    /// Why no call gets through.
+    /// The reason why no cloud API call succeeds, if there is an outage.
     pub outage: Option<String>,
-    /// They give no addresses, whatever the ledger counts.
+    /// The vSwitches from which the cloud currently assigns no addresses, even if the ledger shows
+    /// free ones.
     pub vswitches: BTreeSet<VSwitchId>,
-    /// A pod in one of these would have no network, even with a warm address.
+    /// The misconfigured vSwitches, in which a pod would have no working network even with a
+    /// pre-allocated address.
     pub broken: BTreeSet<VSwitchId>,
-    /// Why a node gets no addresses.
+    /// Maps each node that currently gets no new addresses to the reason.
     pub nodes: BTreeMap<NodeId, String>,
-    /// Why a node gets no further ENI.
+    /// Maps each node that currently gets no new ENIs to the reason.
     pub enis: BTreeMap<NodeId, String>,
-    /// Whether the cloud refuses ENIs for idle static addresses.
+    /// True if the cloud rejects the detached ENIs that store idle static addresses.
     pub is_parking_refused: bool,
-    /// ENIs that get no new pods, and are replaced after their last one.
+    /// The ENIs that get no new pods, and are replaced once their last pod is gone.
     pub closed: BTreeSet<EniNumber>,
-    /// ENIs that get no new pods, and keep their slot even when they are empty.
+    /// The ENIs that get no new pods, and that keep their slot even when they are empty.
     pub left_alone: BTreeSet<EniNumber>,
-    /// Why no ENI can have a rule's or a claim's security group.
+    /// Maps each unusable security group of a PodNetworking rule or claim to the reason.
     pub groups: BTreeMap<SecurityGroup, String>,
-    /// Why the cloud has refused a rule's or a claim's vSwitch with these groups.
+    /// Maps each combination of vSwitch and security groups that the cloud has rejected for a
+    /// PodNetworking rule or claim to the reason.
     pub classes: BTreeMap<(VSwitchId, Vec<SecurityGroup>), String>,
 }
 
 impl CloudLimits {
-    /// Why no node gets an ENI or an address of this class.
+    /// Returns the reason why no node can get an ENI or address with this vSwitch and these
+    /// security groups, if there is one.
     pub fn bad_class(&self, vswitch: VSwitchId, groups: &[SecurityGroup]) -> Option<&str> {
         let audited = groups.iter().find_map(|id| self.groups.get(id));
         audited

@@ -1,4 +1,5 @@
-//! Reads this replica's ledger for the actors: exact at a revision, because it is read between two applies.
+//! Lets the actors read this server's ledger. Every read happens between two applied entries, so it
+//! shows exactly one revision.
 
 use berth_actors::Reply;
 use berth_domain::Ledger;
@@ -8,23 +9,26 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-/// A look at the machine, on the raft thread.
+/// A closure that reads the ledger's state machine, and is run on the raft thread.
 pub type Look = Box<dyn FnOnce(&LedgerMachine) + Send>;
 
-/// Looks for its owner. If the raft thread has no time the look is dropped, and with it the reply: ask again later.
+/// A handle for reading the ledger. If the raft thread is too busy, the read and its reply are
+/// dropped, and the caller should try again later.
 #[derive(Clone)]
 pub struct LedgerReader {
     look: Arc<dyn Fn(Look) + Send + Sync>,
     aside: SpawnBlocking,
 }
 
-/// Does on another thread what takes longer than a heartbeat.
+/// A function that runs a task on another thread. It is used for reads that may take longer than a
+/// raft heartbeat.
 pub type SpawnBlocking = Arc<dyn Fn(Box<dyn FnOnce() + Send>) + Send + Sync>;
 
 // === impl LedgerReader ===
 
 impl LedgerReader {
-    /// `look` hands a look to the raft thread or drops it.
+    /// Creates a reader. `look` must pass a read to the raft thread, or drop it. `aside` runs slow
+    /// reads on another thread.
     pub fn new(aside: SpawnBlocking, look: impl Fn(Look) + Send + Sync + 'static) -> Self {
         Self {
             look: Arc::new(look),
@@ -32,7 +36,8 @@ impl LedgerReader {
         }
     }
 
-    /// On the raft thread, which must not miss a heartbeat: for what takes microseconds.
+    /// Runs `read` directly on the raft thread. Use this only for reads that take microseconds,
+    /// because that thread must not miss a heartbeat.
     pub fn read<T: Send + 'static>(
         &self,
         reply: Reply<T>,
@@ -43,7 +48,8 @@ impl LedgerReader {
         }));
     }
 
-    /// Freezes the ledger on the raft thread and reads it on another one, with the clusters whose last bind was decided on facts.
+    /// Clones the ledger on the raft thread, and runs `read` on the clone on another thread. `read`
+    /// also gets the Kubernetes clusters whose last allocation was based on the operator's reports.
     pub(crate) fn read_frozen<T: Send + 'static>(
         &self,
         reply: Reply<T>,

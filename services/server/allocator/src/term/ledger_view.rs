@@ -1,6 +1,9 @@
-//! The nodes, vSwitches and claims that a term's actors look up by name. The view follows every applied change.
+//! The leader's view of the ledger: the nodes, vSwitches, claims and other rows that its actors
+//! look up. The view is updated with every applied change.
 //!
-//! Addresses and allocations are not in here, only how many each network has where: an IpAllocator has its own, and so has an EniManager.
+//! It does not contain the addresses or dynamic allocations, but only each network's number of pods
+//! per vSwitch. Each `IpAllocator` keeps its own addresses, and each `EniManager` its own
+//! allocations.
 
 mod migrations;
 mod places;
@@ -30,11 +33,13 @@ pub(crate) use uses::Uses;
 
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
+/// A copy of the ledger rows that all of the leader's actors share, with indexes for their lookups.
 #[derive(Clone, Debug, Default)]
 pub struct LedgerView {
     nodes: HashMap<NodeId, Arc<Node>>,
     node_names: HashMap<NodeName, NodeId>,
-    /// Those that an older release registered with capitals, by their names in small letters.
+    /// The nodes that an older release registered with upper-case letters, keyed by their
+    /// lower-case names.
     small_names: HashMap<NodeName, NodeId>,
     vswitches: BTreeMap<VSwitchId, Arc<VSwitch>>,
     vswitch_names: HashMap<VSwitchName, VSwitchId>,
@@ -43,55 +48,58 @@ pub struct LedgerView {
     enis: BTreeMap<EniNumber, Arc<Eni>>,
     jobs: BTreeMap<JobId, Arc<Job>>,
     sessions: BTreeMap<NodeId, Arc<Session>>,
-    /// The nodes that had a session when the term began, also from before a recovery.
+    /// The nodes that had a session when this term began, including sessions from before a
+    /// recovery.
     had_agent: BTreeSet<NodeId>,
     claims: HashMap<ClaimId, Arc<Claim>>,
-    /// Ledger time since which each claim has its holder, or had its last one.
+    /// Maps each claim to the ledger time at which its current or last pod got its address.
     bound_at_ms: HashMap<ClaimId, u64>,
     claim_templates: BTreeMap<ClaimTemplateName, Arc<ClaimTemplate>>,
-    /// Slots that an ADD was given, whose bind is on its way.
+    /// The claim template slots that were chosen for ADDs whose allocations are not in the ledger
+    /// yet.
     promises: SlotPromises,
     claim_names: HashMap<ClaimName, ClaimId>,
-    /// Claims that have lost their holder, and whose policy may end them.
+    /// The claims that no pod holds any more, and that their release policy may delete.
     expiring: BTreeSet<ClaimId>,
-    /// Claims that have a holder.
+    /// The claims that a pod currently holds.
     bound: BTreeSet<ClaimId>,
-    /// The sandboxes that have a claim's addresses.
+    /// The allocations that use a claim's addresses, by attachment.
     static_sandboxes: HashMap<Arc<AttachmentKey>, Arc<Allocation>>,
-    /// Imported pods of virtual machines that have no claim.
+    /// The allocations of imported virtual machine pods that have no claim.
     imported_launchers: BTreeMap<Arc<AttachmentKey>, Arc<Allocation>>,
-    /// The claims of secondary interfaces, each after the plain name of its pod.
+    /// An index of the claims of secondary interfaces, by the name of their pod's main claim.
     secondary_claims: BTreeSet<(ClaimName, ClaimId)>,
-    /// The claims of keys, each after its name with the key in lower case.
+    /// An index of the claims that are named by a key, by their name with the key in lower case.
     key_claims: BTreeSet<(ClaimName, ClaimId)>,
     claim_addresses: BTreeSet<(IpAddr, ClaimId)>,
-    /// Claims that have two sandboxes.
+    /// The claims that have two sandboxes, because a virtual machine is being live-migrated.
     migrating: BTreeSet<ClaimId>,
     places: Places,
     uses: Uses,
-    /// The one that is open.
+    /// The recovery that is in progress, if any.
     recovery: Option<Arc<Recovery>>,
     cloud_gate: CloudGate,
-    /// Ids that this cluster had before it was restored. They never change while a server runs.
+    /// The IDs that this cluster had before it was restored from backups. They never change while a
+    /// server is running.
     formers: Vec<ClusterId>,
     cluster: berth_domain::row::Cluster,
     revision: Revision,
 }
 
-/// Where a claim's address stands.
+/// The location in the cloud of a claim's address that no pod is using.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     On(OnEni),
-    /// This job brings it or takes it away.
+    /// This cloud job is assigning the address to an ENI, or unassigning it.
     Moves(JobId),
-    /// On none: as always on a routed network.
+    /// The address is on no ENI. This is always the case on a routed network.
     Nowhere,
 }
 
 // === impl LedgerView ===
 
 impl LedgerView {
-    /// As the ledger has it.
+    /// Builds the view from the current ledger.
     pub fn of(ledger: &Ledger) -> Self {
         let mut view = Self::default();
         for row in ledger.nodes() {
@@ -108,7 +116,8 @@ impl LedgerView {
         view.enis = enis.map(|row| (row.number, Arc::clone(row))).collect();
         let jobs = ledger.jobs();
         view.jobs = jobs.map(|row| (row.id, Arc::clone(row))).collect();
-        // Those of before a recovery speak for nobody, and there is no recovery while a server runs.
+        // Load only the sessions opened since the last recovery, because older ones are void. After
+        // another recovery, the view is built again.
         let nodes = ledger.nodes();
         let sessions = nodes.filter_map(|node| Some((node.id, ledger.session(node.id)?)));
         view.sessions = sessions.map(|(id, row)| (id, Arc::clone(row))).collect();
@@ -138,7 +147,7 @@ impl LedgerView {
         view
     }
 
-    /// What the log may hold.
+    /// Returns the cluster version, which determines the commands that may be written to the log.
     pub fn version(&self) -> ClusterVersion {
         self.cluster.version
     }
@@ -151,7 +160,7 @@ impl LedgerView {
         self.cluster
     }
 
-    /// A node by its registered name.
+    /// Returns the node with this name.
     pub fn node(&self, name: &NodeName) -> Option<&Arc<Node>> {
         let named = self.node_names.get(name);
         let id = named.or_else(|| self.small_names.get(name));
@@ -170,7 +179,7 @@ impl LedgerView {
         self.vswitches.get(&id)
     }
 
-    /// The vSwitch whose CIDR has an address.
+    /// Returns the vSwitch whose CIDR contains the address.
     pub(crate) fn vswitch_of(&self, address: IpAddr) -> Option<&Arc<VSwitch>> {
         let has = |subnet: &Option<Subnet>| {
             subnet
@@ -182,42 +191,40 @@ impl LedgerView {
             .find(|vswitch| has(&vswitch.ipv4) || has(&vswitch.ipv6))
     }
 
-    /// All vSwitches, the oldest first.
+    /// Returns all vSwitches, oldest first.
     pub fn vswitches(&self) -> impl Iterator<Item = &Arc<VSwitch>> + Clone {
         self.vswitches.values()
     }
 
-    /// All nodes, in no order.
+    /// Returns all nodes, in no particular order.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
 
-    /// The pool of a node, if it is in one.
+    /// Returns the node's pool, if it is in one.
     pub fn pool_of(&self, node: &Node) -> Option<&Arc<NodePool>> {
         self.pools.get(&node.pool?)
     }
 
-    /// Every pool.
     pub fn pools(&self) -> impl Iterator<Item = &Arc<NodePool>> {
         self.pools.values()
     }
 
-    /// Every PodNetworking.
     pub fn pod_networkings(&self) -> impl ExactSizeIterator<Item = &Arc<PodNetworking>> {
         self.pod_networkings.values()
     }
 
-    /// All ENIs of ours, in the order of their planning.
+    /// Returns all of the cluster's ENIs, in the order in which they were planned.
     pub fn enis(&self) -> impl Iterator<Item = &Arc<Eni>> {
         self.enis.values()
     }
 
-    /// All jobs, in the order of their begin.
+    /// Returns all cloud jobs, in the order in which they were started.
     pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
         self.jobs.values()
     }
 
-    /// The last session of a node's agent, open or not.
+    /// Returns the latest session of a node's agent, even if it has expired.
     pub fn session(&self, node: NodeId) -> Option<&Arc<Session>> {
         self.sessions.get(&node)
     }
@@ -226,18 +233,19 @@ impl LedgerView {
         self.had_agent.contains(&node)
     }
 
-    /// All sessions that are open, by node.
+    /// Returns all sessions that have not expired, ordered by node ID.
     pub(crate) fn open_sessions(&self) -> impl Iterator<Item = &Arc<Session>> {
         let rows = self.sessions.values();
         rows.filter(|row| row.expired.is_none())
     }
 
-    /// A claim by what it is for.
+    /// Returns the claim with this name.
     pub fn claim(&self, name: &ClaimName) -> Option<&Arc<Claim>> {
         self.claims.get(self.claim_names.get(name)?)
     }
 
-    /// The claims of a pod's secondary interfaces, the oldest first.
+    /// Returns the claims of a pod's secondary interfaces, oldest first. `pod` is the name of the
+    /// pod's main claim.
     pub(crate) fn secondary_claims(&self, pod: ClaimName) -> impl Iterator<Item = &Arc<Claim>> {
         let own = (pod.clone(), ClaimId(0))..=(pod, ClaimId(u64::MAX));
         self.secondary_claims
@@ -245,7 +253,7 @@ impl LedgerView {
             .filter_map(|(_, id)| self.claims.get(id))
     }
 
-    /// The keys of the claims that have this name in any letter case.
+    /// Returns the keys of all claims whose name equals `name` if the key's letter case is ignored.
     pub(crate) fn keys_like(&self, name: &ClaimName) -> impl Iterator<Item = &str> {
         let span = |name: ClaimName| (name.clone(), ClaimId(0))..=(name, ClaimId(u64::MAX));
         let alike = lower_key(name).map(|name| self.key_claims.range(span(name)));
@@ -253,18 +261,20 @@ impl LedgerView {
         alike.filter_map(|(_, id)| annotations::claim_key(&self.claims.get(id)?.name))
     }
 
-    /// The claim that has an address.
+    /// Returns the claim that has this address, if any.
     pub(crate) fn claim_with(&self, address: IpAddr) -> Option<&Arc<Claim>> {
         let span = (address, ClaimId(0))..=(address, ClaimId(u64::MAX));
         self.claims.get(&self.claim_addresses.range(span).next()?.1)
     }
 
-    /// The name of the vSwitch that an annotation means.
+    /// Returns the name of the vSwitch that an annotation's value refers to, correcting its letter
+    /// case if necessary.
     pub(crate) fn vswitch_meant<'a>(&'a self, value: &'a str) -> &'a str {
         annotations::meant(value, self.vswitches().map(|row| row.name.as_str()))
     }
 
-    /// Whether a virtual machine or an IPAMClaim of the namespace has a claim. It reads all claims.
+    /// Returns true if any virtual machine or IPAMClaim in the namespace has a claim. This scans
+    /// all claims.
     pub(crate) fn has_owned_claims(&self, cluster: &ClusterName, namespace: &Namespace) -> bool {
         let mut names = self.claim_names.keys();
         names.any(|name| {
@@ -276,17 +286,20 @@ impl LedgerView {
         self.claims.get(&id)
     }
 
-    /// Ledger time at which a claim got its holder; 0 = it has had none.
+    /// Returns the ledger time at which a pod last got the claim's address, or 0 if none is
+    /// recorded.
     pub(crate) fn bound_at_ms(&self, id: ClaimId) -> u64 {
         self.bound_at_ms.get(&id).copied().unwrap_or_default()
     }
 
-    /// Up to `limit` claims after `after` that have lost their holder and may end, the oldest first.
+    /// Returns up to `limit` claims that no pod holds any more, and that their release policy may
+    /// delete. They are ordered by ID, starting after `after`.
     pub(crate) fn expiring_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
         self.page(&self.expiring, after, limit)
     }
 
-    /// The same for claims that have a holder.
+    /// Returns up to `limit` claims that a pod currently holds. They are ordered by ID, starting
+    /// after `after`.
     pub(crate) fn bound_claims(&self, after: ClaimId, limit: usize) -> Vec<Arc<Claim>> {
         self.page(&self.bound, after, limit)
     }
@@ -305,7 +318,7 @@ impl LedgerView {
         self.claim_templates.get(name)
     }
 
-    /// The claim templates of a namespace.
+    /// Returns the claim templates in a namespace.
     pub(crate) fn claim_templates_of<'a>(
         &'a self,
         cluster: &'a ClusterName,
@@ -315,22 +328,24 @@ impl LedgerView {
         templates.filter(|row| row.name.cluster == *cluster && row.name.namespace == *namespace)
     }
 
-    /// In which vSwitches the pods of each network are.
+    /// Returns the number of pods that each network has in each vSwitch.
     pub fn uses(&self) -> &Uses {
         &self.uses
     }
 
-    /// Who was given which slot a moment ago.
+    /// Returns the claim template slots that are currently reserved for ADDs.
     pub(crate) fn slot_promises(&self) -> &SlotPromises {
         &self.promises
     }
 
-    /// Ids that this cluster had before it was restored, the oldest first: ENIs of that time have them in their tags.
+    /// Returns the IDs that this cluster had before it was restored, oldest first. ENIs from those
+    /// times have these IDs in their tags.
     pub(crate) fn formers(&self) -> &[ClusterId] {
         &self.formers
     }
 
-    /// Where a claim without a pod stands.
+    /// Returns where in the cloud the address of a claim without a pod is: on an ENI, being moved
+    /// by a job, or on no ENI.
     pub(crate) fn standing(&self, claim: &Claim) -> Standing {
         let of_claim =
             |job: &&Arc<Job>| claim.addresses.iter().any(|at| job.addresses.contains(at));
@@ -343,13 +358,14 @@ impl LedgerView {
         }
     }
 
-    /// The claims without a pod that stand on a node's ENIs.
+    /// Returns the claims without a pod whose addresses are on this node's ENIs, each with its ENI.
     pub(crate) fn standing_on(&self, node: NodeId) -> impl Iterator<Item = (&Arc<Claim>, &EniId)> {
         let claims = self.places.of_node(node);
         claims.filter_map(|(id, on)| Some((self.claims.get(&id)?, &on.eni)))
     }
 
-    /// The claims of the cloud's vSwitches whose addresses are on no ENI.
+    /// Returns the claims in cloud vSwitches whose addresses are on no ENI, so that another cloud
+    /// resource could take them.
     pub(crate) fn exposed(&self) -> impl Iterator<Item = &Arc<Claim>> {
         let claims = self.places.nowhere().filter_map(|id| self.claims.get(id));
         claims.filter(|claim| {
@@ -358,7 +374,8 @@ impl LedgerView {
         })
     }
 
-    /// Why nothing is given out, while a recovery is open.
+    /// Returns the error with which new allocations are rejected during a recovery, or `None` if no
+    /// recovery is in progress.
     pub(crate) fn recovering(&self) -> Option<Refusal> {
         let name = |id: NodeId| self.nodes.get(&id).map(|node| node.name.clone());
         self.recovery.as_ref().map(|row| row.refusal(name))
@@ -370,17 +387,17 @@ impl LedgerView {
             .is_some_and(|row| row.is_overdue(ledger_ms))
     }
 
-    /// What was applied up to here is in here.
+    /// Returns the ledger revision up to which the view includes all changes.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// Says that all changes up to this revision were observed.
+    /// Records that the view now includes all changes up to this revision.
     pub fn reach(&mut self, revision: Revision) {
         self.revision = revision;
     }
 
-    /// Takes one applied change in.
+    /// Updates the view with one applied ledger change.
     pub fn observe(&mut self, change: &Change) {
         self.cloud_gate.observe(change);
         match change {
@@ -432,7 +449,7 @@ impl LedgerView {
         }
     }
 
-    /// A node's row, before and after.
+    /// Updates the view for a node that was added, changed or removed.
     pub(crate) fn observe_node(
         &mut self,
         id: NodeId,
@@ -453,7 +470,7 @@ impl LedgerView {
         }
     }
 
-    /// A vSwitch's row, before and after.
+    /// Updates the view for a vSwitch that was added, changed or removed.
     pub(crate) fn observe_vswitch(
         &mut self,
         id: VSwitchId,
@@ -484,7 +501,7 @@ impl LedgerView {
         }
     }
 
-    /// A claim's row, before and after.
+    /// Updates the view and its indexes for a claim that was added, changed or removed.
     pub(crate) fn observe_claim(
         &mut self,
         id: ClaimId,
@@ -551,7 +568,8 @@ fn put<K: Ord, T>(rows: &mut BTreeMap<K, Arc<T>>, id: K, after: &Option<Arc<T>>)
     };
 }
 
-/// None if it is not the claim of a key.
+/// Returns the claim's name with its key in lower case, or `None` if the claim is not named by a
+/// key.
 fn lower_key(name: &ClaimName) -> Option<ClaimName> {
     let key = ClaimKey::new(&annotations::claim_key(name)?.to_ascii_lowercase()).ok()?;
     Some(ClaimName {

@@ -1,4 +1,5 @@
-//! The messages between a term's actors. Messages that only the router sends are beside their receiver.
+//! The messages that a term's actors send to each other. Messages that only the router sends are
+//! defined next to their receivers.
 
 use berth_actors::Reply;
 use berth_domain::choose::Families;
@@ -7,105 +8,118 @@ use berthd_replica::definition::Ranges;
 use berthd_replica::failure::Failure;
 use std::net::IpAddr;
 
-/// What addresses are for.
+/// The purpose of a request for free addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Pods wait for them: idle ones of other nodes are taken back if there are no others.
+    /// Pods are waiting for the addresses. If none are free, other nodes' warm (pre-allocated)
+    /// addresses are reclaimed.
     Pods,
-    /// To be warm: only what is free anyway.
+    /// The addresses are pre-allocated for later pods, so only those that are already free are
+    /// granted.
     Later,
 }
 
-/// A node needs addresses.
+/// A node's request to a vSwitch's `IpAllocator` for free addresses.
 #[derive(Debug)]
 pub struct Ask {
     pub node: NodeId,
-    /// What each set must have.
+    /// The IP families that are needed. Each granted set has one address of each family.
     pub families: Families,
-    /// Only out of these; none = any.
+    /// The ranges that the addresses must come from, or `None` for the whole vSwitch.
     pub ranges: Option<Ranges>,
-    /// At most so many sets, at least one.
+    /// The maximum number of address sets to grant, with one set per pod interface. 0 is treated
+    /// as 1.
     pub count: u32,
-    /// What it needs the addresses for.
+    /// Whether the addresses are for waiting pods, or are pre-allocated for later ones.
     pub purpose: Purpose,
-    /// Then nobody waits any more; monotonic, ms.
+    /// The monotonic time, in ms, after which the addresses are no longer needed.
     pub give_up_at_ms: u64,
-    /// Answered once at least one set is there, or it is clear that none will be in time.
+    /// Receives the answer as soon as at least one set is available, or it is clear that none will
+    /// be in time.
     pub reply: Reply<Grant>,
 }
 
-/// What a node gets.
+/// The `IpAllocator`'s answer to a request for free addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
-    /// Promised to the node until it binds, stocks or gives them back. IPv4 first.
+    /// The granted address sets, each with IPv4 first. They stay reserved for the node until it
+    /// allocates them to a pod, adds them to its warm addresses, or returns them.
     pub sets: Vec<Vec<IpAddr>>,
-    /// Why there are none, if there are none.
+    /// The reason why no addresses were granted, if `sets` is empty.
     pub dry: Option<Failure>,
 }
 
-/// Promised addresses that a node does not need.
+/// Returns granted addresses that a node does not need to the `IpAllocator`.
 #[derive(Clone, Debug)]
 pub struct GiveBack {
-    /// The node that they were promised to.
+    /// The node for which the addresses were reserved.
     pub node: NodeId,
-    /// The addresses that it gives back.
+    /// The addresses to return.
     pub addresses: Vec<IpAddr>,
 }
 
-/// Several choices were refused, so the free addresses must be reloaded.
+/// Makes an `IpAllocator` reload its addresses from the ledger, because the ledger has rejected
+/// several choices in a row.
 #[derive(Clone, Copy, Debug)]
 pub struct Reload;
 
-/// Asks for the addresses that others use in a vSwitch. Its actor then gets [`Surveyed`].
+/// Asks the cloud actor to scan a vSwitch for addresses that other cloud resources use. The
+/// vSwitch's actor receives [`Surveyed`] when that is done.
 #[derive(Clone, Copy, Debug)]
 pub struct Survey(pub VSwitchId);
 
-/// A survey's result is in the ledger, or the survey has failed.
+/// Reports that the scan of a vSwitch has ended. Its result is now in the ledger, or it has failed.
 #[derive(Clone, Copy, Debug)]
 pub struct Surveyed;
 
-/// Asks a node to return warm addresses, because its vSwitch is exhausted and other pods wait.
+/// Asks a node to release warm (pre-allocated) addresses, because their vSwitch is exhausted and
+/// other pods are waiting.
 #[derive(Debug)]
 pub struct Yield {
-    /// The vSwitch that has nothing free.
+    /// The vSwitch that has no free addresses.
     pub vswitch: VSwitchId,
-    /// How many sets would do.
+    /// The number of address sets that would be enough.
     pub sets: u32,
-    /// How many pods wait: no more whole ENIs go.
+    /// The number of waiting pods. The node deletes at most this many whole ENIs.
     pub pods: u32,
-    /// Told whether some will.
+    /// Receives true if the node is releasing any addresses.
     pub reply: Reply<bool>,
 }
 
-/// Pods wait at the account's ENI quota: so many unused ENIs are to go. Each node deletes what it can, and passes the rest on.
+/// Asks a node to delete this many unused ENIs, because the account's ENI quota is reached and pods
+/// are waiting. The node deletes as many as it can, and passes the remainder to the next node.
 #[derive(Clone, Copy, Debug)]
 pub struct SpareEnis(pub u32);
 
-/// A pod was scheduled to the node: it will want an address soon.
+/// Makes a node's actor plan its addresses again, usually because a pod was scheduled to the node
+/// and will soon need one.
 #[derive(Clone, Copy, Debug)]
 pub struct Scheduled;
 
-/// Pods wait for a job.
+/// Notifies the cloud actor that pods are waiting for a cloud job, so that it raises the job's
+/// priority.
 #[derive(Clone, Copy, Debug)]
 pub struct Urgent {
-    /// The job that they wait for.
+    /// The job that the pods are waiting for.
     pub job: JobId,
-    /// One of them is without its static address until then.
+    /// True if one of the pods cannot get its static address until the job ends.
     pub is_static: bool,
 }
 
-/// A node waits for this claim. Its holder may already be known to be gone.
+/// Notifies the router that an ADD is waiting for this claim. The router then checks whether the
+/// claim's current pod is already known to be gone.
 #[derive(Clone, Debug)]
 pub struct ClaimAwaited(pub ClaimName);
 
-/// How many sets these make.
+/// Returns how many address sets these addresses form. An IPv4 address and an IPv6 address together
+/// count as one set.
 pub(crate) fn sets(addresses: &[IpAddr]) -> u32 {
     let ipv4 = addresses.iter().filter(|at| at.is_ipv4()).count();
     let sets = ipv4.max(addresses.len() - ipv4);
     u32::try_from(sets).unwrap_or(u32::MAX)
 }
 
-/// Those families that are left when these addresses are there already.
+/// Returns those of `families` for which `addresses` does not already contain an address.
 pub(crate) fn without(families: Families, addresses: &[IpAddr]) -> Families {
     Families {
         v4: families.v4 && !addresses.iter().any(IpAddr::is_ipv4),

@@ -1,10 +1,12 @@
-//! The classes of ENIs that the cloud refuses: a rule's or a claim's vSwitch with its security groups.
+//! Tracks the ENI classes that the cloud rejects. A class is a combination of vSwitch and security
+//! groups that a PodNetworking rule or a claim requires.
 
 use super::{CloudErrors, REST_MAX_MS, Rest, Trouble};
 use berth_domain::id::{SecurityGroup, VSwitchId};
 use std::collections::BTreeMap;
 
-/// A class that nobody has tried again may no longer be wanted.
+/// Returns true if the error is recent enough to keep. A class that has not been retried for a
+/// while may no longer be needed.
 fn is_recent(rest: &Rest, now_ms: u64) -> bool {
     now_ms < rest.until_ms + REST_MAX_MS
 }
@@ -28,7 +30,8 @@ impl CloudErrors {
         self.classes.remove(&(vswitch, groups));
     }
 
-    /// Why no ENI or address of this class is to be requested now.
+    /// Returns the reason why no ENI or address with this vSwitch and these security groups should
+    /// be requested now, if there is one.
     pub fn bad_class(
         &self,
         vswitch: VSwitchId,
@@ -43,12 +46,14 @@ impl CloudErrors {
         audited.or(refused).map(String::as_str)
     }
 
-    /// The same, also while the class is tried again.
+    /// Returns the last error for this vSwitch and these security groups. Unlike `bad_class`, it
+    /// does so even after the pause has ended.
     pub fn why_class(&self, vswitch: VSwitchId, groups: &[SecurityGroup]) -> Option<&str> {
         self.bad_class(vswitch, groups, 0)
     }
 
-    /// The classes that rest at that time, and why.
+    /// Returns the combinations of vSwitch and security groups that are paused at `at_ms`, each
+    /// with its error.
     pub(crate) fn resting_classes(
         &self,
         at_ms: u64,

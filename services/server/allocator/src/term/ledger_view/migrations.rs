@@ -1,4 +1,5 @@
-//! The sandboxes of claims, for live migrations: those of other nodes are in no actor's state.
+//! Lookups of the allocations that belong to claims and virtual machines. Live migrations need them
+//! in the shared view, because a node's actor has only its own node's allocations.
 
 use super::LedgerView;
 use berth_domain::id::AttachmentKey;
@@ -9,12 +10,13 @@ use std::sync::Arc;
 // === impl LedgerView ===
 
 impl LedgerView {
-    /// An allocation that has a claim's addresses.
+    /// Returns the attachment's allocation if it uses a claim's addresses.
     pub(crate) fn static_sandbox(&self, key: &AttachmentKey) -> Option<&Allocation> {
         self.static_sandboxes.get(key).map(|row| &**row)
     }
 
-    /// Imported pods of virtual machines whose addresses a new claim can take now.
+    /// Returns the allocations of imported virtual machine pods for which a claim can be created
+    /// now.
     pub(crate) fn imported_launchers(&self) -> impl Iterator<Item = &Allocation> {
         let can_claim = self.version() >= AUDIT && self.recovery.is_none();
         self.imported_launchers
@@ -23,7 +25,8 @@ impl LedgerView {
             .map(|row| &**row)
     }
 
-    /// The claims that have two sandboxes.
+    /// Returns the claims that have two sandboxes, because a virtual machine is being
+    /// live-migrated.
     pub fn migrating(&self) -> impl Iterator<Item = &Arc<Claim>> {
         self.migrating.iter().filter_map(|id| self.claims.get(id))
     }

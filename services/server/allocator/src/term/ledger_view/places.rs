@@ -1,11 +1,12 @@
-//! Tracks the ENI, if any, of each claim without a pod.
+//! Tracks which ENI, if any, has the address of each claim that no pod is using.
 
 use berth_domain::Ledger;
 use berth_domain::id::{ClaimId, NodeId};
 use berth_domain::row::{AddressState, Change, OnEni};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See the module. Of a claim that a pod holds it says nothing of use.
+/// An index of where the addresses of idle claims are in the cloud. It has no useful information
+/// about a claim that a pod currently holds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Places {
     on: BTreeMap<ClaimId, OnEni>,
@@ -29,14 +30,14 @@ impl Places {
         self.on.get(&claim)
     }
 
-    /// Those that stand on a node.
+    /// Returns the idle claims whose addresses are on this node's ENIs.
     pub fn of_node(&self, node: NodeId) -> impl Iterator<Item = (ClaimId, &OnEni)> {
         let span = (node, ClaimId(0))..=(node, ClaimId(u64::MAX));
         let claims = self.by_node.range(span);
         claims.filter_map(|(_, claim)| Some((*claim, self.on(*claim)?)))
     }
 
-    /// Those that are on no ENI.
+    /// Returns the idle claims whose addresses are on no ENI.
     pub(crate) fn nowhere(&self) -> impl Iterator<Item = &ClaimId> {
         self.nowhere.iter()
     }

@@ -1,21 +1,23 @@
-//! Slots of claim templates that ADDs were given a moment ago.
+//! Briefly reserves the slots (numbered claims) of claim templates for the ADDs that chose them.
 //!
-//! A Deployment's pods come all at once. Each would be given the first free slot, and all but one of them would be refused. So a slot that was
-//! given is passed over for a while. That is a hint and no more: the ledger decides who has it.
+//! A Deployment's pods all start at once. Without reservations, each would choose the first free
+//! slot, and the ledger would reject all but one. A reservation is only a hint to other ADDs, and
+//! the ledger still decides who gets the slot.
 
 use berth_domain::id::{AttachmentKey, ClaimName};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// See the module. Of one thread, like the actors.
+/// Maps each reserved slot to the attachment that it is reserved for, and the time at which the
+/// reservation expires. Like the actors, it is used on one thread only.
 #[derive(Clone, Debug, Default)]
 pub struct SlotPromises(RefCell<HashMap<ClaimName, (Arc<AttachmentKey>, u64)>>);
 
-/// Whose a slot is to be.
+/// For whom a claim template's slot is reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promised {
-    /// The attachment's that asks.
+    /// The slot is reserved for the attachment that is asking.
     Own,
     Nobodys,
     Anothers,
@@ -24,7 +26,7 @@ pub enum Promised {
 // === impl SlotPromises ===
 
 impl SlotPromises {
-    /// The slot is this attachment's until then; monotonic.
+    /// Reserves the slot for this attachment until the monotonic time `until_ms`.
     pub(crate) fn promise(&self, slot: ClaimName, key: &Arc<AttachmentKey>, until_ms: u64) {
         self.0
             .borrow_mut()
@@ -39,7 +41,7 @@ impl SlotPromises {
         }
     }
 
-    /// A pod has it.
+    /// Removes the slot's reservation, because a pod now holds the slot.
     pub fn end(&self, slot: &ClaimName) {
         self.0.borrow_mut().remove(slot);
     }

@@ -1,14 +1,16 @@
-//! Counts each network's pods in each vSwitch, because no row records which vSwitch a network uses.
+//! Counts each network's pods in each vSwitch. This is how Berth finds out which vSwitch a network
+//! uses, because the ledger does not record that.
 
 use berth_domain::id::{AttachmentKey, ClusterName, NetworkName, VSwitchId};
 use berth_domain::row::{Allocation, Change, Provenance};
 use std::collections::BTreeMap;
 
-/// See the module. A list, because each node has one and it is short.
+/// The number of pods for each combination of vSwitch, cluster and network. It is a sorted list and
+/// not a map, because it is short and every node has one.
 #[derive(Clone, Debug, Default)]
 pub struct Uses(Vec<(Use, Counts)>);
 
-/// Indexed by `Provenance`.
+/// The pod counts, indexed by `Provenance`.
 type Counts = [u64; 3];
 
 type Use = (VSwitchId, ClusterName, NetworkName);
@@ -16,7 +18,8 @@ type Use = (VSwitchId, ClusterName, NetworkName);
 // === impl Uses ===
 
 impl Uses {
-    /// By the vSwitches of a network; empty = it has no pods.
+    /// Returns the number of pods that the attachment's network has in each vSwitch. The map is
+    /// empty if the network has no pods.
     pub(crate) fn of_network(&self, key: &AttachmentKey) -> BTreeMap<VSwitchId, u64> {
         let own = self.0.iter().filter(|((_, cluster, network), _)| {
             *cluster == key.cluster && *network == key.network
@@ -25,7 +28,7 @@ impl Uses {
             .collect()
     }
 
-    /// The vSwitches in which a network has such pods.
+    /// Returns the vSwitches in which the attachment's network has pods with this provenance.
     pub(crate) fn with(&self, key: &AttachmentKey, provenance: Provenance) -> Vec<VSwitchId> {
         let own = self.0.iter().filter(|((_, cluster, network), counts)| {
             *cluster == key.cluster && *network == key.network && counts[provenance as usize] > 0
@@ -33,7 +36,7 @@ impl Uses {
         own.map(|((id, ..), _)| *id).collect()
     }
 
-    /// Of all networks together.
+    /// Returns the number of pods in each vSwitch, summed over all networks.
     pub(crate) fn of_all(&self) -> BTreeMap<VSwitchId, u64> {
         let mut all = BTreeMap::new();
         for ((id, ..), count) in &self.0 {
@@ -42,7 +45,7 @@ impl Uses {
         all
     }
 
-    /// An applied change.
+    /// Updates the counts from an applied ledger change.
     pub fn observe(&mut self, change: &Change) {
         if let Change::Allocation { before, after, .. } = change {
             before.iter().for_each(|row| self.go(row));
@@ -50,7 +53,7 @@ impl Uses {
         }
     }
 
-    /// Counts one more.
+    /// Adds an allocation to the counts.
     pub(crate) fn come(&mut self, row: &Allocation) {
         match self.find(row) {
             Ok(place) => self.0[place].1[row.provenance() as usize] += 1,
@@ -67,7 +70,7 @@ impl Uses {
         }
     }
 
-    /// Counts one less.
+    /// Removes an allocation from the counts.
     pub(crate) fn go(&mut self, row: &Allocation) {
         let Ok(place) = self.find(row) else { return };
         let count = &mut self.0[place].1[row.provenance() as usize];
