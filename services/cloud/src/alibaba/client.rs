@@ -1,7 +1,9 @@
-//! The client: calls go out signed over HTTPS, and what comes back is a reply or a cause.
+//! The client for Alibaba Cloud's APIs. It signs each call, sends it over HTTPS, and returns the
+//! reply or a classified error.
 //!
-//! No call is repeated unchanged: the budget says when a call may go out again, and the conductor whether it should. What this promises is
-//! to know: [`Cause::NotSent`] is said only where no byte went out, and everything after that without a readable answer is
+//! The client never repeats a call unchanged. The caller decides whether and when to retry, and
+//! relies on this guarantee: [`Cause::NotSent`] is returned only if no byte of the request was
+//! sent. If the request may have been sent and no readable response arrives, the error is
 //! [`Cause::Unknown`].
 
 mod credentials;
@@ -31,45 +33,48 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use transport::{Failure, Outgoing, Transport};
 
-/// What the time is, for dates and for keys that end.
+/// A source of wall-clock time, used for request timestamps and to check whether credentials have
+/// expired.
 pub type Clock = Arc<dyn Fn() -> SystemTime + Send + Sync>;
 
-/// What a client is made of.
+/// The settings from which a [`Client`] is created.
 pub struct Settings {
-    /// Of which region's things it speaks.
+    /// The cloud region whose resources the client manages.
     pub region: RegionId,
-    /// Where the APIs are.
+    /// The endpoints of the cloud's APIs.
     pub endpoints: Endpoints,
-    /// With whose key.
+    /// The source of the credentials that sign the calls.
     pub source: Source,
-    /// For new ENIs, and for lists if the key is limited to it.
+    /// The resource group for new ENIs. It is also added to list calls if the credentials are
+    /// limited to that group.
     pub resource_group: Option<ResourceGroupId>,
-    /// Whose certificates are trusted.
+    /// The certificate authorities that are trusted for HTTPS.
     pub roots: RootCertStore,
-    /// The wall clock.
+    /// The source of wall-clock time.
     pub clock: Clock,
 }
 
-/// Why there is no client.
+/// The reason why a client could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// A variable is no endpoint.
+    /// An environment variable contains an invalid endpoint.
     #[error(transparent)]
     Endpoint(#[from] NotAnEndpoint),
-    /// There is no key.
+    /// The environment specifies no credentials, or incomplete ones.
     #[error(transparent)]
     Credentials(#[from] NoCredentials),
-    /// The variable is no resource group's id.
+    /// The environment variable for the resource group does not contain a valid ID.
     #[error(
         "ALIBABA_CLOUD_RESOURCE_GROUP_ID (Helm value cloud.resourceGroupID) cannot be {0:?}; set it to one resource group's ID, such as rg-acfmxazb4ph6aiy"
     )]
     ResourceGroup(String),
-    /// TLS cannot be set up.
+    /// The TLS configuration could not be built.
     #[error("cannot set up TLS for the cloud API: {0}")]
     Tls(String),
 }
 
-/// Alibaba Cloud, or what speaks like it. Clones share connections and keys.
+/// A client for Alibaba Cloud's APIs, or for a simulator of them. Clones share their connections
+/// and credentials.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -84,7 +89,7 @@ struct Inner {
     clock: Clock,
 }
 
-/// A request and the key that signs it.
+/// A request, together with the access key that will sign it.
 struct Signed<'a> {
     request: &'a Request,
     key: &'a Key,
@@ -93,15 +98,17 @@ struct Signed<'a> {
 // === impl Settings ===
 
 impl Settings {
-    /// What environment and machine say: see [`Endpoints::new`] and [`Source::from_environment`]; certificates are the system's
-    /// (`SSL_CERT_FILE` and `SSL_CERT_DIR` say others).
+    /// Reads the settings from the environment. See [`Endpoints::new`] and
+    /// [`Source::from_environment`] for the variables. The system's root certificates are trusted,
+    /// unless `SSL_CERT_FILE` or `SSL_CERT_DIR` names others.
     ///
     /// # Errors
-    /// A variable that cannot be.
+    /// Fails if a variable has an invalid value.
     pub fn from_environment(region: RegionId) -> Result<Self, SetupError> {
         let variable = |name: &str| std::env::var(name).ok();
         let mut roots = RootCertStore::empty();
-        // None at all is an error of the first HTTPS call: a simulated cloud needs none.
+        // Accept an empty set of root certificates, because a simulated cloud needs none. With the
+        // real cloud, the first HTTPS call then fails.
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         Ok(Self {
             endpoints: Endpoints::new(&region, &variable)?,
@@ -117,10 +124,10 @@ impl Settings {
 // === impl Client ===
 
 impl Client {
-    /// Connects to nothing yet.
+    /// Creates a client. It does not connect until the first call.
     ///
     /// # Errors
-    /// [`SetupError::Tls`].
+    /// Returns [`SetupError::Tls`] if the TLS configuration cannot be built.
     pub fn new(settings: Settings) -> Result<Self, SetupError> {
         let inner = Inner {
             region: settings.region,
@@ -192,7 +199,8 @@ impl Client {
         for (name, value) in headers {
             written = written.header(name, value);
         }
-        // A key with characters that no header may have: nothing was sent, and nothing of it is said.
+        // Building the request fails if the credentials contain characters that are invalid in a
+        // header. The error message does not quote them, because they are secret.
         let unfit = |_| {
             let message = "the credentials contain characters that are not allowed in an HTTP header; check the ALIBABA_CLOUD_* variables for line \
                  breaks";

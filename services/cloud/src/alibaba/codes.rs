@@ -1,8 +1,9 @@
-//! What the cloud's error codes mean.
+//! Maps the cloud's error codes to causes that Berth can act on.
 //!
-//! From the API reference of the fourteen actions, of STS and of the gateway before them ("common error codes"), and those that
-//! Terway has met. Some codes come in two spellings; the table has both. Where the reference leaves open whether something was
-//! done, the cause is one that leaves it open too ([`Cause::is_certain`]).
+//! The codes come from the API reference for the actions that Berth uses, for STS and for the
+//! gateway ("common error codes"), and from errors that Terway handles. Some codes have two
+//! spellings, and the table has both. If the reference does not say whether the call took effect,
+//! the cause is an uncertain one (see [`Cause::is_certain`]).
 
 mod table;
 #[cfg(test)]
@@ -10,7 +11,8 @@ mod tests;
 
 use crate::error::Cause;
 
-/// What a refusal with this HTTP status and this code means; an empty code = the cloud said none.
+/// Returns the cause for an error response with this HTTP status and error code. `code` is empty if
+/// the response had none.
 pub fn cause(status: u16, code: &str) -> Cause {
     known(code).unwrap_or(match status {
         429 | 503 => Cause::Throttled,
@@ -19,7 +21,7 @@ pub fn cause(status: u16, code: &str) -> Cause {
     })
 }
 
-/// The cause of a code that the table or a family has.
+/// Looks up an error code, first in the table of exact codes and then by prefix.
 fn known(code: &str) -> Option<Cause> {
     let exact = table::CODES.iter().find(|(known, _)| *known == code);
     let family = || {

@@ -1,7 +1,8 @@
-//! An answer becomes a reply or an error.
+//! Decodes an HTTP response from the cloud into a reply or an error.
 //!
-//! Ids and addresses are read strictly: one that cannot be read makes the whole answer unreadable, for a list with a hole would say
-//! that an address is free. After a call that changes something an unreadable answer means that nobody knows what was done.
+//! IDs and addresses are parsed strictly. One invalid entry fails the whole response, because a
+//! list with a missing entry would make an address look free. If the response to a modifying call
+//! cannot be parsed, the call's outcome is unknown.
 
 mod eni;
 mod inventory;
@@ -17,26 +18,28 @@ use crate::id::CallId;
 use crate::reply::{Body, Reply};
 use serde::de::DeserializeOwned;
 
-/// Bytes of the cloud's words that are kept: people read them, nothing depends on them.
+/// The maximum number of bytes kept from the cloud's error message. The message is only shown to
+/// users, and no decision depends on it.
 const MESSAGE_LIMIT: usize = 512;
 
-/// What came back.
+/// An HTTP response from the cloud.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// The HTTP status.
+    /// The HTTP status code.
     pub status: u16,
-    /// The whole body.
+    /// The complete response body.
     pub body: Vec<u8>,
 }
 
-/// Why an answer cannot be read.
+/// A message that explains why a response cannot be parsed.
 type Unreadable = String;
 
-/// What the answer to that action says.
+/// Decodes the response to an action.
 ///
 /// # Errors
-/// The cloud's refusal by its code; [`Cause::NotTheCloud`] for a body that is not JSON, as captive portals and proxies send;
-/// [`Cause::Unknown`] for a success whose document lacks what it must have.
+/// - If the cloud rejected the call, the cause that matches its error code.
+/// - [`Cause::NotTheCloud`] if the body is not JSON, as with a captive portal or a proxy.
+/// - [`Cause::Unknown`] if a successful response lacks a required field.
 pub fn decode(action: Action, answer: &Answer) -> Result<Reply, Error> {
     let name = action.name();
     let looks_like_json = answer.body.trim_ascii_start().starts_with(b"{");
@@ -57,12 +60,14 @@ fn stranger(answer: &Answer) -> String {
     )
 }
 
-/// An error from its document; one that cannot be read still has its status.
+/// Builds the error for an error response. If the body cannot be parsed, the cause is derived from
+/// the HTTP status alone.
 pub(crate) fn refusal(action: &'static str, answer: &Answer) -> Error {
     let document: ErrorDocument = serde_json::from_slice(&answer.body).unwrap_or_default();
     let code = document.code.unwrap_or_default();
     let message = match code.as_str() {
-        // The cloud quotes the whole request there, with the security token.
+        // Replace the cloud's message for these codes, because it quotes the whole request,
+        // including the security token.
         "SignatureDoesNotMatch" | "IncompleteSignature" => {
             "the signature does not match; check the access key's secret".to_owned()
         }
@@ -87,7 +92,8 @@ fn shortened(mut text: String) -> String {
     text
 }
 
-/// The inner result is the cloud's, of a document that could be read.
+/// Decodes the body of a successful response. The outer error means that the body cannot be parsed.
+/// The inner error means that it was parsed, but shows that the call failed.
 fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unreadable> {
     let (call, body) = match action {
         Action::AttachNetworkInterface
@@ -120,8 +126,9 @@ fn succeeded(action: Action, body: &[u8]) -> Result<Result<Reply, Error>, Unread
     Ok(Ok(Reply { call, body }))
 }
 
-/// "If NetworkInterfaceId is empty in the response, no ENI is created. Call the operation again" (CreateNetworkInterface). With the
-/// same token that does no harm, so it is left open.
+/// Returns the error for a create call that succeeded without returning an ENI. The API reference
+/// says: "If NetworkInterfaceId is empty in the response, no ENI is created. Call the operation
+/// again". The outcome is treated as uncertain, because a retry with the same token is harmless.
 fn nothing_created(action: &'static str) -> Error {
     Error::of(
         action,

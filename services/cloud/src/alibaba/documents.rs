@@ -1,5 +1,6 @@
-//! What the answers look like. Every field may be left out or null, and fields that are not named here are passed over: an answer
-//! of a newer API is read like one of today. What must be there, `decode` says.
+//! The JSON structures of the cloud's responses. Every field may be missing or null, and unknown
+//! fields are ignored, so that responses from a newer API still parse. `decode` checks which fields
+//! are required.
 
 mod eni;
 mod inventory;
@@ -10,7 +11,8 @@ pub use inventory::*;
 use serde::de::{IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// A list inside an object of its own: `{"PrivateIpSet": [...]}`, under whatever name; none, null and `{}` are the empty one.
+/// A list that the API wraps in an object, such as `{"PrivateIpSet": [...]}`. The key's name is
+/// ignored. A missing field, `null` and `{}` all yield an empty list.
 #[derive(Debug)]
 pub struct Nested<T>(pub Vec<T>);
 
@@ -22,7 +24,7 @@ pub struct ErrorDocument {
     pub message: Option<String>,
 }
 
-/// The answer to a call that says nothing but that it was taken.
+/// The response to a call that returns nothing but its request ID.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Taken {
@@ -43,7 +45,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Nested<T> {
     }
 }
 
-/// Reading into a map would compile a B-tree for each kind of item.
+/// Appends the lists in the wrapper object directly. Deserializing into a map instead would compile
+/// a separate B-tree for each item type.
 impl<'de, T: Deserialize<'de>> Visitor<'de> for Nested<T> {
     type Value = Self;
 

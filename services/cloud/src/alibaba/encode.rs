@@ -1,8 +1,10 @@
-//! A call becomes a product, an action and parameters. Names and forms are those of the official SDK (`alibabacloud_ecs20140526`
-//! 7.11.8, `alibabacloud_vpc20160428` 7.2.2); `tests/wire` is what that SDK itself writes.
+//! Encodes a call as an API product, an action and parameters. The names and formats match the
+//! official SDK (`alibabacloud_ecs20140526` 7.11.8 and `alibabacloud_vpc20160428` 7.2.2), and
+//! `tests/wire` compares them with that SDK's output.
 //!
-//! Addresses are named, always. There is no code here that could write `SecondaryPrivateIpAddressCount`, `Ipv6AddressCount` or a
-//! prefix, so the cloud never picks an address that nobody decided.
+//! Every call lists its addresses explicitly. No code here can write
+//! `SecondaryPrivateIpAddressCount`, `Ipv6AddressCount` or a prefix, so the cloud never picks an
+//! address by itself.
 
 mod change;
 mod look;
@@ -15,24 +17,24 @@ use crate::call::{ADDRESSES_PER_CALL, Call, IPV4_PER_ASSIGN};
 use crate::error::{Cause, Error};
 use crate::id::RegionId;
 
-/// What goes out, unsigned.
+/// An encoded API request, before it is signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
-    /// To which API.
+    /// The API that the request is sent to.
     pub product: Product,
-    /// The action's name, as the header `x-acs-action` has it.
+    /// The action's name, which is sent in the header `x-acs-action`.
     pub action: &'static str,
-    /// The rest, in the URL's query. The body is empty.
+    /// The action's parameters. They are sent in the URL's query string, and the body is empty.
     pub parameters: Parameters,
 }
 
-/// Why a call cannot be written.
+/// A message that explains why a call cannot be encoded.
 type Refusal = String;
 
-/// The request that a call is, in that region.
+/// Encodes a call as a request for the given region.
 ///
-/// A call that names nothing where it must, or more than the API takes, is refused as [`Cause::Invalid`]: an unassign without
-/// addresses, or a look at no instances, is not one at all of them.
+/// Fails with [`Cause::Invalid`] if a required list is empty, or a list is longer than the API
+/// allows. An empty list of addresses or instances must never be mistaken for "all of them".
 pub fn encode(call: &Call, region: &RegionId) -> Result<Request, Error> {
     let action = call.action();
     let parameters =
@@ -76,7 +78,8 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
         Call::UntagResources { eni, keys } => change::untag(eni, keys)?,
         Call::DescribeNetworkInterfaces(describe) => look::enis(describe)?,
         Call::DescribeNetworkInterfaceAttribute { eni } => change::one(eni),
-        // This one alone takes no region: the endpoint's is meant.
+        // Return early, because this is the only action without a `RegionId` parameter. It applies
+        // to the endpoint's region.
         Call::DescribeInstanceTypes { types, page } => {
             return look::instance_types(types, page.as_deref());
         }
@@ -96,7 +99,7 @@ fn written(call: &Call, region: &RegionId) -> Result<Parameters, Refusal> {
     Ok(parameters)
 }
 
-/// Refuses a list that is empty or too long.
+/// Checks that a list has at least one and at most `most` entries.
 fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     match count {
         0 => Err(format!(
@@ -107,7 +110,7 @@ fn some(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses a list that is too long.
+/// Checks that a list has at most `most` entries.
 fn at_most(what: &str, count: usize, most: usize) -> Result<(), Refusal> {
     if count > most {
         return Err(format!(

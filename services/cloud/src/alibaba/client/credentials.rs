@@ -1,6 +1,8 @@
-//! With whose key calls are signed: one that was given, the machine's RAM role, a role that either of them assumes, or that of a service account.
+//! Provides the credentials that sign API calls. They come from a fixed access key, the instance's
+//! RAM role, or a Kubernetes service account's role. The first two can also assume another role.
 //!
-//! Variables are those of the official SDKs. Keys that end are fetched anew some minutes before, once for all who wait.
+//! The environment variables are those of the official SDKs. Temporary credentials are renewed a
+//! few minutes before they expire, with one request for all waiting calls.
 
 mod environment;
 mod metadata;
@@ -15,67 +17,68 @@ use std::fmt;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Mutex;
 
-/// So long before its end a key is replaced. Calls that it signed may still be under way for a while.
+/// How long before their expiry temporary credentials are renewed. The margin is needed because
+/// calls that they signed may still be in flight.
 const RENEW_BEFORE: Duration = Duration::from_secs(5 * 60);
 
-/// An access key. `Debug` does not show its secrets.
+/// An access key. Its `Debug` output omits the secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Key {
-    /// The public part.
+    /// The access key ID, which is not secret.
     pub id: String,
-    /// The secret part.
+    /// The access key secret.
     pub secret: String,
-    /// With keys for a while only.
+    /// The security token, which only temporary credentials have.
     pub security_token: Option<String>,
-    /// Since when it is not accepted any more; none = until somebody takes it away.
+    /// The time at which the key expires, or `None` if it is valid until it is revoked.
     pub ends: Option<SystemTime>,
 }
 
-/// Where keys come from.
+/// Describes where the client gets its access keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// Whose key it is at first.
+    /// The source of the initial credentials.
     pub base: Base,
-    /// The role that it assumes, if it does.
+    /// The role to assume with those credentials, if any.
     pub role: Option<Role>,
 }
 
-/// The key at first.
+/// The source of the initial credentials, before any role is assumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Base {
     Given(Key),
-    /// The RAM role of the machine, from its metadata service.
+    /// The instance's RAM role, whose credentials come from the instance metadata service.
     Machine {
-        /// The role's name; none = the metadata service is asked for it.
+        /// The role's name, or `None` to ask the metadata service for it.
         role: Option<String>,
-        /// Whether the way without a token (IMDSv1) is tried where the one with it does not work.
+        /// Whether to fall back to requests without a token (IMDSv1) if no token can be obtained.
         old_way: bool,
     },
-    /// The role that a Kubernetes service account has (RRSA).
+    /// The RAM role of a Kubernetes service account (RRSA, RAM Roles for Service Accounts).
     ServiceAccount(Oidc),
 }
 
-/// A role, and the token that says who may have it.
+/// The settings for assuming a RAM role with a service account's OIDC token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Oidc {
     /// The role to assume with the token.
     pub role: Role,
-    /// `acs:ram::<account>:oidc-provider/<name>`.
+    /// The OIDC provider's ARN, in the form `acs:ram::<account>:oidc-provider/<name>`.
     pub provider: String,
-    /// Where the token is. It is replaced now and then.
+    /// The path of the token file. The kubelet replaces that file periodically.
     pub token_file: String,
 }
 
-/// A role to assume (STS `AssumeRole`).
+/// A RAM role to assume with the STS action `AssumeRole`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Role {
-    /// `acs:ram::<account>:role/<name>`.
+    /// The role's ARN, in the form `acs:ram::<account>:role/<name>`.
     pub arn: String,
-    /// What the audit trail calls us.
+    /// The session name, which identifies Berth in the cloud's audit trail.
     pub session: String,
 }
 
-/// The key of the moment.
+/// Caches the current access key, and renews it from its source when needed.
 pub(super) struct Credentials {
     source: Source,
     kept: Mutex<Option<Key>>,
@@ -105,7 +108,8 @@ impl Credentials {
         Self { source, kept }
     }
 
-    /// The key to sign with. Whoever comes while it is fetched waits for the same one.
+    /// Returns the key to sign a call with, and fetches a new one if necessary. Concurrent callers
+    /// wait for the same fetch.
     pub async fn key(&self, client: &Client) -> Result<Key, Error> {
         let mut kept = self.kept.lock().await;
         let now = client.now();
@@ -114,7 +118,8 @@ impl Credentials {
         }
         match self.fetched(client).await {
             Ok(key) => Ok(kept.insert(key).clone()),
-            // It is renewed early so that a service that is away for a minute is no outage.
+            // If the renewal fails, keep using the old key until it expires. Keys are renewed early
+            // so that a brief failure of the credentials service causes no outage.
             Err(error) => match kept.as_ref().filter(|key| key.is_good(now)) {
                 Some(key) => Ok(key.clone()),
                 None => Err(error),
@@ -122,7 +127,8 @@ impl Credentials {
         }
     }
 
-    /// The cloud did not accept that key: the next call fetches another, if it is not the given one.
+    /// Discards the cached key with this ID, because the cloud has rejected it. The next call
+    /// fetches a new key, unless the key is a fixed one.
     pub async fn refused(&self, id: &str) {
         let mut kept = self.kept.lock().await;
         kept.take_if(|key| key.id == id);
@@ -143,7 +149,7 @@ impl Credentials {
     }
 }
 
-/// A key from the words of a service, all of them texts.
+/// Temporary credentials, as the metadata service and STS return them in JSON.
 #[derive(serde::Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Document {

@@ -1,13 +1,14 @@
-//! Where the APIs are.
+//! Determines the endpoints of the cloud's APIs.
 
 use crate::alibaba::product::Product;
 use crate::id::RegionId;
 use std::net::IpAddr;
 
-/// The machine's own metadata service (ECS "Instance metadata").
+/// The address of the ECS instance metadata service.
 const METADATA: &str = "http://100.100.100.200";
 
-/// Regions whose endpoints do not follow the rule (the official SDK's map; without those closed to the public).
+/// The public endpoints that do not follow the usual naming pattern. They are taken from the
+/// official SDK, without the regions that are closed to the public.
 const EXCEPTIONS: [(Product, &str, &str); 4] = [
     (Product::Ecs, "cn-hangzhou", "ecs-cn-hangzhou.aliyuncs.com"),
     (Product::Ecs, "cn-hangzhou-finance", "ecs.aliyuncs.com"),
@@ -15,7 +16,7 @@ const EXCEPTIONS: [(Product, &str, &str); 4] = [
     (Product::Vpc, "cn-hangzhou-finance", "vpc.aliyuncs.com"),
 ];
 
-/// An HTTP server.
+/// The host, port and scheme of an HTTP server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoint {
     host: String,
@@ -23,14 +24,14 @@ pub struct Endpoint {
     tls: bool,
 }
 
-/// Text that is no endpoint.
+/// The error for text that is not a valid endpoint.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a valid endpoint: use host, host:port, http://host:port or https://host, without a path"
 )]
 pub struct NotAnEndpoint(pub String);
 
-/// Where each product is, and the metadata service.
+/// The endpoints of the ECS, VPC and STS APIs, and of the instance metadata service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoints {
     ecs: Endpoint,
@@ -42,10 +43,11 @@ pub struct Endpoints {
 // === impl Endpoint ===
 
 impl Endpoint {
-    /// Reads `host`, `host:port` or a URL without a path. Without a scheme it is HTTPS, except to this machine itself.
+    /// Parses `host`, `host:port`, or a URL without a path. Without a scheme, HTTPS is used, except
+    /// for a loopback host.
     ///
     /// # Errors
-    /// Anything else.
+    /// Fails for any other form.
     pub fn parse(text: &str) -> Result<Self, NotAnEndpoint> {
         let wrong = || NotAnEndpoint(text.to_owned());
         let uri: hyper::Uri = text.trim_end_matches('/').parse().map_err(|_| wrong())?;
@@ -65,7 +67,8 @@ impl Endpoint {
         Ok(Self { host, port, tls })
     }
 
-    /// The instance's metadata service.
+    /// Returns the endpoint of the instance metadata service, which `ECS_METADATA_ENDPOINT` can
+    /// override.
     pub(super) fn metadata(
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, NotAnEndpoint> {
@@ -73,12 +76,14 @@ impl Endpoint {
         Self::parse(named.as_deref().unwrap_or(METADATA))
     }
 
-    /// Whether this cannot be Alibaba Cloud's own API.
+    /// Returns true if this cannot be Alibaba Cloud's real API, because it uses plain HTTP or a
+    /// loopback host.
     pub(super) fn is_simulated(&self) -> bool {
         !self.tls || is_this_machine(&self.host)
     }
 
-    /// As the header `host` has it: with the port, if that is not the scheme's own.
+    /// Returns the value for the `Host` header. It includes the port unless that is the scheme's
+    /// default.
     pub fn host_header(&self) -> String {
         match (self.tls, self.port) {
             (true, 443) | (false, 80) => self.host.clone(),
@@ -86,7 +91,7 @@ impl Endpoint {
         }
     }
 
-    /// Name or address to connect to.
+    /// Returns the host name or IP address to connect to, without IPv6 brackets.
     pub(super) fn host(&self) -> &str {
         self.host.trim_start_matches('[').trim_end_matches(']')
     }
@@ -118,11 +123,12 @@ fn is_this_machine(host: &str) -> bool {
 // === impl Endpoints ===
 
 impl Endpoints {
-    /// The region's, where these environment variables say nothing else: `ECS_ENDPOINT`, `VPC_ENDPOINT`, `STS_ENDPOINT`,
-    /// `ECS_METADATA_ENDPOINT`; with `ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED=true` those that are reached from within a VPC.
+    /// Returns the endpoints for a region. `ECS_ENDPOINT`, `VPC_ENDPOINT`, `STS_ENDPOINT` and
+    /// `ECS_METADATA_ENDPOINT` override them. With `ALIBABA_CLOUD_VPC_ENDPOINT_ENABLED=true`, the
+    /// defaults are the private endpoints that are reachable from within a VPC.
     ///
     /// # Errors
-    /// A variable, or a region, that makes no endpoint.
+    /// Fails if a variable or the region does not yield a valid endpoint.
     pub fn new(
         region: &RegionId,
         variable: &dyn Fn(&str) -> Option<String>,
@@ -155,7 +161,8 @@ impl Endpoints {
     }
 }
 
-/// The official SDK's rule: `<product>[-vpc].<region>.aliyuncs.com`.
+/// Returns a product's default host name. It follows the official SDK's pattern,
+/// `<product>[-vpc].<region>.aliyuncs.com`.
 fn standard(product: Product, region: &RegionId, inside: bool) -> String {
     let mut exceptions = EXCEPTIONS.iter();
     let exception =

@@ -1,4 +1,5 @@
-//! The instance's metadata service (ECS "Instance metadata", with a token first).
+//! A client for the ECS instance metadata service. It first obtains a token, and sends it with the
+//! following requests.
 
 use super::endpoints::Endpoint;
 use super::transport::{Failure, Outgoing, Transport};
@@ -12,22 +13,25 @@ const REGION_PATH: &str = "/latest/meta-data/region-id";
 const TOKEN_PATH: &str = "/latest/api/token";
 const TOKEN: &str = "x-aliyun-ecs-metadata-token";
 const TOKEN_TTL: &str = "x-aliyun-ecs-metadata-token-ttl-seconds";
-/// A token is used at once, for two requests at most.
+/// The requested lifetime of a metadata token, in seconds. It can be short, because a token is used
+/// immediately, for at most two requests.
 const TOKEN_TTL_S: &str = "60";
 
 pub(super) struct Metadata<'a> {
     pub transport: &'a Transport,
     pub endpoint: &'a Endpoint,
-    /// Begins the message of an error.
+    /// The description of the operation, which starts every error message.
     pub action: &'static str,
-    /// Ends the message of a refusal.
+    /// The advice that is appended to the error message if the service rejects a request.
     pub advice: &'static str,
 }
 
-/// The region of the instance that this program runs on. `variable` reads the environment.
+/// Returns the region of the instance that this program runs on. `variable` reads an environment
+/// variable.
 ///
 /// # Errors
-/// [`Cause::NotSent`] if the service is out of reach, and [`Cause::Invalid`] if the environment forbids asking it.
+/// Returns [`Cause::NotSent`] if the metadata service is unreachable, and [`Cause::Invalid`] if the
+/// environment forbids using it.
 pub async fn instance_region(
     variable: &(dyn Fn(&str) -> Option<String> + Sync),
 ) -> Result<RegionId, Error> {
@@ -39,7 +43,8 @@ pub async fn instance_region(
             "ALIBABA_CLOUD_ECS_METADATA_DISABLED is set".to_owned(),
         ));
     }
-    // The real service knows nothing of a simulated cloud.
+    // Do not query the real metadata service when the cloud API is a simulator, because its answer
+    // would be unrelated.
     let ecs = set("ECS_ENDPOINT").and_then(|text| Endpoint::parse(&text).ok());
     if ecs.is_some_and(|ecs| ecs.is_simulated()) && set("ECS_METADATA_ENDPOINT").is_none() {
         return Err(invalid(
@@ -58,7 +63,7 @@ pub async fn instance_region(
         .token(!is_on("ALIBABA_CLOUD_IMDSV1_DISABLED"))
         .await?;
     let text = metadata.get(REGION_PATH, &token).await?;
-    // The region becomes part of the API's host names.
+    // Accept only a valid DNS label, because the region becomes part of the API's host names.
     let is_label = |region: &RegionId| {
         region
             .as_str()
@@ -78,7 +83,8 @@ pub async fn instance_region(
 // === impl Metadata ===
 
 impl Metadata<'_> {
-    /// Empty if there is none and `is_optional` (IMDSv1).
+    /// Obtains a token for the metadata service. If that fails and `is_optional` is true, returns
+    /// an empty token, which means requests without one (IMDSv1).
     pub async fn token(&self, is_optional: bool) -> Result<String, Error> {
         match self.text("PUT", TOKEN_PATH, (TOKEN_TTL, TOKEN_TTL_S)).await {
             Err(_) if is_optional => Ok(String::new()),
@@ -90,7 +96,8 @@ impl Metadata<'_> {
         self.text("GET", path, (TOKEN, token)).await
     }
 
-    /// An empty header is not sent.
+    /// Sends a request to the metadata service, and returns the response body. `header` is omitted
+    /// if its value is empty.
     async fn text(&self, method: &str, path: &str, header: (&str, &str)) -> Result<String, Error> {
         let wrong = |cause, message: String| Error::of(self.action, cause, message);
         let Self {
@@ -106,7 +113,8 @@ impl Metadata<'_> {
             .map_err(|error| wrong(Cause::Credentials, error.to_string()))?;
         let answer = self.transport.send(endpoint, request, &|| true).await;
         let answer = answer.map_err(|failure| match failure {
-            // Whatever happened to this one: the call that it was for was not sent.
+            // Report `NotSent` in either case, because the API call that needed this metadata was
+            // never sent.
             Failure::NotSent(why) | Failure::Unknown(why) => wrong(Cause::NotSent, why),
         })?;
         match answer.status {

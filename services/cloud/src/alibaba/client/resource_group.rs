@@ -1,7 +1,7 @@
-//! Names the resource group in the calls that need it.
+//! Adds the configured resource group to the API calls that need it.
 //!
-//! In a list the group is also a filter, and what a list lacks is taken for deleted. So a list names the group only if the key
-//! gets nothing without it.
+//! In a list call, the group also acts as a filter, and Berth treats unlisted resources as deleted.
+//! A list call therefore includes the group only if it is forbidden or returns nothing without it.
 
 use super::{Client, SetupError};
 use crate::alibaba::encode::Request;
@@ -15,19 +15,22 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 const PARAMETER: &str = "ResourceGroupId";
-/// After this long the key may have been given more rights.
+/// How long a list action keeps using the resource group after it was forbidden without it. After
+/// that it is tried without the group again, because the credentials may have been given more
+/// rights.
 const RECHECK_AFTER: Duration = Duration::from_secs(600);
 
 pub(super) struct ResourceGroup {
     pub id: ResourceGroupId,
-    /// The lists that were allowed only with the group, and when.
+    /// The list actions that were allowed only with the resource group, each with the time at which
+    /// that was found.
     limited: Mutex<BTreeMap<Action, SystemTime>>,
 }
 
-/// Reads `ALIBABA_CLOUD_RESOURCE_GROUP_ID`.
+/// Reads the resource group from `ALIBABA_CLOUD_RESOURCE_GROUP_ID`.
 ///
 /// # Errors
-/// It is neither empty nor an id.
+/// Fails if the variable is neither empty nor a valid resource group ID.
 pub fn resource_group(
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> Result<Option<ResourceGroupId>, SetupError> {
@@ -80,7 +83,9 @@ impl ResourceGroup {
         if !self.is_limited(action, client.now()) {
             match client.request(order, &request).await {
                 Err(error) if error.cause == Cause::Forbidden => was_forbidden = true,
-                // A key without the right may also be shown nothing. That proves no limit, so it is not remembered.
+                // Retry an empty list with the resource group, because credentials without
+                // account-wide rights may get an empty list instead of an error. An empty list does
+                // not prove that, so it is not remembered.
                 Ok(reply) if is_empty(&reply.body) => {}
                 answer => return answer,
             }

@@ -1,7 +1,9 @@
-//! HTTP/1.1 over kept connections, which always knows whether a request went out.
+//! An HTTP/1.1 client with a connection pool, which always reports whether a failed request may
+//! have been sent.
 //!
-//! Of our own and not a library's pool, because the caller is asked whether it still wants the call after the connection stands, and
-//! because what was never sent must be told apart from what was sent and not answered. Nothing that was sent is sent again.
+//! A library's pool is not used, for two reasons. The caller must be able to cancel a request after
+//! the connection is established. And a request that was never sent must be distinguishable from
+//! one that got no response. A request that may have been sent is never resent.
 
 use super::endpoints::Endpoint;
 use crate::alibaba::decode::Answer;
@@ -21,21 +23,26 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-/// Name, TCP and TLS together.
+/// The timeout for establishing a connection, including the DNS lookup and the TCP and TLS
+/// handshakes.
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// From the request to the last byte of its answer. The official SDK waits ten seconds for a first byte; a create may take longer.
+/// The timeout from sending a request to receiving the last byte of its response. The official SDK
+/// waits ten seconds for the first byte, but creating an ENI may take longer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
-/// A connection that rested longer may be one that the other side has closed.
+/// The longest time for which an idle connection is reused. After that, the server may have closed
+/// it.
 const REST_LIMIT: Duration = Duration::from_secs(10);
-/// Connections kept to one server; the budget lets few calls run at once.
+/// The maximum number of idle connections per server. The rate limiter allows only a few concurrent
+/// calls anyway.
 const KEPT: usize = 16;
-/// No answer of these APIs is longer, bytes: 500 ENIs with 50 addresses of each family are about 8 MB.
+/// The maximum size of a response body, in bytes. The largest real response is about 8 MB, for 500
+/// ENIs with 50 addresses of each IP family.
 const BODY_MAX: usize = 16 << 20;
 
-/// A request; its body is empty, but for one that has a token in it.
+/// An HTTP request. Its body is empty, except in the request that carries an OIDC token.
 pub(super) type Outgoing = Request<Full<Bytes>>;
 
-/// Connections to servers.
+/// Sends HTTP requests, and keeps idle connections for reuse.
 pub(super) struct Transport {
     tls: TlsConnector,
     resting: Mutex<BTreeMap<Endpoint, Vec<Resting>>>,
@@ -46,22 +53,22 @@ struct Resting {
     since: Instant,
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
-    /// No byte of it went out.
+    /// No byte of the request was sent.
     NotSent(String),
-    /// It may have arrived.
+    /// The request may have reached the server.
     Unknown(String),
 }
 
 // === impl Transport ===
 
 impl Transport {
-    /// One that trusts servers with certificates of these authorities.
+    /// Creates a transport that trusts the given certificate authorities.
     ///
     /// # Errors
-    /// The TLS library's, in words.
+    /// Returns the TLS library's error message if it cannot be configured.
     pub fn new(roots: RootCertStore) -> Result<Self, String> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider);
@@ -74,7 +81,8 @@ impl Transport {
         })
     }
 
-    /// Sends a request, if `still_wanted` says so when all is ready, and waits for the whole answer.
+    /// Sends a request, and waits for the complete response. `still_wanted` is called once the
+    /// connection is ready, and the request is cancelled if it returns false.
     pub async fn send(
         &self,
         endpoint: &Endpoint,
@@ -114,7 +122,7 @@ impl Transport {
         }
     }
 
-    /// A connection, and whether it was made just now.
+    /// Returns an idle or a new connection to the endpoint, and true if it is new.
     async fn connection(
         &self,
         endpoint: &Endpoint,
@@ -167,7 +175,8 @@ impl Transport {
     }
 }
 
-/// Plain or TLS. One type for both, so that hyper's client is compiled once.
+/// A plain TCP or TLS stream. One boxed type covers both, so that hyper's client code is compiled
+/// only once.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
@@ -175,13 +184,15 @@ async fn handshake(stream: Box<dyn Stream>) -> Result<SendRequest<Full<Bytes>>, 
     let shaken = http1::handshake(TokioIo::new(stream)).await;
     let (sender, connection) = shaken.map_err(|error| error.to_string())?;
     tokio::spawn(async move {
-        // Whoever waits for an answer on it hears of its end.
+        // Ignore the connection's error here, because any request that is waiting on the connection
+        // fails too.
         let _ = connection.await;
     });
     Ok(sender)
 }
 
-/// The error has the request again if no byte of it went out.
+/// Sends the request on this connection, and reads the whole response. On failure, the error
+/// includes the request if none of it was sent.
 async fn exchange(
     connection: &mut SendRequest<Full<Bytes>>,
     request: Outgoing,
@@ -204,7 +215,7 @@ async fn whole(body: Incoming) -> Result<Vec<u8>, String> {
     Ok(body.to_bytes().to_vec())
 }
 
-/// An error with its causes.
+/// Formats an error together with all its sources.
 fn chain(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     let words: Vec<String> = causes.map(ToString::to_string).collect();

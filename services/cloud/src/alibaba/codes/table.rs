@@ -1,32 +1,35 @@
-//! The codes.
+//! The table that maps the cloud's error codes to causes.
 
 use crate::error::Cause;
 
-/// (code, what it means). In order of what went wrong: load, token, room, addresses, what is not there, state, rights, form.
+/// Maps exact error codes to their causes. The entries are grouped by the kind of problem.
 pub(super) const CODES: &[(&str, Cause)] = &[
-    // The server failed, or is busy. "Temporary failure of the server" does not say that nothing was done.
+    // The server failed or is busy. The documented "temporary failure of the server" does not
+    // guarantee that the call had no effect.
     ("InternalError", Cause::Internal),
     ("UnknownError", Cause::Internal),
     ("ServiceUnavailable", Cause::Internal),
     ("SystemBusy", Cause::Internal),
-    // The same step is under way by an earlier call: how it ends nobody knows yet.
+    // An earlier call with the same idempotency token is still in progress, so the outcome is not
+    // known yet.
     ("IdempotentProcessing", Cause::Unknown),
     ("LastTokenProcessing", Cause::Unknown),
     ("OperationFailed.LastTokenProcessing", Cause::Unknown),
-    // A nonce is made for one sending and never used again: something between repeated the request, and the first may be done.
+    // Berth never reuses a nonce, so something on the way has repeated the request. The first copy
+    // may have taken effect.
     ("SignatureNonceUsed", Cause::Unknown),
-    // Something else is under way.
+    // Another operation on the resource is in progress.
     ("Operation.Conflict", Cause::Conflict),
     ("OperationConflict", Cause::Conflict),
     ("IncorrectVSwitchStatus", Cause::Conflict),
     ("IncorrectVpcStatus", Cause::Conflict),
     ("IncorrectStatus.VSwitch", Cause::Conflict),
-    // The token.
+    // The idempotency token was already used with different parameters.
     ("IdempotentFailed", Cause::TokenReused),
     ("IdempotentParameterMismatch", Cause::TokenReused),
     ("IdempotenceParamNotMatch", Cause::TokenReused),
     ("InvalidIdempotenceParameter.Mismatch", Cause::TokenReused),
-    // Room.
+    // A quota or capacity limit is reached.
     ("InvalidVSwitchId.IpNotEnough", Cause::VSwitchFull),
     ("QuotaExceeded.PrivateIpAddress", Cause::AddressQuota),
     ("MaxEniCountExceeded", Cause::EniQuota),
@@ -45,7 +48,7 @@ pub(super) const CODES: &[(&str, Cause)] = &[
         Cause::SecurityGroupLimit,
     ),
     ("JoinedGroupLimitExceed", Cause::GroupsPerEniLimit),
-    // Addresses.
+    // An address is already taken, invalid, or not on the ENI.
     ("InvalidIp.IpAssigned", Cause::AddressTaken),
     ("InvalidPrivateIpAddress.Duplicated", Cause::AddressTaken),
     ("InvalidIp.Address", Cause::AddressInvalid),
@@ -53,11 +56,12 @@ pub(super) const CODES: &[(&str, Cause)] = &[
     ("InvalidPrivateIpAddress", Cause::AddressInvalid),
     ("InvalidPrivateIpAddress.Malformed", Cause::AddressInvalid),
     ("InvalidIp.IpUnassigned", Cause::AddressNotThere),
-    // The same address twice in one call, which is nobody else's address.
+    // The call lists the same address twice. This does not mean that another resource has it.
     ("InvalidIp.IpRepeated", Cause::Invalid),
-    // What is not there.
+    // A resource does not exist.
     ("InvalidEniId.NotFound", Cause::NoSuchEni),
-    // Of the calls for tags; Berth tags only ENIs.
+    // The tagging actions return this generic code. It refers to an ENI, because Berth tags nothing
+    // else.
     ("InvalidResourceId.NotFound", Cause::NoSuchEni),
     ("InvalidEcsId.NotFound", Cause::NoSuchInstance),
     ("InvalidInstanceId.NotFound", Cause::NoSuchInstance),
@@ -67,14 +71,14 @@ pub(super) const CODES: &[(&str, Cause)] = &[
         "InvalidSecurityGroupId.NotFound",
         Cause::NoSuchSecurityGroup,
     ),
-    // Not together.
+    // The resources cannot be combined, because they are in different zones or VPCs.
     (
         "InvalidOperation.AvailabilityZoneMismatch",
         Cause::Elsewhere,
     ),
     ("InvalidOperation.VpcMismatch", Cause::Elsewhere),
     ("InvalidSecurityGroupId.NotVpc", Cause::Elsewhere),
-    // State.
+    // The ENI or instance is not in a state that allows the operation.
     ("InvalidOperation.InvalidEniState", Cause::WrongState),
     ("InvalidOperation.InvalidEcsState", Cause::WrongState),
     ("InvalidOperation.EniLinked", Cause::WrongState),
@@ -83,29 +87,29 @@ pub(super) const CODES: &[(&str, Cause)] = &[
     ("InvalidOperation.InvalidTrunkEniStatus", Cause::WrongState),
     ("InvalidParameter.EniNotBelongEcs", Cause::WrongState),
     ("InvalidParameter.EniNotBelongTrunk", Cause::WrongState),
-    // Another product's: no right of the caller's changes that.
+    // Another cloud product manages the resource, so no additional permission would help.
     ("InvalidOperation.EniServiceManaged", Cause::Managed),
     (
         "InvalidOperation.ResourceManagedByCloudProduct",
         Cause::Managed,
     ),
-    // Rights.
+    // The credentials lack a permission.
     ("InvalidUserType.NotSupported", Cause::Forbidden),
     ("ActionUnauthorized", Cause::Forbidden),
     ("NoPermission", Cause::Forbidden),
     ("Forbidden", Cause::Forbidden),
     ("Forbbiden.SubUser", Cause::Forbidden),
-    // Credentials.
+    // The credentials or the signature are invalid.
     ("Forbidden.AccessKeyDisabled", Cause::Credentials),
     ("Abs.InvalidAccount.NotFound", Cause::Credentials),
     ("SignatureDoesNotMatch", Cause::Credentials),
     ("IncompleteSignature", Cause::Credentials),
     ("InvalidSignatureMethod", Cause::Credentials),
     ("MissingSecurityToken", Cause::Credentials),
-    // The clock.
+    // The request's timestamp was rejected, so the local clock is wrong.
     ("InvalidTimeStamp.Expired", Cause::Clock),
     ("IllegalTimestamp", Cause::Clock),
-    // Form.
+    // The request is malformed or unsupported.
     ("InvalidOperation.InvalidEniType", Cause::Invalid),
     (
         "InvalidOperation.DetachPrimaryEniNotAllowed",
@@ -143,7 +147,8 @@ pub(super) const CODES: &[(&str, Cause)] = &[
     ("InvalidTimeStamp.Format", Cause::Invalid),
 ];
 
-/// (how a code begins, what it means): families that the reference leaves open. Asked after the table.
+/// Maps error code prefixes to their causes, for families of codes that the API reference does not
+/// list completely. These are checked only if no exact code matches.
 pub(super) const FAMILIES: &[(&str, Cause)] = &[
     ("Throttling", Cause::Throttled),
     ("InvalidAccessKeyId", Cause::Credentials),

@@ -1,4 +1,4 @@
-//! ENIs and addresses.
+//! Converts the cloud's responses about ENIs and their addresses into Berth's types.
 
 use super::Unreadable;
 use super::read::{address, filled, list, may, must};
@@ -10,13 +10,14 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::UNIX_EPOCH;
 
-/// The ids of VLANs that frames can carry (IEEE 802.1Q; 0 and 4095 are reserved).
+/// The valid VLAN IDs. IEEE 802.1Q reserves 0 and 4095.
 const VLANS: std::ops::RangeInclusive<u16> = 1..=4094;
 
-/// The id of the call, as it came, and what it says.
+/// A decoded response: the cloud's request ID, and the response's content.
 type Said = (Option<String>, Body);
 
-/// None = the cloud says that it made none.
+/// Decodes the response to CreateNetworkInterface. Returns `None` if the response shows that no ENI
+/// was created.
 pub fn created(document: EniDocument) -> Result<Option<Said>, Unreadable> {
     let id = document.network_interface_id.as_ref();
     if id.is_none_or(|id| id.is_empty()) {
@@ -114,7 +115,8 @@ fn eips(document: &EniDocument) -> BTreeMap<IpAddr, String> {
         .collect()
 }
 
-/// A new ENI is `Pending` in some answers of CreateNetworkInterface.
+/// Parses an ENI's status. `Pending` is treated as `Creating`, because some responses to
+/// CreateNetworkInterface use it for a new ENI.
 fn status(text: &str) -> EniStatus {
     match text {
         "Pending" => EniStatus::Creating,
@@ -122,7 +124,8 @@ fn status(text: &str) -> EniStatus {
     }
 }
 
-/// The primary and the others. The list says which is primary; an ENI without a list has its primary beside it.
+/// Returns an ENI's primary IPv4 address and its secondary ones. The primary address is normally
+/// marked in `set`. Otherwise it is taken from the separate field `beside`.
 fn addresses4(
     beside: Option<String>,
     set: Vec<PrivateIpDocument>,
@@ -140,7 +143,8 @@ fn addresses4(
         Some(primary) => primary,
         None => address(beside)?,
     };
-    // In answers whose list does not say which is primary it stands among the others.
+    // Remove the primary address from the secondary ones. It ends up there if the response's list
+    // does not mark it.
     secondary.retain(|address| *address != primary);
     Ok((primary, secondary))
 }
@@ -156,7 +160,8 @@ fn attachment(
     };
     let trunk = document.trunk_network_interface_id;
     let trunk = may("TrunkNetworkInterfaceId", trunk, EniId::new)?;
-    // Only a member's index is a VLAN id; others' is where the instance sees the ENI.
+    // The device index is a VLAN ID only for a trunk member. For other ENIs, it is their position
+    // on the instance.
     let index = document.device_index.filter(|_| trunk.is_some());
     let vlan = index.and_then(|index| u16::try_from(index).ok());
     Ok(Some(EniAttachment {
@@ -170,7 +175,8 @@ fn tag(document: TagDocument) -> Option<(String, String)> {
     Some((document.tag_key?, document.tag_value.unwrap_or_default()))
 }
 
-/// `2019-12-25T12:31:31Z`, and without seconds as older resources have it; anything else is a time that nobody said.
+/// Parses a timestamp such as `2019-12-25T12:31:31Z` into seconds since 1970. Older resources omit
+/// the seconds, which is accepted too. Returns `None` for anything else.
 pub(crate) fn seconds(text: &str) -> Option<u64> {
     let whole = match text.len() {
         17 => text.replace('Z', ":00Z"),

@@ -1,4 +1,5 @@
-//! Instance types, instances, security groups, vSwitches.
+//! Converts the cloud's responses about instance types, instances, security groups and vSwitches
+//! into Berth's types.
 
 use super::Unreadable;
 use super::read::{address, filled, list, may, must, number};
@@ -9,7 +10,7 @@ use crate::instance_type::InstanceTypeFacts;
 use crate::reply::{Body, Page};
 use crate::vswitch::{CloudVSwitch, Instance, SecurityGroup};
 
-/// The id of the call, as it came, and what it says.
+/// A decoded response: the cloud's request ID, and the response's content.
 type Said = (Option<String>, Body);
 
 pub fn instance_types(document: InstanceTypesDocument) -> Result<Said, Unreadable> {
@@ -106,7 +107,8 @@ pub fn vswitches(document: VSwitchesDocument) -> Result<Said, Unreadable> {
     Ok((document.request_id, Body::VSwitches(page)))
 }
 
-/// This API counts its pages and says how many there are in all.
+/// Returns the number of the next page, or `None` on the last page. Unlike the other list actions,
+/// DescribeVSwitches uses page numbers and a total count.
 fn next_page(document: &VSwitchesDocument) -> Option<String> {
     let (number, size) = (document.page_number?, document.page_size?);
     let shown = u64::from(number) * u64::from(size);

@@ -1,9 +1,9 @@
-//! Single values: those that must be there, and those that may be.
+//! Helpers that parse the required and optional fields of a response.
 
 use super::Unreadable;
 use std::str::FromStr;
 
-/// A name that must be there.
+/// Parses a required ID or name. `what` is the field's name for the error message.
 pub fn must<T>(
     what: &str,
     text: Option<String>,
@@ -13,7 +13,8 @@ pub fn must<T>(
     name(text.clone()).ok_or_else(|| format!("{what} is {text:?}"))
 }
 
-/// A name that may be left out or empty; one that is there must be readable.
+/// Parses an optional ID or name. A missing or empty field yields `None`, but an invalid value is
+/// an error.
 pub fn may<T>(
     what: &str,
     text: Option<String>,
@@ -26,24 +27,25 @@ pub fn may<T>(
     }
 }
 
-/// An address that must be there.
+/// Parses a required IP address or prefix.
 pub fn address<A: FromStr>(text: Option<String>) -> Result<A, Unreadable> {
     let text = text.unwrap_or_default();
     text.parse()
         .map_err(|_| format!("{text:?} is not an IP address"))
 }
 
-/// A number that must be there.
+/// Returns a required number, or an error if the field is missing.
 pub fn number<N>(what: &str, number: Option<N>) -> Result<N, Unreadable> {
     number.ok_or_else(|| format!("{what} is missing"))
 }
 
-/// A list that must be there, if it is empty too: an answer without it is not that answer.
+/// Returns a required list. The list may be empty, but a response without the field is not a valid
+/// response to this action.
 pub fn list<T>(what: &str, list: Option<T>) -> Result<T, Unreadable> {
     list.ok_or_else(|| format!("{what} is missing"))
 }
 
-/// Text that is not empty.
+/// Returns the text if it is present and not empty.
 pub fn filled(text: Option<String>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }

@@ -1,10 +1,10 @@
-//! ENIs, and addresses on them.
+//! The JSON structures of responses about ENIs and their addresses.
 
 use super::Nested;
 use serde::Deserialize;
 
-/// An ENI: in `DescribeNetworkInterfaces`' list, and as the whole answer of `CreateNetworkInterface` and
-/// `DescribeNetworkInterfaceAttribute`.
+/// An ENI. It is an item in the response to `DescribeNetworkInterfaces`, and the whole response to
+/// `CreateNetworkInterface` and `DescribeNetworkInterfaceAttribute`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EniDocument {
@@ -25,7 +25,7 @@ pub struct EniDocument {
     pub ipv6_sets: Nested<Ipv6Document>,
     pub ipv4_prefix_sets: Nested<PrefixDocument>,
     pub ipv6_prefix_sets: Nested<PrefixDocument>,
-    /// The primary address's.
+    /// The elastic IP that is associated with the primary address, if any.
     pub associated_public_ip: Option<EipDocument>,
     pub security_group_ids: Nested<String>,
     pub tags: Nested<TagDocument>,
@@ -34,17 +34,17 @@ pub struct EniDocument {
     pub creation_time: Option<String>,
 }
 
-/// What an ENI is on.
+/// The instance, and possibly the trunk ENI, that an ENI is attached to.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AttachmentDocument {
     pub instance_id: Option<String>,
     pub trunk_network_interface_id: Option<String>,
-    /// Of a trunk's member: its VLAN id.
+    /// The ENI's device index. For a trunk member, this is its VLAN ID.
     pub device_index: Option<i64>,
 }
 
-/// An IPv4 address.
+/// One IPv4 address of an ENI.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PrivateIpDocument {
@@ -66,7 +66,7 @@ pub struct PrefixDocument {
     pub prefix: Option<String>,
 }
 
-/// An IPv6 address.
+/// One IPv6 address of an ENI.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Ipv6Document {
@@ -81,7 +81,7 @@ pub struct TagDocument {
     pub tag_value: Option<String>,
 }
 
-/// `DescribeNetworkInterfaces`.
+/// The response to `DescribeNetworkInterfaces`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct EnisDocument {
@@ -90,7 +90,7 @@ pub struct EnisDocument {
     pub next_token: Option<String>,
 }
 
-/// `AssignPrivateIpAddresses`.
+/// The response to `AssignPrivateIpAddresses`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Assigned4Document {
@@ -98,14 +98,14 @@ pub struct Assigned4Document {
     pub assigned_private_ip_addresses_set: Option<AssignedSetDocument>,
 }
 
-/// What is on the ENI now.
+/// The IPv4 addresses that `AssignPrivateIpAddresses` reports as assigned to the ENI.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AssignedSetDocument {
     pub private_ip_set: Option<Nested<String>>,
 }
 
-/// `AssignIpv6Addresses`.
+/// The response to `AssignIpv6Addresses`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct Assigned6Document {

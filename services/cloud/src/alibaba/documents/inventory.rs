@@ -1,9 +1,9 @@
-//! Instance types, instances, security groups, vSwitches.
+//! The JSON structures of responses about instance types, instances, security groups and vSwitches.
 
 use super::Nested;
 use serde::Deserialize;
 
-/// `DescribeInstanceTypes`.
+/// The response to `DescribeInstanceTypes`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct InstanceTypesDocument {
@@ -24,7 +24,7 @@ pub struct InstanceTypeDocument {
     pub eri_quantity: Option<u32>,
 }
 
-/// `DescribeInstances`.
+/// The response to `DescribeInstances`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct InstancesDocument {
@@ -43,14 +43,14 @@ pub struct InstanceDocument {
     pub vpc_attributes: Option<VpcAttributesDocument>,
 }
 
-/// Where an instance is.
+/// The VPC that an instance is in.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VpcAttributesDocument {
     pub vpc_id: Option<String>,
 }
 
-/// `DescribeSecurityGroups`.
+/// The response to `DescribeSecurityGroups`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct SecurityGroupsDocument {
@@ -67,7 +67,7 @@ pub struct SecurityGroupDocument {
     pub vpc_id: Option<String>,
 }
 
-/// `DescribeAccountAttributes`.
+/// The response to `DescribeAccountAttributes`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AccountAttributesDocument {
@@ -75,7 +75,7 @@ pub struct AccountAttributesDocument {
     pub account_attribute_items: Option<Nested<AccountAttributeDocument>>,
 }
 
-/// One quota.
+/// One attribute of the cloud account, such as its ENI quota.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AccountAttributeDocument {
@@ -83,14 +83,14 @@ pub struct AccountAttributeDocument {
     pub attribute_values: Option<Nested<AttributeValueDocument>>,
 }
 
-/// A quota's number, as a text.
+/// The value of an account attribute. Numbers are sent as strings.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct AttributeValueDocument {
     pub value: Option<String>,
 }
 
-/// `DescribeVSwitches`.
+/// The response to `DescribeVSwitches`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct VSwitchesDocument {
@@ -116,7 +116,7 @@ pub struct VSwitchDocument {
     pub available_ip_address_count: Option<u64>,
 }
 
-/// `ListVSwitchCidrReservations`.
+/// The response to `ListVSwitchCidrReservations`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct ReservationsDocument {

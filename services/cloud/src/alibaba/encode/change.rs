@@ -1,4 +1,4 @@
-//! The parameters of calls that change something.
+//! Encodes the parameters of the calls that modify cloud resources.
 
 use super::{Refusal, at_most, some};
 use crate::alibaba::parameters::Parameters;
@@ -8,9 +8,9 @@ use crate::id::{EniId, SecurityGroupId};
 use crate::token::ClientToken;
 use std::fmt::Display;
 
-/// Security groups of one ENI, at most (ECS, "Limits").
+/// The maximum number of security groups per ENI, according to the ECS documentation ("Limits").
 const SECURITY_GROUPS: usize = 10;
-/// Tags that one call may name (`Tag.N`: 1 to 20).
+/// The maximum number of tags in one call. The API accepts `Tag.1` to `Tag.20`.
 pub(super) const TAGS: usize = 20;
 
 pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refusal> {
@@ -21,7 +21,8 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
     at_most("tag", create.tags.len(), TAGS)?;
     let kind = match create.kind {
         EniKind::Secondary | EniKind::Trunk => create.kind.name(),
-        // A member becomes one by being attached; the primary comes with its instance.
+        // These kinds cannot be created directly. An ENI becomes a member by being attached to a
+        // trunk, and a primary ENI comes with its instance.
         EniKind::Primary | EniKind::Member | EniKind::Other => {
             return Err(format!(
                 "cannot create an ENI of type {:?}, only Secondary or Trunk; this is a bug, please report it",
@@ -38,7 +39,8 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
     parameters.list("PrivateIpAddress", &create.secondary);
     parameters.list("Ipv6Address", &create.ipv6);
     parameters.set("DeleteOnRelease", create.delete_on_release);
-    // The documented default. Like Terway, Berth does not rely on it.
+    // Set this explicitly although it is the documented default. Like Terway, Berth does not rely
+    // on that default.
     parameters.set("SourceDestCheck", false);
     let description = Some(&create.description).filter(|text| !text.is_empty());
     parameters.set_if_some("Description", description);
@@ -50,7 +52,7 @@ pub(super) fn create(create: &CreateNetworkInterface) -> Result<Parameters, Refu
 pub(super) fn attachment(attachment: &Attachment) -> Parameters {
     let mut parameters = one(&attachment.eni);
     parameters.set("InstanceId", &attachment.instance);
-    // The API's own word: it is an ENI's id, though it says "instance".
+    // Despite its name, this parameter takes the ID of the trunk ENI, and not of an instance.
     parameters.set_if_some("TrunkNetworkInstanceId", attachment.trunk.as_ref());
     parameters
 }

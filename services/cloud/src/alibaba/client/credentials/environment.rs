@@ -1,8 +1,8 @@
-//! Which credentials the environment names.
+//! Determines the source of credentials from environment variables.
 
 use super::{Base, Key, Oidc, Role, Source};
 
-/// The environment names none, or half of some.
+/// The error for an environment that specifies no credentials, or incomplete ones.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct NoCredentials(&'static str);
@@ -10,14 +10,24 @@ pub struct NoCredentials(&'static str);
 // === impl Source ===
 
 impl Source {
-    /// `ALIBABA_CLOUD_ACCESS_KEY_ID` with `ALIBABA_CLOUD_ACCESS_KEY_SECRET` and, if there is one, `ALIBABA_CLOUD_SECURITY_TOKEN`;
-    /// without them the role of the pod's service account, if `ALIBABA_CLOUD_OIDC_PROVIDER_ARN` and `ALIBABA_CLOUD_OIDC_TOKEN_FILE` stand
-    /// beside `ALIBABA_CLOUD_ROLE_ARN`, as the cluster's webhook sets them (RRSA); without these the machine's RAM role (`ALIBABA_CLOUD_ECS_METADATA` names it, `ALIBABA_CLOUD_IMDSV1_DISABLED=true` forbids the
-    /// way without a token, `ALIBABA_CLOUD_ECS_METADATA_DISABLED=true` all of it). With `ALIBABA_CLOUD_ROLE_ARN` a key or the machine assumes
-    /// this role, as `ALIBABA_CLOUD_ROLE_SESSION_NAME`.
+    /// Chooses the source of credentials from the environment. The first of these that is
+    /// configured is used:
+    ///
+    /// 1. A fixed key: `ALIBABA_CLOUD_ACCESS_KEY_ID` and `ALIBABA_CLOUD_ACCESS_KEY_SECRET`, with an
+    ///    optional `ALIBABA_CLOUD_SECURITY_TOKEN`.
+    /// 2. The role of the pod's service account (RRSA): `ALIBABA_CLOUD_OIDC_PROVIDER_ARN`,
+    ///    `ALIBABA_CLOUD_OIDC_TOKEN_FILE` and `ALIBABA_CLOUD_ROLE_ARN`, as the cluster's webhook
+    ///    sets them.
+    /// 3. The instance's RAM role. `ALIBABA_CLOUD_ECS_METADATA` may give its name.
+    ///    `ALIBABA_CLOUD_IMDSV1_DISABLED=true` forbids requests without a token, and
+    ///    `ALIBABA_CLOUD_ECS_METADATA_DISABLED=true` disables this source.
+    ///
+    /// In the first and third case, `ALIBABA_CLOUD_ROLE_ARN` names a further role to assume.
+    /// `ALIBABA_CLOUD_ROLE_SESSION_NAME` sets the session name.
     ///
     /// # Errors
-    /// Half of a key, or nothing where the machine's role is forbidden.
+    /// Fails if a source is only partly configured, or if none is configured and the instance's
+    /// role is disabled.
     pub fn from_environment(
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, NoCredentials> {

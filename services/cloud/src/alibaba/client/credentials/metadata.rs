@@ -1,15 +1,15 @@
-//! The RAM role of the machine, from its metadata service.
+//! Fetches the credentials of the instance's RAM role from the instance metadata service.
 
 use super::super::Client;
 use super::super::metadata::Metadata;
 use super::{Document, Key};
 use crate::error::{Cause, Error};
 
-/// What the errors are of.
+/// The description of this operation in error messages.
 const ACTION: &str = "fetching the instance's RAM role";
 const ROLES_PATH: &str = "/latest/meta-data/ram/security-credentials/";
 
-/// The key that the machine has at the moment.
+/// Fetches the current temporary credentials of the instance's RAM role.
 pub(super) async fn key(client: &Client, role: Option<&str>, old_way: bool) -> Result<Key, Error> {
     let metadata = Metadata {
         transport: &client.inner.transport,

@@ -1,4 +1,5 @@
-//! A role that a service account has (RRSA): its OIDC token is changed for a key (STS 2015-04-01, `AssumeRoleWithOIDC`).
+//! Gets the credentials of a Kubernetes service account's RAM role (RRSA), by exchanging its OIDC
+//! token through `AssumeRoleWithOIDC` (STS 2015-04-01).
 
 use std::io::{self, Read};
 
@@ -12,7 +13,8 @@ use crate::error::{Cause, Error};
 
 const ACTION: &str = "AssumeRoleWithOIDC";
 
-/// A device or a pipe may never end, so the read is bounded.
+/// Reads the token file. The size is limited to 1 MiB, because the path could be a device or pipe
+/// that never ends.
 fn read_token(path: &str) -> io::Result<String> {
     let mut file = std::fs::File::open(path)?.take(1 << 20);
     let token = io::read_to_string(&mut file)?;
@@ -24,7 +26,8 @@ fn read_token(path: &str) -> io::Result<String> {
     Ok(token)
 }
 
-/// The role's key, for an hour. The kubelet changes the file before its token ends, so it is read each time.
+/// Returns credentials for the role that are valid for one hour. The token file is read each time,
+/// because the kubelet replaces it before the token expires.
 pub(super) async fn assumed(client: &Client, oidc: &Oidc) -> Result<Key, Error> {
     let path = &oidc.token_file;
     let token = read_token(path).map_err(|error| {
@@ -41,13 +44,15 @@ pub(super) async fn assumed(client: &Client, oidc: &Oidc) -> Result<Key, Error> 
     let request = request(client, endpoint.host_header(), &form)?;
     let answer = client.exchange(endpoint, request, &|| true).await;
     let answer = answer.map_err(|failure| match failure {
-        // Whatever happened to this one: the call that it was for was not sent.
+        // Report `NotSent` in either case, because the API call that needed these credentials was
+        // never sent.
         Failure::NotSent(why) | Failure::Unknown(why) => Error::of(ACTION, Cause::NotSent, why),
     })?;
     role::key(ACTION, &answer)
 }
 
-/// Nobody signs it: the token says who asks. It stands in the body, because URLs are written to logs.
+/// Builds the `AssumeRoleWithOIDC` request. It is not signed, because the token authenticates it.
+/// The token goes in the body, because URLs end up in logs.
 fn request(client: &Client, host: String, form: &Parameters) -> Result<Outgoing, Error> {
     let mut query = Parameters::default();
     query.set("Action", ACTION);

@@ -1,4 +1,4 @@
-//! A role that is assumed (STS 2015-04-01, `AssumeRole`).
+//! Gets temporary credentials for a RAM role through `AssumeRole` (STS 2015-04-01).
 
 use super::super::{Client, Signed};
 use super::{Document, Key, Role};
@@ -9,7 +9,8 @@ use crate::alibaba::product::Product;
 use crate::error::{Cause, Error};
 
 const ACTION: &str = "AssumeRole";
-/// The API's own default and, for many roles, the most.
+/// The requested lifetime of temporary credentials. One hour is the API's default, and the maximum
+/// for many roles.
 pub(super) const DURATION_S: u32 = 3_600;
 
 #[derive(serde::Deserialize)]
@@ -18,7 +19,7 @@ struct Assumed {
     credentials: Document,
 }
 
-/// The role's key, for an hour.
+/// Assumes the role with the key `base`, and returns credentials that are valid for one hour.
 pub(super) async fn assumed(client: &Client, base: &Key, role: &Role) -> Result<Key, Error> {
     let mut parameters = Parameters::default();
     parameters.set("RoleArn", &role.arn);
@@ -44,7 +45,8 @@ pub(super) async fn assumed(client: &Client, base: &Key, role: &Role) -> Result<
 
 pub(super) fn key(action: &'static str, answer: &Answer) -> Result<Key, Error> {
     if answer.status != 200 {
-        // A gateway's page has no code; then the status says it.
+        // Convert the response into an error. An error page from a gateway has no error code, so
+        // its HTTP status is used instead.
         return Err(not_sent(refusal(action, answer)));
     }
     let assumed: Assumed = serde_json::from_slice(&answer.body).map_err(|_| {
@@ -54,7 +56,9 @@ pub(super) fn key(action: &'static str, answer: &Answer) -> Result<Key, Error> {
     assumed.credentials.key(action)
 }
 
-/// Whatever happened to this one, the call that it was for was not sent: its end is known, and what was refused is the role.
+/// Converts a failure to assume a role into the error for the API call that needed the role. That
+/// call was never sent, so its outcome is certain. An unclassified rejection is reported as a
+/// problem with the credentials.
 fn not_sent(mut error: Error) -> Error {
     if !error.cause.is_certain() {
         error.cause = Cause::NotSent;
